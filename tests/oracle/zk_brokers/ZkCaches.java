@@ -7,6 +7,7 @@ import kafka.server.BrokerFeatures;
 import kafka.server.metadata.ZkMetadataCache;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
+import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.requests.UpdateMetadataRequest;
 import org.apache.kafka.server.common.MetadataVersion;
 import scala.jdk.javaapi.CollectionConverters;
@@ -74,7 +75,8 @@ public class ZkCaches {
         ObjectNode ids = result.putObject("topic_ids");
         cache.topicNamesToIds().forEach((name, id) -> ids.put(name, id.toString()));
         ArrayNode live = result.putArray("live_brokers");
-        CollectionConverters.asJava(cache.getAliveBrokers()).forEach(broker -> live.add(broker.id));
+        CollectionConverters.asJava(cache.getAliveBrokerNodes(new ListenerName("PLAINTEXT")))
+            .forEach(node -> live.add(node.id()));
         ObjectNode cached = result.putObject("metadata");
         for (String name : CollectionConverters.asJava(cache.getAllTopics())) {
             for (TopicPartition partition : CollectionConverters.asJava(cache.getTopicPartitions(name))) {

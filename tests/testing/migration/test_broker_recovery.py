@@ -62,8 +62,8 @@ def test_a_broker_that_waits_for_zookeeper_gets_no_copy_of_the_request_until_it_
     c = m.controller
     settle(c, "before")
     m.zookeeper.stop()
-    blocked = c.on("LeaderAndIsr", broker=2, topic_states={"topic_name": "new"}, hold=True, times=None)
-    c.create_topic("new", assignments=[[2]])
+    blocked = c.on("LeaderAndIsr", broker=2, topic_states={"topic_name": "orders"}, hold=True, times=None)
+    c.reassign("orders", 0, [2])
     until(lambda: "trying again when ZooKeeper is back" in caplog.text, "the request has timed out")
     assert len(blocked.requests) == 1
     m.zookeeper.start()

@@ -51,7 +51,7 @@ def test_the_repetition_of_a_full_leader_and_isr_neither_undoes_nor_uses_up_a_ru
     assert ([*map(names, rule.requests)], [*map(names, accepted)]) == ([{"first"}, {"rejected"}], [{"accepted"}])
 
 
-def test_the_topic_ids_use_up_no_rule(m):
+def test_the_repetition_of_a_full_update_metadata_uses_up_no_rule(m):
     c = m.controller
     both = c.on("UpdateMetadata", broker=2, delay_s=0.01, times=2)
     change = c.on("UpdateMetadata", broker=1, type=RequestType.INCREMENTAL.value, delay_s=0.01)
@@ -60,7 +60,7 @@ def test_the_topic_ids_use_up_no_rule(m):
     assert ([*map(names, both.requests)], [*map(names, change.requests)]) == ([{"first"}, {"next"}], [{"next"}])
 
 
-def test_the_topic_ids_do_not_undo_the_change_of_a_full_update_metadata(m):
+def test_the_repetition_of_a_full_update_metadata_does_not_undo_a_rules_change(m):
     c = m.controller
     rule = c.on("UpdateMetadata", broker=2, change_request={"live_brokers": []})
     sent = c.requests("UpdateMetadata", broker=2, since=fail_over(c))
@@ -70,11 +70,14 @@ def test_the_topic_ids_do_not_undo_the_change_of_a_full_update_metadata(m):
 @pytest.mark.parametrize("fault", ["close", "lose_response"])
 def test_a_request_whose_connection_a_rule_closes_is_repeated_without_zookeeper(m, fault):
     c = m.controller
+    announce(c, "second")
     before = c.mark()
     m.zookeeper.stop()
-    announce(c, "unwritten")
+    c.delete_topic("first")
     c.wait_event("migration_waiting", since=before, timeout_s=TIMEOUT_S)
-    rule = c.on("LeaderAndIsr", broker=2, **{fault: True})
-    announce(c, "new")
+    c.wait_request("UpdateMetadata", broker=2, when=is_answered, since=before, timeout_s=TIMEOUT_S)
+    rule = c.on("StopReplica", broker=2, **{fault: True})
+    c.delete_topic("second")
+    c.wait_request("UpdateMetadata", broker=2, topic_states={"topic_name": "second"}, since=before, timeout_s=TIMEOUT_S)
     assert len(rule.requests) == 1
     m.zookeeper.start()
