@@ -59,6 +59,8 @@ class BrokerErrors:
         errors = [] if response.error_code else list(_partition_errors(request, response))
         old_logs = [name for name, code in errors if code == ErrorCode.INCONSISTENT_TOPIC_ID]
         if replaces_full:
+            if old_logs and not self._warned_of_old_logs:
+                self._warned_of_rejected_full = False  # An earlier warning has named no partition that is not served.
             self._warn_of_rejected_full(_after_replacement(response, old_logs))
             self._warned_of_old_logs |= bool(old_logs)
         elif is_rejected_full(request, response):
