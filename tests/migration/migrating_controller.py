@@ -139,6 +139,15 @@ class MigratingController:
 
         return await self.writer.write(operation, runs_in_premigration=True)
 
+    async def lead_again(self, epoch, *facts):
+        """Elect this controller in a later epoch, without its activation. `facts` are those of `leader_changed`."""
+
+        async def unchanged(image, _publish):
+            return image
+
+        await self.writer.lead(unchanged, epoch)
+        self.runner.leader_changed(NODE_ID, epoch, *facts)
+
     async def register_brokers(self, *ids: int, zk: bool = True) -> None:
         for broker_id in ids:
             await self.write(

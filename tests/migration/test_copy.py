@@ -327,7 +327,7 @@ async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_nex
         await h.register_brokers(2)
         h.runner.leader_changed(None, 2)
         await h.until_state(S.INACTIVE)
-        h.runner.leader_changed(NODE_ID, 3)
+        await h.lead_again(3)
         await h.until_written()
         aborts = [m for m, _ in h.log.decoded() if isinstance(m, AbortTransactionRecord)]
         assert [abort.reason for abort in aborts] == ["The copy starts over"]

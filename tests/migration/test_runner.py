@@ -254,6 +254,6 @@ async def test_only_a_leader_that_can_still_commit_stores_a_refusal(c, server, c
     successor = c.runner.driver.leadership.with_leader(NODE_ID + 1, epoch + 2)
     await set_data(c.port, paths.MIGRATION, successor.encode(), ANY_VERSION)
     c.log.commit_s = 0 if can_commit else 3600
-    c.runner.leader_changed(NODE_ID, epoch + 1, [(epoch, 0), (epoch + 1, 1000)], {epoch: 1, epoch + 1: 2})
+    await c.lead_again(epoch + 1, [(epoch, 0), (epoch + 1, 1000)], {epoch: 1, epoch + 1: 2})
     await trio.sleep(60)
     assert (refused_logs.PATH in server.tree.nodes) == can_commit

@@ -142,18 +142,20 @@ def test_a_quorum_like_kafkas_fails_over_and_rolls_back():
 
 def test_zookeeper_is_down(m, like_kafka):
     c = m.controller
-    m.zookeeper.stop()
     c.create_topic("new", assignments=[[1]])
+    c.wait_request("LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
+    m.zookeeper.stop()
+    c.delete_topic("new")
     assert (
         twins.happens(
             lambda: c.wait_request(
-                "LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=0.3 if like_kafka else TIMEOUT_S
+                "StopReplica", topic_states={"topic_name": "new"}, timeout_s=0.3 if like_kafka else TIMEOUT_S
             )
         )
         != like_kafka
     )
     m.zookeeper.start()
-    c.wait_request("LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
+    c.wait_request("StopReplica", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
     assert m.zk_diff(timeout_s=TIMEOUT_S) == []
     assert like_kafka or told(c) == {"zookeeper-first": "topic new"}
 
