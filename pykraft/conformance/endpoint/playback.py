@@ -10,7 +10,7 @@ from pykraft.common import real_time
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
-from pykraft.conformance.endpoint.client import Client, poll
+from pykraft.conformance.endpoint.client import SHORT_WAIT_S, Client, poll
 from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.consistency import Consistency
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
@@ -116,8 +116,14 @@ class Playback:
             if diverged and any(kind == TRANSACTIONAL_ID for kind, _ in named(request, step.version)):
                 return  # A transaction reaches into topics and groups.
             self._diverged |= diverged
-            if changes and self.pause_s:
-                real_time.sleep(max(self.pause_s, self.settle_s) if step.note == DELAYED else self.pause_s)
+            if changes:
+                real_time.sleep(self._pause_after_s(step))
+
+    def _pause_after_s(self, change: Step) -> float:
+        """A delayed effect gets a moment, and the whole settle time in a playback that confirms a difference."""
+        if change.note != DELAYED:
+            return self.pause_s
+        return max(self.pause_s, self.settle_s) if self.pause_s else min(self.settle_s, SHORT_WAIT_S)
 
     def _subjects(self, step: Step) -> set[str]:
         """Return the groups that a request is about, or else its topics and transactional ids."""

@@ -122,7 +122,8 @@ class Application(Recorder):
         successful(self.call(K.DELETE_TOPICS, note=DELAYED, topic=topic, name=None, topic_names=[self.prefix + topic]))
 
     def add_partitions(self, total: int, **fields: FieldValue) -> None:
-        self.call(K.CREATE_PARTITIONS, count=total, **{"assignments": None, **fields})
+        fields.setdefault("assignments", None)
+        self.call(K.CREATE_PARTITIONS, count=total, **fields)
 
     def describe_topic(self, topic: str = "plain") -> None:
         self.call(K.METADATA, since=4, note=STATE, topic=topic, topic_id=ZERO_UUID)
