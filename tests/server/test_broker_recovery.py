@@ -204,6 +204,17 @@ async def test_a_rejected_full_update_metadata_is_not_repeated(nursery):
     assert await cluster.sent() == "U2 L2"
 
 
+@pytest.mark.parametrize(("later", "expected"), [([], "S U2 U1 U1 L2"), ([topic(3, "t")], "S U2 U1 L2")])
+async def test_a_broker_that_may_lack_metadata_gets_it_before_any_deleted_topic(nursery, later, expected):
+    """A new controller cannot know whether a fenced broker has been sent metadata since its start."""
+    cluster = await started(nursery)
+    publish(cluster, FENCE)
+    cluster.channels.stop_all()
+    cluster.channels.publish_full(cluster.image, 7)
+    publish(cluster, DELETE, *later, register(6))
+    assert await cluster.sent() == expected
+
+
 async def test_a_repeated_or_missed_deletion_has_a_partition_to_remove_with_the_id(nursery, autojump_clock):
     """Kafka's broker would keep the id of a topic that it does not have."""
 
@@ -293,6 +304,20 @@ async def test_an_old_log_under_a_new_topics_name_gets_one_warning(nursery, capl
     assert await cluster.sent() == "L1 U1 L1 U1"
     [warning] = warnings(caplog)
     assert all(each in warning for each in ("Broker 1", "t-0", "INCONSISTENT_TOPIC_ID", "log.dirs"))
+
+
+async def test_an_old_log_gets_a_warning_although_an_earlier_full_request_was_rejected_too(nursery, caplog):
+    def reject_full(request):
+        is_full = request.API_KEY == ApiKey.LEADER_AND_ISR and request.type == RequestType.FULL
+        return led.LeaderAndIsrResponseData(error_code=ErrorCode.UNKNOWN_SERVER_ERROR) if is_full else None
+
+    cluster = await started(nursery)
+    cluster.respond = reject_full
+    for _ in range(3):
+        cluster.channels.publish_full(cluster.image, 6)
+        await cluster.sent()
+        cluster.leader_and_isr = old_log()
+    assert ["INCONSISTENT_TOPIC_ID" in warning for warning in warnings(caplog)] == [False, True]
 
 
 async def test_the_errors_of_many_partitions_are_counted(nursery, caplog):
