@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import runpy
+from collections.abc import Iterable
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 from tools.surface import Listing
 from tools.surface.members import find
@@ -21,7 +23,7 @@ def listing() -> Listing:
         "preflight code": _accept_codes(),
         "compared aspect": find("pykraft.migration_tools.behaviour.observation:Aspect") or (),
         "zk diff type": find("pykraft.migration.operations:ZkOperationType") or (),
-        "connection case": [case.id for case in find("pykraft.conformance.endpoint.connection_cases:CASES") or ()],
+        "connection case": [case.id for case in _fixed_endpoint_cases()],
     }
     return {f"{kind} {word}": "" for kind, each in words.items() for word in each}
 
@@ -44,6 +46,11 @@ def _avoided_problems() -> list[str]:
         or ()
     )
     return [difference.label for difference in differences if difference.value.consequence]
+
+
+def _fixed_endpoint_cases() -> Iterable[Any]:
+    package = "pykraft.conformance.endpoint"
+    return find(f"{package}.fixed_cases:CASES") or find(f"{package}.connection_cases:CASES") or ()
 
 
 def _accept_codes() -> list[str]:
