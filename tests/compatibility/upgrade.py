@@ -2,12 +2,11 @@
 
 The release's files come from git, so a shallow clone needs `git fetch --unshallow`. Other arguments go to pytest: paths
 as in the release, -k, --tier, -n. Without a path, all tests run but the unit tests of internal modules, and those
-in tests/compatibility/left_out/.
+in tests/compatibility/left_out/. Of a release before the last one, only the frozen tests run.
 """
 
 import argparse
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -22,31 +21,10 @@ from tools.releases import RELEASES, since
 
 FROZEN = Path("tests/compatibility/frozen")
 LEFT_OUT = Path("tests/compatibility/left_out")
-WIRE = Path("tests/wire")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
-WHOLE_TREE = re.compile(r"tree = await dump_tree\(self\.\w+\)$", re.MULTILINE)
-WITHOUT_CLAIM_RECORD = r'\g<0>; tree.pop("/pykraft-claiming-log", None)'
-PLUGIN_FILES = (
-    "tests/log_level.py",
-    "tests/compatibility/moved_helpers.py",
-    "tests/compatibility/moved_names.py",
-    "tests/compatibility/skip_listed.py",
-    "tests/lab/helpers.py",
-    "tests/left_out.py",
-    "tests/server/channels.py",
-)
-"""The pytest plugins, and the modules that they import."""
-COMMIT_AS_ADMIN = "only(self.admin.alter_consumer_group_offsets([offsets]))"
-COMMIT_AS_CONSUMER = """from contextlib import closing
-        with closing(Consumer({**self._settings("admin"), "group.id": offsets.group_id})) as consumer:
-            consumer.commit(offsets=offsets.topic_partitions, asynchronous=False)"""
-FIRST_TRANSACTION = 'begin, end = kinds.index("BeginTransactionRecord"), kinds.index("EndTransactionRecord")'
-COPY_TRANSACTION = (
-    'begin = [fields.get("name") for _, fields in self._records].index("ZK Migration");'
-    ' end = kinds.index("EndTransactionRecord", begin)'
-)
-LAST_WITH_MOVED_HELPERS = "0.5.0"
+PLUGIN_FILES = "tests/compatibility/moved_names.py", "tests/compatibility/skip_listed.py", "tests/left_out.py"
+"""The pytest plugins, and the module that they import."""
 
 
 def assemble(directory, release, package_commit):
@@ -62,26 +40,10 @@ def assemble(directory, release, package_commit):
         if not (directory / FROZEN / name).exists():  # The release's own copy cannot have been edited since.
             shutil.copy(ROOT / FROZEN / name, directory / FROZEN)
     for path in PLUGIN_FILES:
+        (directory / path).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / path, directory / path)
     if (listing := ROOT / LEFT_OUT / f"{release.commit}.txt").exists():
         shutil.copy(listing, directory / LEFT_OUT_LIST)
-    # Up to 0.5.0 the browser's event loop ran until the session ended, and failed each later test that uses asyncio.
-    browser_fixtures = directory / "tests/ui/conftest.py"
-    browser_fixtures.write_text(browser_fixtures.read_text().replace('scope="session"', 'scope="module"'))
-    # Up to 0.6.0 this set-up times out if Kafka is slow to create __consumer_offsets. The step does not use pykraft.
-    if (questions := directory / "tests/kafka/operators_questions.py").exists():
-        questions.write_text(questions.read_text().replace(COMMIT_AS_ADMIN, COMMIT_AS_CONSUMER))
-    # Up to 0.8.0 the comparisons with Kafka's controller do not expect the znode in which a claim records its log.
-    for reader in directory.glob("tests/migration/*/cluster.py"):
-        reader.write_text(WHOLE_TREE.sub(WITHOUT_CLAIM_RECORD, reader.read_text()))
-    # Up to 0.8.0 this takes the log's first transaction for the copy. Which one that is depends on Kafka's snapshots.
-    if (stories := directory / "tests/migration/stories/cluster.py").exists():
-        stories.write_text(stories.read_text().replace(FIRST_TRANSACTION, COPY_TRANSACTION))
-    # These helpers of 0.8.0 extend the endpoint suite's generator by its former names. Today's send the same requests.
-    if package_commit is None and release.version == "0.8.0":
-        shutil.copytree(
-            ROOT / WIRE, directory / WIRE, ignore=shutil.ignore_patterns("test_*", "__pycache__"), dirs_exist_ok=True
-        )
 
 
 def count_tests(report):
@@ -111,7 +73,7 @@ def main():
     parser = argparse.ArgumentParser(
         "tools/test upgrade",
         description=__doc__,
-        epilog=f"example: tools/test upgrade --from 0.4.0 {FROZEN}. Exits with 1 if a test fails or none runs.",
+        epilog="example: tools/test upgrade --from 0.4.0. Exits with 1 if a test fails or none runs.",
         allow_abbrev=False,
     )
     parser.add_argument(
@@ -125,16 +87,16 @@ def main():
     parser.add_argument("--junit-xml", "--junitxml", type=Path, metavar="FILE", help="keep pytest's JUnit report")
     options, for_pytest = parser.parse_known_args()
     release = since(options.release)[0]
-    subject = f"tests of {release.version} ({release.commit}) against {options.against or 'this checkout'}"
+    kind = "tests" if release == RELEASES[-1] else "frozen tests"
+    subject = f"{kind} of {release.version} ({release.commit}) against {options.against or 'this checkout'}"
     with tempfile.TemporaryDirectory(prefix="pykraft-upgrade-") as directory:
         assemble(Path(directory), release, options.against)
         command = [sys.executable, "-m", "pytest", "--continue-on-collection-errors", "--tb=short", "--dist=loadfile"]
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
-        command += ["-p", "tests.log_level"]
-        if options.against is None:
+        if release != RELEASES[-1]:
+            command += [f"--override-ini=testpaths={FROZEN}"]
+        elif options.against is None:
             command += ["-p", "tests.compatibility.skip_listed", "-p", "tests.compatibility.moved_names"]
-            if release not in since(LAST_WITH_MOVED_HELPERS)[1:]:
-                command += ["-p", "tests.compatibility.moved_helpers"]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}
         report = Path(directory, "junit.xml")
         code = subprocess.call([*command, f"--junit-xml={report}", *for_pytest], cwd=directory, env=environment)
