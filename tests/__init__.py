@@ -1,1 +1,1 @@
-"""The tests of pykraft, one package for each of its rooms."""
+"""The tests of pykraft. README.md is a map of them."""

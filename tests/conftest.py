@@ -15,12 +15,12 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
-from tests import situations
-from tests.defects.plugin import CaughtDefects
-from tests.log_level import default_log_level  # noqa: F401 - a fixture of every test
-from tests.profile import FIRST_SEED, NIGHTLY
-from tests.recording import NIGHTLY_REASON, Recorder, skip_reason
-from tests.timeouts import timeouts_of
+from tests.support import situations
+from tests.support.defects.plugin import CaughtDefects
+from tests.support.log_level import default_log_level  # noqa: F401 - a fixture of every test
+from tests.support.profile import FIRST_SEED, NIGHTLY
+from tests.support.recording import NIGHTLY_REASON, Recorder, skip_reason
+from tests.support.timeouts import timeouts_of
 
 if TYPE_CHECKING:
     import trio
@@ -105,7 +105,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Marks what lies in tests/oracle and tests/kafka; the tiers run one after the other, fast first."""
+    """Mark each test with its tier, select the wanted tiers, and order them with the fast one first."""
     tier_by_item = {}
     for item in items:
         if tier := tier_of_file(item.path):

@@ -35,7 +35,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: .jars
-          key: jars-${{ matrix.tiers }}-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
+          key: jars-${{ matrix.tiers }}-${{ hashFiles('pykraft/lab/jars.py', 'tests/with_kafka/kafka/*.py') }}
           restore-keys: jars-
       - uses: actions/cache/restore@v4
         with:
@@ -63,4 +63,4 @@ jobs:
           sudo apt-get -q update
           sudo apt-get -qy --no-install-recommends install buildah debootstrap debian-archive-keyring iproute2
       - run: tools/setup fast
-      - run: sudo PYKRAFT_PROFILE=nightly .venv/bin/python -m pytest -rs tests/test_container_image.py
+      - run: sudo PYKRAFT_PROFILE=nightly .venv/bin/python -m pytest -rs tests/tools/test_container_image.py

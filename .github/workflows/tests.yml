@@ -42,7 +42,7 @@ jobs:
         with:
           python-version: "3.13"
       - run: tools/test fast
-      - run: tools/test integration tests/clients tests/testing
+      - run: tools/test integration tests/client_libraries tests/testing
 
   image:
     name: container image
@@ -76,7 +76,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: .jars
-          key: jdk${{ matrix.java }}-jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
+          key: jdk${{ matrix.java }}-jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/with_kafka/kafka/*.py') }}
           restore-keys: jdk${{ matrix.java }}-jars-
       - uses: ./.github/actions/system-packages
       - run: tools/test suite

@@ -1,1 +1,1 @@
-"""Tests of the fake broker and the in-memory ZooKeeper."""
+"""Tests of pykraft.broker."""

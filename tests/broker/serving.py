@@ -14,7 +14,7 @@ DEADLINE_S = 30
 
 
 class Serving:
-    """A controller `c` and its `brokers` by id. `send` fits the helpers in tests/clients/raw_records.py."""
+    """A controller `c` and its `brokers` by id. `send` fits the helpers in tests/client_libraries/raw_records.py."""
 
     def __init__(self, c, brokers):
         self.c, self.brokers = c, brokers

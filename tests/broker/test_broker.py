@@ -34,7 +34,7 @@ from pykraft.protocol.messages.stop_replica_request import (
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 from pykraft.server import maintenance
 from pykraft.transport import FrameStream
-from tests import waiting
+from tests.support import waiting
 
 DEADLINE_S = 15.0
 

@@ -1,4 +1,7 @@
-"""What happens to a log during and after a compaction. tests/oracle/test_cleaner.py compares the results with Kafka."""
+"""What happens to a log during and after a compaction.
+
+tests/with_kafka/oracle/test_cleaner.py compares the results with Kafka.
+"""
 
 import pytest
 
@@ -9,7 +12,7 @@ from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_mar
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
-from tests.clients.raw_records import batch
+from tests.client_libraries.raw_records import batch
 
 CONFIG = LogConfig(is_compacted=True)
 

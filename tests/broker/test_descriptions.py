@@ -8,7 +8,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster
 from tests.broker.serving import serving
-from tests.clients.raw_records import batch, list_offset, produce
+from tests.client_libraries.raw_records import batch, list_offset, produce
 
 
 @pytest.fixture(scope="module")

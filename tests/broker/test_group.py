@@ -1,4 +1,7 @@
-"""The state machine of a classic group, with a clock that the test moves. tests/clients compares it with Kafka."""
+"""The state machine of a classic group, with a clock that the test moves.
+
+tests/client_libraries compares it with Kafka.
+"""
 
 import math
 import random

@@ -22,7 +22,7 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 from tests.broker.serving import DEADLINE_S, serving
-from tests.clients.raw_records import batch, fetch, list_offset, produce, values
+from tests.client_libraries.raw_records import batch, fetch, list_offset, produce, values
 
 pytestmark = pytest.mark.integration
 

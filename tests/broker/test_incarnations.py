@@ -10,7 +10,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.testing import controller, quorum, simulated_brokers
 from tests.broker.serving import DEADLINE_S
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,15 @@ from pykraft.protocol.api import ApiKey, request_class, response_class
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
-from tests.clients.raw_records import batch, fetch, fetch_request, list_offset, produce, produce_request, values
+from tests.client_libraries.raw_records import (
+    batch,
+    fetch,
+    fetch_request,
+    list_offset,
+    produce,
+    produce_request,
+    values,
+)
 
 pytestmark = pytest.mark.integration
 _names = count()

@@ -6,8 +6,8 @@ from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.errors import ErrorCode as E
 from tests.broker.serving import DEADLINE_S, serving
-from tests.clients.raw_records import batch, fetch, produce
-from tests.waiting import until
+from tests.client_libraries.raw_records import batch, fetch, produce
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -21,7 +21,7 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequestData,
 )
 from tests.broker.serving import DEADLINE_S, serving
-from tests.clients.raw_records import batch, fetch, list_offset, produce, values
+from tests.client_libraries.raw_records import batch, fetch, list_offset, produce, values
 
 
 def delete_records(cluster, topic):

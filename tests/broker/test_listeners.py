@@ -15,10 +15,10 @@ from pykraft.security.login_contexts import PLAIN_MODULE, SCRAM_MODULE
 from pykraft.security.scram import scram_client
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
-from tests.clients.authentications import watch_authentications
-from tests.clients.raw_records import batch, fetch_request, values
+from tests.client_libraries.authentications import watch_authentications
+from tests.client_libraries.raw_records import batch, fetch_request, values
 from tests.security import bearer_cases
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

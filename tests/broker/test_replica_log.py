@@ -14,7 +14,7 @@ from pykraft.broker.storage.retention import retained_offset, retained_offset_by
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from tests.broker.replicas import Host, batch, replica
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 SIZE = len(batch())
 

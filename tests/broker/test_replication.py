@@ -15,9 +15,9 @@ from pykraft.image.model import PartitionRegistration, TopicPartition
 from pykraft.protocol.frame import decode_request
 from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.produce_request import PartitionProduceData
-from tests.clients.raw_records import batch, fetch, produce, produce_request, values
-from tests.clients.targets import SETTINGS, pykraft_target
-from tests.waiting import until
+from tests.client_libraries.raw_records import batch, fetch, produce, produce_request, values
+from tests.client_libraries.targets import SETTINGS, pykraft_target
+from tests.support.waiting import until
 
 DEADLINE_S = 60
 pytestmark = pytest.mark.integration

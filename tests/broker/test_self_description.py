@@ -1,4 +1,7 @@
-"""What tools learn from a broker: its APIs, its settings and the controller. tests/kafka compares them with Kafka's."""
+"""What tools learn from a broker: its APIs, its settings and the controller.
+
+tests/with_kafka/kafka compares them with Kafka's.
+"""
 
 import asyncio
 import math

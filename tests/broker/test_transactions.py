@@ -14,8 +14,8 @@ from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
-from tests.clients.raw_records import fetch, produce_request
-from tests.waiting import until
+from tests.client_libraries.raw_records import fetch, produce_request
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 DEADLINE_S = 60

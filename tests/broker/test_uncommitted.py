@@ -10,7 +10,7 @@ import pytest
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 from pykraft.testing import RejectedError
-from tests.waiting import until
+from tests.support.waiting import until
 from tests.wire.replicated_sides import PROBE, WATCHED, pykraft_side
 from tests.wire.sides import DEADLINE_S, Side, message, pykraft_cluster
 from tests.wire.themes import transactions

@@ -19,7 +19,7 @@ from pykraft.lab.process import Process
 from pykraft.testing import cluster
 from tests.chaos.runs import HERE
 from tests.lab.helpers import ensure_more
-from tests.waiting import until
+from tests.support.waiting import until
 
 CUSTOMERS, PARTITIONS = 7, 2
 PATIENCE_S = 180

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
-from tests.command import PYKRAFT
+from tests.support.command import PYKRAFT
 
 HERE = Path(__file__).parent
 

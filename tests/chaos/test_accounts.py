@@ -11,7 +11,7 @@ from pykraft.chaos.findings import merged
 from pykraft.chaos.schedule import Schedule, Step
 from tests.chaos.accounts.generated import FLAWS, Case, events_in, outcomes, possible_harm, run
 from tests.chaos.wire import PATIENT
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 GIVES_UP_IN_KAFKA_GO = 271227419

@@ -15,7 +15,7 @@ from pykraft.testing import FaultError, cluster
 from pykraft.testing.records import partition_of
 from tests.chaos.accounts.generated import HERE, Case, run
 from tests.chaos.wire import PATIENT, until
-from tests.command import PYKRAFT
+from tests.support.command import PYKRAFT
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 CLASSIC = {"heartbeat.interval.ms": 200}

@@ -9,7 +9,7 @@ from pykraft.chaos import remedies
 from pykraft.chaos.schedule import Schedule
 from pykraft.testing import cluster
 from tests.chaos.wire import send
-from tests.clients.raw_records import batch, produce_request
+from tests.client_libraries.raw_records import batch, produce_request
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from pykraft.chaos.faults import FAULTS
 from pykraft.cli.main import main
 from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
-from tests.command import started
+from tests.support.command import started
 
 
 def test_the_help_has_every_fault(capsys):

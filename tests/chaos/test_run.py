@@ -19,7 +19,7 @@ from pykraft.testing.chaos.input_writer import InputWriter
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
-from tests.command import PYKRAFT
+from tests.support.command import PYKRAFT
 
 pytestmark = pytest.mark.integration
 CALM = Schedule("calm", "", 0.0, ())

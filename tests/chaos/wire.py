@@ -9,7 +9,7 @@ from pykraft.protocol.messages import fetch_request, metadata_request, offset_co
 from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
 from pykraft.transport import BlockingConnection
-from tests import waiting
+from tests.support import waiting
 
 TIMEOUT_S = 60
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}

@@ -11,8 +11,8 @@ from pykraft.cli import file_kinds, main
 from pykraft.cli.completion import load_all, subparsers
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import error_named
-from tests.command import DEADLINE_S, PYKRAFT
 from tests.log_tools.samples import DATA
+from tests.support.command import DEADLINE_S, PYKRAFT
 
 SAMPLES = DATA / "released/46ecef48"
 LOG = DATA / "incident/follower"

@@ -18,7 +18,7 @@ from pykraft.cli import main
 from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.log.common import log_path
 from tests.cli.bad_files import ACCEPTED, BAD_FILES, TOO_LARGE
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 ROOT = Path(__file__).parents[2]
 RELEASED = ROOT / "tests/data/released/9c3c5b1"

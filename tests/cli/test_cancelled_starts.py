@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.command import PYKRAFT
-from tests.waiting import until
+from tests.support.command import PYKRAFT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -8,9 +8,9 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from pykraft.testing import controller
-from tests.command import DEADLINE_S, PYKRAFT
 from tests.log_tools.samples import CONTROLLER_DATA
-from tests.waiting import until
+from tests.support.command import DEADLINE_S, PYKRAFT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -16,10 +16,10 @@ from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, R
 from pykraft.cli.main import main
 from pykraft.journal.file import read_journal
 from pykraft.testing.http.brokers import BROKERS
-from tests.clients.factories import Clients
-from tests.command import PYKRAFT, send, started
+from tests.client_libraries.factories import Clients
 from tests.log_tools.samples import CONTROLLER_DATA
-from tests.waiting import until
+from tests.support.command import PYKRAFT, send, started
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -11,8 +11,8 @@ from typing import Final
 
 import pytest
 
-from tests.command import PYKRAFT
 from tests.log_tools.samples import CONTROLLER_DATA
+from tests.support.command import PYKRAFT
 
 pytestmark = pytest.mark.integration
 

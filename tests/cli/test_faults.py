@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli import main
-from tests.command import started
+from tests.support.command import started
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ import pytest
 from pykraft.cli.log import edit
 from pykraft.cli.main import main
 from pykraft.testing import controller
-from tests.command import DEADLINE_S, PYKRAFT
 from tests.log_tools.logs import Log, topic
 from tests.log_tools.samples import CONTROLLER_DATA
+from tests.support.command import DEADLINE_S, PYKRAFT
 
 pytestmark = pytest.mark.integration
 

@@ -14,9 +14,9 @@ import pytest
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
-from tests.command import started
 from tests.log_tools.samples import DATA
-from tests.waiting import until
+from tests.support.command import started
+from tests.support.waiting import until
 
 TIMEOUT_S: Final = 30
 

@@ -15,7 +15,6 @@ from pykraft.cli.main import main
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED
-from tests.command import PYKRAFT
 from tests.log_tools.samples import (
     CONTROLLER_DATA,
     CONTROLLER_LOG,
@@ -25,6 +24,7 @@ from tests.log_tools.samples import (
     recorded,
     recorded_text,
 )
+from tests.support.command import PYKRAFT
 
 TIMEOUT_S = 60
 MIDWAY = "2026-11-21T09:57:55"

@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from pykraft.cli.main import main
 from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, batch_crc, iter_headers
 from tests.log_tools.samples import CONTROLLER_DATA, CONTROLLER_LOG, RELEASES, SEGMENT, recorded
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 EXAMPLES: Final = 2_000 if NIGHTLY else 40
 BATCHES_MAX: Final = 30

@@ -10,8 +10,8 @@ import pytest
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
-from tests.command import send, started
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
+from tests.support.command import send, started
 
 pytestmark = pytest.mark.integration
 

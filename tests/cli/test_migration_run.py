@@ -41,8 +41,8 @@ from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 from pykraft.zookeeper.znodes import BrokerRegistration, encode_broker_registration
-from tests import operating
 from tests.migration.migrating_controller import make
+from tests.support import operating
 
 PLAN: Final = """
 zookeeper = "zk:2181"

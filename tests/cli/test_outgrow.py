@@ -19,7 +19,7 @@ from pykraft.raft import voter_changes
 from pykraft.testing import Controller, controller, serve_controller, simulated_brokers
 from tests.security.sasl_listeners import ADMIN, sasl
 from tests.server.client import connected, register
-from tests.timeouts import ELECTION
+from tests.support.timeouts import ELECTION
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, **ELECTION}

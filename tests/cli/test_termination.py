@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.command import DEADLINE_S, PYKRAFT, send, started
-from tests.waiting import until
+from tests.support.command import DEADLINE_S, PYKRAFT, send, started
+from tests.support.waiting import until
 
 
 @pytest.mark.integration

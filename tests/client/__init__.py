@@ -1,1 +1,1 @@
-"""Tests of the clients."""
+"""Tests of pykraft.client, with which pykraft's own tools read a cluster."""

@@ -20,8 +20,8 @@ from pykraft.protocol.messages.alter_client_quotas_response import AlterClientQu
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
 from pykraft.transport import BlockingConnection, FrameError
-from tests import waiting
-from tests.command import PYKRAFT
+from tests.support import waiting
+from tests.support.command import PYKRAFT
 
 DEADLINE_S = 120.0
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.05)

@@ -15,7 +15,7 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.transport import BlockingConnection
-from tests.command import started
+from tests.support.command import started
 
 pytestmark = pytest.mark.integration
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.left_out import reason_in
+from tests.support.left_out import reason_in
 
 LEFT_OUT_LIST = Path("left_out.txt")
 LEFT_OUT_PREFIX = "left out for "

@@ -22,8 +22,8 @@ from tools.releases import RELEASES, since
 FROZEN = Path("tests/compatibility/frozen")
 LEFT_OUT = Path("tests/compatibility/left_out")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
-"""The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
-PLUGIN_FILES = "tests/compatibility/moved_names.py", "tests/compatibility/skip_listed.py", "tests/left_out.py"
+"""The directories in the last release's tests/ with unit tests of internal modules, or of the project's own tools."""
+PLUGIN_FILES = "tests/compatibility/moved_names.py", "tests/compatibility/skip_listed.py", "tests/support/left_out.py"
 """The pytest plugins, and the module that they import."""
 
 

@@ -1,4 +1,4 @@
-"""Parsing and editing properties files. tests/oracle/test_config.py compares both with Java."""
+"""Parsing and editing properties files. tests/with_kafka/oracle/test_config.py compares both with Java."""
 
 import codecs
 from random import Random

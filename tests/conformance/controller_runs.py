@@ -27,8 +27,8 @@ from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from tests.conformance.relay import keeps_open
-from tests.profile import NIGHTLY
-from tests.waiting import until
+from tests.support.profile import NIGHTLY
+from tests.support.waiting import until
 
 Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
 Versions: TypeAlias = Mapping[int, tuple[int, int]]

@@ -26,7 +26,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.server.proxy.relay import Route, run_proxy
-from tests.waiting import until
+from tests.support.waiting import until
 
 RESPONSE_TIMEOUT_S: Final = 2.0
 

@@ -15,7 +15,7 @@ from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import Selection, run
 from pykraft.protocol.api import ApiKey
 from tests.conformance.made_up import MUTANT
-from tests.waiting import async_until
+from tests.support.waiting import async_until
 
 SESSION_MS = 1000
 BROKERS = sum(map(len, SCENARIOS.values()))

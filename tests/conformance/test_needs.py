@@ -15,7 +15,7 @@ from pykraft.conformance.terminal import details
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from tests.conformance.controller_runs import CASES, RELEASE, declared_versions, releases, run_case, shared_controllers
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 ABOUT_THE_LIST = ("C-AV-01", "C-AV-06", "C-AV-07", "C-AV-08")
 """The cases that need nothing, and fail when APIs are missing."""

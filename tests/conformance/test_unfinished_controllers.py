@@ -28,7 +28,7 @@ from pykraft.protocol.api import ApiKey, api_name, response_class
 from pykraft.server.proxy.relay import Route, run_proxy
 from tests.conformance.controller_runs import CASES, NEEDS_REAL_REJECTION, RELEASE, SESSION_MS, listing, offering
 from tests.conformance.irregular_logs import without_offset_deltas
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 APIS = [api_name(key) for key in RELEASE.apis]
 FIRST_SCREEN_LINES = 24

@@ -17,7 +17,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.conformance.controller_runs import RELEASE, listing
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 FIRST_SCREEN_LINES = 24
 NO_OP = encode_record(NoOpRecord(), 0)

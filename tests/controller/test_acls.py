@@ -25,7 +25,7 @@ from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAcl
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from tests.controller.cluster import Cluster
-from tests.situations import reached
+from tests.support.situations import reached
 
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 NONE, BAD_REQUEST, SERVER_ERROR = ErrorCode.NONE, ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR

@@ -43,7 +43,7 @@ from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRe
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.protocol.uuids import ZERO_UUID
 from tests.controller.cluster import Cluster
-from tests.situations import reached
+from tests.support.situations import reached
 
 TOPIC, CLUSTER, USER = AclResourceType.TOPIC, AclResourceType.CLUSTER, AclResourceType.USER
 LITERAL, PREFIXED = PatternType.LITERAL, PatternType.PREFIXED

@@ -1,6 +1,6 @@
 """Eligible leader replicas (KIP-966): a partition's way down to nobody in sync and back, and the feature itself.
 
-The rules themselves are compared with Kafka's own in tests/oracle.
+The rules themselves are compared with Kafka's own in tests/with_kafka/oracle.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""A configuration that Kafka would reject gets a warning that names the setting. `tests/oracle` compares with Kafka."""
+"""A configuration that Kafka would reject gets a warning that names the setting.
+
+`tests/with_kafka/oracle` compares with Kafka.
+"""
 
 import pytest
 

@@ -52,7 +52,7 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from tests.controller.cluster import Cluster, directory_of
 from tests.image.contents import contents, recounted
 from tests.image.samples import sundry_records
-from tests.situations import reached
+from tests.support.situations import reached
 
 BROKERS = st.integers(1, 4)
 TOPICS = st.sampled_from(["a", "b", "c"])

@@ -13,7 +13,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.controller.placement import StripedReplicaPlacer, UsableBroker, usable_brokers
 from pykraft.protocol.errors import ErrorCode
 from tests.controller.cluster import Cluster
-from tests.situations import reached
+from tests.support.situations import reached
 
 
 def brokers(count: int, racks: int = 0, fenced: tuple[int, ...] = ()) -> list[UsableBroker]:

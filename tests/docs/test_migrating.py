@@ -1,4 +1,4 @@
-"""The examples of docs/migration.md work as printed. tests/kafka runs its commands on a real cluster."""
+"""The examples of docs/migration.md work as printed. tests/with_kafka/kafka runs its commands on a real cluster."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ from pykraft.cli import main
 from pykraft.cli.completion import subparsers
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
-from tests.command import started
+from tests.support.command import started
 
 ROOT: Final = Path(__file__).parents[2]
 DATA: Final = ROOT / "tests/data/log/controller-3.9.1"
@@ -62,7 +62,7 @@ FOREIGN_OPTIONS: Final = {
 }
 """Options of Kafka's tools and of tools/ that the pages name by themselves."""
 
-NOTES: Final = ("tests/*/README.md", "tests/migration/kip-866.md", "tools/benchmarks/README.md")
+NOTES: Final = ("tests/README.md", "tests/*/README.md", "tests/migration/kip-866.md", "tools/benchmarks/README.md")
 """The pages for contributors that lie beside what they describe."""
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")

@@ -15,8 +15,8 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import connect
-from tests.command import started
 from tests.security.certificates import HOST, key_file, trust_file
+from tests.support.command import started
 
 PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 

@@ -15,7 +15,7 @@ from pykraft.faults.rule import Rule
 from pykraft.lab.cluster import Node
 from pykraft.migration.states import MigrationDriverState
 from pykraft.testing import Controller
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 from tests.zookeeper.conftest import zookeeper_node as zookeeper_node
 
 from .migrating_cluster import disturbed_migrations, migrating_cluster

@@ -22,8 +22,8 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
-from tests.command import started
 from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
+from tests.support.command import started
 
 __all__ = ["c"]
 

@@ -21,7 +21,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.image.contents import contents, recounted
-from tests.situations import reached
+from tests.support.situations import reached
 
 TOPIC_ID = b"an id of a topic"
 TOPIC = encode_record(TopicRecord(name="t", topic_id=TOPIC_ID), 0)

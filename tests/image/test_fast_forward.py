@@ -19,8 +19,8 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.image.contents import contents
-from tests.profile import seeds
-from tests.situations import reached
+from tests.support.profile import seeds
+from tests.support.situations import reached
 
 A, B, C = (letter * 16 for letter in (b"a", b"b", b"c"))
 

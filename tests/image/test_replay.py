@@ -46,7 +46,7 @@ from pykraft.protocol.records.unregister_controller_record import UnregisterCont
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.image.contents import contents, recounted
 from tests.image.samples import sundry_records
-from tests.situations import reached
+from tests.support.situations import reached
 
 REAL_LOG = Path(__file__).parents[1] / "data/log/controller-3.9.1/__cluster_metadata-0/00000000000000000000.log"
 T1, T2 = bytes([1]) * 16, bytes([2]) * 16

@@ -30,7 +30,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.image.contents import contents
 from tests.image.samples import sundry_records
-from tests.situations import reached
+from tests.support.situations import reached
 
 KAFKAS_ORDER = [
     "FeatureLevelRecord",

@@ -21,7 +21,7 @@ from pykraft.server.node import Node
 from tests.server.client import connected, create, envelope, fetch, heartbeat, register, registration
 
 RECORDED: Final = Path(__file__).parents[1] / "data/journal/kafka-3.9.1.journal"
-"""A broker's life with Kafka's own controller; tests/kafka/test_record.py records one like it."""
+"""A broker's life with Kafka's own controller; tests/with_kafka/kafka/test_record.py records one like it."""
 
 
 async def lived(node: Node) -> Journal:

@@ -12,7 +12,7 @@ import pytest
 from pykraft.lab import guard, process, state
 from pykraft.lab.cluster import Lab, Node
 from pykraft.lab.process import Process
-from tests.waiting import until
+from tests.support.waiting import until
 
 SLEEP = ["sleep", "600"]
 DEADLINE_S = 20.0

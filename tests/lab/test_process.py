@@ -17,7 +17,7 @@ from pykraft.lab.errors import LabError
 from pykraft.lab.nodes import LOST_THREAD
 from pykraft.lab.ports import PORTS
 from pykraft.lab.process import EventProcess, JsonProcess, LogReader, Process
-from tests import waiting
+from tests.support import waiting
 
 DEADLINE_S = 20.0
 

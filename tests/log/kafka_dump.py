@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from pykraft.lab import jars
-from tests.jvm import quick_java
+from tests.support.jvm import quick_java
 
 TIMEOUT_S = 120
 

@@ -33,7 +33,7 @@ from pykraft.log.batch import (
 )
 from pykraft.log.errors import BatchTooLargeError, CorruptBatchError
 from tests.log.samples import CONTROLLER_DATA, CONTROLLER_LOG, TIMESTAMP_MS, batch
-from tests.situations import reached
+from tests.support.situations import reached
 
 # Written by a real 3.9.1 controller: node 1, epoch 1, metadata.version 21.
 LEADER_CHANGE = bytes.fromhex(

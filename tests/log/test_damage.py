@@ -16,7 +16,7 @@ from pykraft.log.checkpoint import read_checkpoint
 from pykraft.log.errors import CorruptLogError, LogStateError
 from pykraft.log.metadata_log import MetadataLog
 from tests.log.samples import CONTROLLER_LOG, NO_OP, batch, copy_of_controller_data, write_checkpoint
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 SAMPLES = 300
 

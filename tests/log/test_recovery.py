@@ -13,7 +13,7 @@ from pykraft.log.batch import BATCH_BYTES_MAX
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 from tests.log.samples import batch, write_checkpoint
-from tests.situations import reached
+from tests.support.situations import reached
 
 KEPT = batch(0, [b"first", b"second"]) + batch(2, [b"third"])
 LAST = batch(3, [b"fourth", b"fifth" * 20])

@@ -10,8 +10,8 @@ from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestD
 from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.transport import BlockingConnection
-from tests.clients.raw_records import batch, fetch_request, produce_request, values
-from tests.waiting import until
+from tests.client_libraries.raw_records import batch, fetch_request, produce_request, values
+from tests.support.waiting import until
 
 DEADLINE_S = 120
 STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quorum_fetch_timeout_ms": 3000}

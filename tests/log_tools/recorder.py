@@ -48,9 +48,9 @@ from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, Dele
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from tests.jvm import quick_java
-from tests.kafka.admin_sides import Connection
 from tests.log_tools.samples import DATA, SEGMENT
+from tests.support.jvm import quick_java
+from tests.with_kafka.kafka.admin_sides import Connection
 
 TOOL_TIMEOUT_S = 120
 NODE_ID = 3000

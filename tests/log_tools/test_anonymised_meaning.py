@@ -22,7 +22,7 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 LITERAL, PREFIXED = 3, 4
 NAMES = ["zzq", "zzq.", "zzq.zzq", "zzq.zzqq", "topic-1zzq", "prefix-1.zzq", "__zzq", "__tzzq", "__transaction_state"]

@@ -26,7 +26,7 @@ from pykraft.testing import quorum
 from tests.log_tools.logs import VERSIONS, Log, broker, change, config, objects, register, topic
 from tests.log_tools.plain_client import STEADY_QUORUM
 from tests.log_tools.samples import DATA, dump_text
-from tests.waiting import until
+from tests.support.waiting import until
 
 KAFKAS = DATA / "diagnosis"
 OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16

@@ -10,7 +10,7 @@ from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from tests.log_tools.fault_stories import BROKERS, FaultStory
 from tests.log_tools.logs import Log, broker, register, topic
 from tests.log_tools.samples import DATA
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 
 def found(path, **options):

@@ -16,7 +16,7 @@ from pykraft.log_tools.points import Window
 from pykraft.protocol.uuids import uuid_to_text
 from tests.log_tools.fault_stories import FaultStory
 from tests.log_tools.samples import DATA, dump_text
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 INCIDENT = DATA / "incident/follower"
 TYPES = "NO_OP", "PARTITION_CHANGE", "PARTITION_RECORD", "TOPIC", "REGISTER_BROKER", "REGISTRATION_CHANGE", "CONFIG"

@@ -13,9 +13,9 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from tests.command import PYKRAFT
 from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, topic, topic_id
 from tests.log_tools.samples import DATA, RELEASES, recorded
+from tests.support.command import PYKRAFT
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import shutil
 import pytest
 
 from pykraft.lab.process import EventProcess
-from tests.command import PYKRAFT
 from tests.log_tools.logs import INCIDENT, objects
+from tests.support.command import PYKRAFT
 
 STORY = json.loads((INCIDENT / "story.json").read_text())
 LOG = INCIDENT / "follower"

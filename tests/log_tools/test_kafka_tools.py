@@ -12,7 +12,6 @@ from pykraft.protocol.messages.kraft_version_record import KRaftVersionRecord
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 from pykraft.protocol.messages.voters_record import Endpoint, KRaftVersionFeature, Voter, VotersRecord
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from tests.kafka.own_process import NIGHTLY_ONLY
 from tests.log_tools.recorder import kafkas_text, record
 from tests.log_tools.samples import (
     CONTROLLER_LOG,
@@ -23,7 +22,8 @@ from tests.log_tools.samples import (
     leader_change,
     partitions_log,
 )
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
+from tests.with_kafka.kafka.own_process import NIGHTLY_ONLY
 
 pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
 

@@ -18,9 +18,9 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.testing.replay_handle import Replay, replay
-from tests.kafka.admin_sides import Connection
 from tests.log_tools.following import follow
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
+from tests.with_kafka.kafka.admin_sides import Connection
 
 pytestmark = [pytest.mark.kafka, pytest.mark.timeout(300)]
 

@@ -19,10 +19,10 @@ from pykraft.chaos.seeded import seeded_schedule
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.testing import cluster
-from tests.clients.raw_records import batch, produce_request
+from tests.client_libraries.raw_records import batch, produce_request
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
-from tests.profile import NIGHTLY, seeds
-from tests.waiting import until
+from tests.support.profile import NIGHTLY, seeds
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 SEEDS = seeds(1, nightly=25)

@@ -23,7 +23,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing import cluster, controller
 from tests.log_tools.disks import write_offsets, write_replica
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 SEEDS = seeds(2, nightly=25)
 SESSION_MS = 1000

@@ -1,4 +1,7 @@
-"""`pykraft log recover` on logs of Kafka's and pykraft's controllers. Kafka starts on its output in tests/kafka."""
+"""`pykraft log recover` on logs of Kafka's and pykraft's controllers.
+
+Kafka starts on its output in tests/with_kafka/kafka.
+"""
 
 import fcntl
 import shlex
@@ -24,8 +27,8 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.testing import controller
 from tests.client.live_readers import set_quota, until
-from tests.command import PYKRAFT
 from tests.log_tools.logs import INCIDENT, objects
+from tests.support.command import PYKRAFT
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 NODE_IDS = {"behind": 3000, "leader": 3001, "successor": 11}

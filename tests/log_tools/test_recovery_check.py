@@ -13,7 +13,7 @@ from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from tests.log_tools.disks import FUTURE, STRAY
 from tests.log_tools.logs import change, config, topic, topic_id
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 BROKERS = 1, 2, 3
 END = 12

@@ -55,12 +55,12 @@ from tests.log_tools.model_disks import (
     timestamp_of,
 )
 from tests.log_tools.recovery_operator import host_commands, in_shell, log_command
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 BROKERS = 1, 2, 3, 4
 UNCLEAN = "unclean.leader.election.enable"
 WITHOUT_EFFECT = "Stop all", "Never start", "Copy ", "For more contr", "Set the configs", "Some brokers were not"
-"""The steps about files and settings, which tests/kafka follows."""
+"""The steps about files and settings, which tests/with_kafka/kafka follows."""
 
 
 class RefusedByTheCheckError(AssertionError):

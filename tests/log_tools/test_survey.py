@@ -19,10 +19,10 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log_tools.recovery.segment_reader import read_segment
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
-from tests.command import PYKRAFT
 from tests.log_tools.disks import write_replica, write_segment
 from tests.log_tools.logs import Log, topic, topic_id
 from tests.log_tools.recovery_operator import log_command, output_of
+from tests.support.command import PYKRAFT
 
 
 @pytest.fixture

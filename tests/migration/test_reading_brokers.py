@@ -8,7 +8,7 @@ import trio.testing
 
 from pykraft.migration import merged_changes
 from tests.migration.readers.story import Story
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from tests.migration.procedures.generator import OTHER_CLUSTER_ID, config, draw_
 from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS
 from tests.migration.procedures.mistakes import FORGET, MIGRATE, RELEASE, START, STOP, short_story
 from tests.migration.procedures.verdicts import judge
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 pytestmark = pytest.mark.integration
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pykraft.image.metadata_image import MetadataImage
-from tests.situations import reached
+from tests.support.situations import reached
 
 from .random_changes import random_change
 from .zk_sides import WRITER, Sides

@@ -1,6 +1,7 @@
 """Seeded blueprints of running ZooKeeper-mode clusters, and what Kafka does with each in a migration.
 
-`test_blueprints.py` gives them to the checks of a dry run, and `tests/kafka/test_generated_migrations.py` builds them
+`test_blueprints.py` gives them to the checks of a dry run.
+`tests/with_kafka/kafka/test_generated_migrations.py` builds them
 from real Kafka. Nothing here comes from pykraft's tables: `hazards` and `session_ms` are the expected results.
 """
 

@@ -29,7 +29,7 @@ from tests.migration_tools.blueprints import (
     Places,
     generate,
 )
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 SEEDS = seeds(100, nightly=3_000)
 LISTENERS = ("CLIENTS", "INTERNAL", "APPS")

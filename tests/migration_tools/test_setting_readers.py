@@ -1,4 +1,4 @@
-"""The table of who reads each setting. tests/oracle compares its keys with Kafka's own."""
+"""The table of who reads each setting. tests/with_kafka/oracle compares its keys with Kafka's own."""
 
 from __future__ import annotations
 

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 
 from pykraft.cli import protocol
 from pykraft.cli.main import main
-from tests.command import PYKRAFT
-from tests.profile import NIGHTLY
+from tests.support.command import PYKRAFT
+from tests.support.profile import NIGHTLY
 
 WIRE = Path(__file__).parent.parent / "data" / "wire" / "zk-broker-3.9.1.jsonl"
 

@@ -20,7 +20,7 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.partition_record import PartitionRecord
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 
 from .values import every_class, message_value
 

@@ -11,7 +11,7 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
 from pykraft.testing import controller, simulated_brokers
 from pykraft.transport import BlockingConnection
-from tests.command import PYKRAFT
+from tests.support.command import PYKRAFT
 
 API_VERSIONS = bytes.fromhex("0012000000000005ffff")
 

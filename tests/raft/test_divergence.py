@@ -15,7 +15,7 @@ from pykraft.raft.divergence import (
     validate_offset_and_epoch,
 )
 from tests.raft.quorum_samples import FactLog
-from tests.situations import reached
+from tests.support.situations import reached
 
 # Offsets 0-2 are of epoch 1, 3-6 of epoch 3, 7-9 of epoch 5.
 WHOLE = FactLog([1] * 3 + [3] * 4 + [5] * 3)

@@ -26,7 +26,7 @@ from pykraft.raft.events import (
 )
 from pykraft.raft.roles import Role
 from tests.raft.quorum_samples import NODE, FactLog, begin, end, fetch, node, received, vote
-from tests.situations import reached
+from tests.support.situations import reached
 
 REPLICAS = st.sampled_from([-1, 1, 2, NODE])
 OTHERS = st.sampled_from([-1, 1, 7, NODE])

@@ -7,8 +7,8 @@ from typing import NamedTuple
 from pykraft.config.properties import properties_text
 from pykraft.lab.process import EventProcess
 from pykraft.security.login_contexts import PLAIN_MODULE
-from tests.command import PYKRAFT
 from tests.security.certificates import KEY_PASSWORD, STORE_PASSWORD, STORES
+from tests.support.command import PYKRAFT
 
 PROVIDER = "org.apache.kafka.common.config.provider"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

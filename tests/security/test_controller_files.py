@@ -1,4 +1,4 @@
-"""The controller files of common distributions start unchanged. tests/kafka adds a real broker."""
+"""The controller files of common distributions start unchanged. tests/with_kafka/kafka adds a real broker."""
 
 import pytest
 

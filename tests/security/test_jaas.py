@@ -1,4 +1,7 @@
-"""JAAS lines and files, and which of them a listener or client uses. tests/oracle compares the parser with Java's."""
+"""JAAS lines and files, and which of them a listener or client uses.
+
+tests/with_kafka/oracle compares the parser with Java's.
+"""
 
 from contextlib import suppress
 

@@ -1,4 +1,4 @@
-"""The Kerberos client against a real KDC. tests/kafka/test_kerberos.py has real servers."""
+"""The Kerberos client against a real KDC. tests/with_kafka/kafka/test_kerberos.py has real servers."""
 
 import os
 import socket
@@ -13,7 +13,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.security.login_contexts import KERBEROS_MODULE
 from pykraft.security.settings import KRB5_FILE, HandshakeError
 from tests.security.kdc import PROGRAMS, REALM, krb5_text, needs_kdc, running_kdc, with_keytab
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, needs_kdc]
 

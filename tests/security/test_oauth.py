@@ -71,7 +71,7 @@ async def test_keys_that_cannot_be_read_change_nothing(
 
 @pytest.mark.integration
 def test_tokens_are_validated_as_in_kafka(tmp_path):
-    """tests/oracle/test_security.py holds Kafka to the same cases."""
+    """tests/with_kafka/oracle/test_security.py holds Kafka to the same cases."""
     for name, settings, keys, text, principal in bearer_cases.cases():
         assert principal_of(bearer_cases.listener_settings(tmp_path, settings, keys), text) == principal, name
 

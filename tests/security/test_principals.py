@@ -1,4 +1,4 @@
-"""Mapping rules are Java's regular expressions. tests/oracle compares generated ones with Java's engine."""
+"""Mapping rules are Java's regular expressions. tests/with_kafka/oracle compares generated ones with Java's engine."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""SCRAM as Kafka has it. tests/oracle/test_security.py runs Kafka's classes against the same cases."""
+"""SCRAM as Kafka has it. tests/with_kafka/oracle/test_security.py runs Kafka's classes against the same cases."""
 
 import pytest
 

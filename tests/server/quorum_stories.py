@@ -49,7 +49,7 @@ from pykraft.testing.start import node_of
 from pykraft.transport import KafkaRequest
 from pykraft.zookeeper.gated_port import ZooKeeperReads
 from tests.image.contents import contents
-from tests.situations import reached
+from tests.support.situations import reached
 
 HOST = "127.0.0.1"
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"

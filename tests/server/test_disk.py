@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.log.metadata_log import MetadataLog
-from tests.command import PYKRAFT, started
+from tests.support.command import PYKRAFT, started
 
 FILE_BYTES_MAX = 16_384
 DEADLINE_S = 30

@@ -16,7 +16,7 @@ import pytest
 from pykraft.log_tools.changes import Change
 from pykraft.server import events
 from pykraft.server.events import EventWriter, LogHandler
-from tests.waiting import until
+from tests.support.waiting import until
 
 ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
 """Where else it listens."""

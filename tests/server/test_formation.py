@@ -24,7 +24,7 @@ from pykraft.server.settings import NodeSettings, parse_initial_controllers
 from pykraft.server.storage import StorageError
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.server.client import connected, register
-from tests.waiting import async_until
+from tests.support.waiting import async_until
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S = 30

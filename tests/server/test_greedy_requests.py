@@ -32,7 +32,7 @@ from pykraft.server.handlers.alter_client_quotas import HOST_NAMES_MAX
 from pykraft.server.node import Node
 from pykraft.server.unsent import RECORDS_BYTES_MAX, UNSENT_BYTES_MAX
 from tests.server.client import connected, fetch, header, register
-from tests.waiting import until
+from tests.support.waiting import until
 
 UNREAD = 60
 

@@ -45,7 +45,7 @@ from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.storage import StorageError
 from pykraft.testing import serve_controller
 from tests.server.client import connected, create, fetch, header, heartbeat, register, registration
-from tests.timeouts import LONG_MS
+from tests.support.timeouts import LONG_MS
 
 KAFKAS_DIRECTORY = Path(__file__).parent.parent / "data" / "log" / "controller-3.9.1"
 HELLO = ApiVersionsRequestData(client_software_name="a", client_software_version="1")

@@ -24,8 +24,8 @@ from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRe
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.server.image_loader import replay
 from pykraft.server.node import Node
-from tests.command import DEADLINE_S, PYKRAFT, Running, started
 from tests.server.client import Client, connected, fetch, registration
+from tests.support.command import DEADLINE_S, PYKRAFT, Running, started
 
 LISTEN = ("--listen", "127.0.0.1:0")
 DESCRIPTORS_MAX = 160

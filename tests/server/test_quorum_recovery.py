@@ -12,9 +12,9 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.states import LeaderState
 from pykraft.server.migration import runner
 from pykraft.server.writer import Writer
-from tests.profile import NIGHTLY, seeds
 from tests.server.quorum_stories import NoCommitError, WrongImageError, play
-from tests.waiting import until
+from tests.support.profile import NIGHTLY, seeds
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

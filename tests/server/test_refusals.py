@@ -21,7 +21,7 @@ from pykraft.server.refusals import REGISTRATION_MS_MAX, REPEAT_MS, Refusals
 from pykraft.testing import ControllerError, serve_controller
 from pykraft.transport import KafkaRequest
 from tests.server.client import DEADLINE_S, connected, fetch, header, registration
-from tests.waiting import until
+from tests.support.waiting import until
 
 NODE_ID = 1
 

@@ -21,7 +21,7 @@ from pykraft.server.migration.encoded_topics import TopicEncoder
 from pykraft.server.replay.server import RecordedMetadata
 from tests.migration.zk_sides import topic, topic_id
 from tests.server.channels import is_sending
-from tests.waiting import async_until
+from tests.support.waiting import async_until
 
 BROKERS = 20
 VERSIONS = {ApiKey.LEADER_AND_ISR: 7, ApiKey.UPDATE_METADATA: 8}

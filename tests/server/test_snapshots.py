@@ -36,7 +36,7 @@ from pykraft.server.snapshots import Snapshots
 from pykraft.testing import serve_controller
 from tests.server.client import Client, connected, fetch, register
 from tests.server.writer_harness import Harness, config, configs, with_image, writes
-from tests.waiting import async_until
+from tests.support.waiting import async_until
 
 BYTES_KEY = "metadata_log_max_record_bytes_between_snapshots"
 INTERVAL_KEY = "metadata_log_max_snapshot_interval_ms"

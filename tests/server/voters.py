@@ -12,8 +12,8 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.server.node import Node
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.testing import serve_controller
-from tests.timeouts import FAILOVER
-from tests.waiting import async_until
+from tests.support.timeouts import FAILOVER
+from tests.support.waiting import async_until
 
 CLUSTER: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S: Final = 20

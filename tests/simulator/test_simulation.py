@@ -6,11 +6,11 @@ import pytest
 
 from pykraft.simulator.seeds import SCENARIOS, play, simulation
 from pykraft.simulator.trace import lines
-from tests.profile import NIGHTLY, seeds
 from tests.simulator import migration_mutants as migration_mutants  # adds its own
 from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
+from tests.support.profile import NIGHTLY, seeds
 
 CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 40, "backups": 10}
 SEARCHED_SEEDS = 300

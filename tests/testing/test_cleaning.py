@@ -17,9 +17,9 @@ from pykraft.protocol.messages.init_producer_id_request import InitProducerIdReq
 from pykraft.protocol.messages.list_transactions_request import ListTransactionsRequestData
 from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData
 from pykraft.testing import async_cluster, cluster
-from tests.clients.outcomes import eventually
-from tests.clients.raw_records import batch, keyed_batch, produce
-from tests.clients.targets import Target
+from tests.client_libraries.outcomes import eventually
+from tests.client_libraries.raw_records import batch, keyed_batch, produce
+from tests.client_libraries.targets import Target
 
 pytestmark = pytest.mark.integration
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000

@@ -19,8 +19,8 @@ from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.testing import async_cluster, cluster, simulated_brokers
 from pykraft.testing.cluster_layout import BROKERS_MAX, CONTROLLERS_MAX, broker_places
 from pykraft.transport import BlockingConnection
-from tests.clients.factories import Clients
-from tests.waiting import until
+from tests.client_libraries.factories import Clients
+from tests.support.waiting import until
 
 WAIT_S = 60
 slow = pytest.mark.integration

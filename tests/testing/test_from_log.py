@@ -25,7 +25,7 @@ from pykraft.protocol.records.register_broker_record import BrokerFeature, Regis
 from pykraft.testing import cluster, controller, simulated_brokers
 from pykraft.testing.from_log.shape import Shape
 from pykraft.transport import BlockingConnection
-from tests.clients.factories import Clients
+from tests.client_libraries.factories import Clients
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, kafka_logs
 
 pytestmark = pytest.mark.integration

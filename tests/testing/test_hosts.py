@@ -20,7 +20,7 @@ from pykraft.common.ports import HeldPort
 from pykraft.journal.file import JournalFile
 from pykraft.log.files import DirectoryLock
 from pykraft.testing import WaitTimeoutError, cluster
-from tests.clients.factories import Clients
+from tests.client_libraries.factories import Clients
 
 pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")]
 

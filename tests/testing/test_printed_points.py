@@ -15,11 +15,11 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.testing import cluster, replay
 from pykraft.testing.from_log.source import recorded_image
-from tests.command import started
 from tests.log_tools.following import metadata_at
 from tests.log_tools.logs import Log, change, objects, topic
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
-from tests.profile import NIGHTLY, chosen, seeds
+from tests.support.command import started
+from tests.support.profile import NIGHTLY, chosen, seeds
 
 pytestmark = pytest.mark.integration
 

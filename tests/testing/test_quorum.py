@@ -15,7 +15,7 @@ from pykraft.client.quorum import NodeRequestError, call_election
 from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.testing import Quorum
 from pykraft.testing.quorum_handle import HOST, QUICK, free_ports
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.mark.integration

@@ -12,10 +12,10 @@ from confluent_kafka.admin import ConfigResource
 
 from pykraft.testing import ControllerError, FaultError, RejectedError, WaitTimeoutError, async_cluster, cluster
 from pykraft.testing.records import partition_of
-from tests.clients.factories import Clients
+from tests.client_libraries.factories import Clients
 from tests.log_tools.samples import DATA
-from tests.profile import seeds
-from tests.waiting import until
+from tests.support.profile import seeds
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -21,10 +21,10 @@ from pykraft.server.replay import followers
 from pykraft.server.replay.followers import SILENCE_S, Followers
 from pykraft.testing import FaultError, WaitTimeoutError, kafka_cluster, real_kafka, replay, simulated_brokers
 from pykraft.transport import BlockingConnection
-from tests.command import started
 from tests.log_tools.following import WAIT_S, voter_sets
 from tests.log_tools.logs import Log
 from tests.log_tools.samples import DATA
+from tests.support.command import started
 
 pytestmark = pytest.mark.integration
 

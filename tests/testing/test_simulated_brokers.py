@@ -11,7 +11,7 @@ from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
-from tests import waiting
+from tests.support import waiting
 
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 

@@ -19,7 +19,7 @@ from pykraft.cli.main import main, parse
 from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
 from pykraft.server.container import environment, volumes
-from tests.command import started
+from tests.support.command import started
 
 pytestmark = pytest.mark.integration
 

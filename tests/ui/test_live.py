@@ -19,9 +19,9 @@ from pykraft.testing import Quorum
 from pykraft.ui import beside
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.live import LivePages
-from tests.command import started
+from tests.support.command import started
+from tests.support.waiting import until
 from tests.ui.conftest import Open
-from tests.waiting import until
 
 
 @pytest.mark.integration

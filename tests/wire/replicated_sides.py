@@ -12,7 +12,7 @@ from pykraft.broker.broker import running
 from pykraft.broker.storage.record_batch import encode_batch
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
-from tests.waiting import until
+from tests.support.waiting import until
 from tests.wire.sides import DEADLINE_S, UNUSED_GROUPS, Side, kafka_cluster, message, pykraft_cluster
 
 K = ApiKey

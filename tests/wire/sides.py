@@ -17,7 +17,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_response
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
-from tests.waiting import until
+from tests.support.waiting import until
 
 CLUSTER_ID = "d2lyZS1jbHVzdGVyLWlkcw"
 CONTROLLER_ID = 3000

@@ -26,7 +26,7 @@ from pykraft.zookeeper.port import (
     Stat,
     request_bytes,
 )
-from tests.situations import reached
+from tests.support.situations import reached
 
 NO_CHROOT = jute.Chroot("")
 STAT = Stat(czxid=1, mzxid=2, mtime_ms=4, version=5, acl_version=7, ephemeral_owner=8, num_children=10)

@@ -18,7 +18,7 @@ from pykraft.controller.releases import Release
 TABLE: Final = Path(__file__).with_suffix(".tsv")
 """A line has `broker` or `topic`, the config's name, its type, its default after `=`, its validator, a broker config's
 update mode or a topic config's synonyms, whether it is internal, and the releases that define it so.
-`python -m tests.oracle.broker_configs` writes the file."""
+`python -m tests.with_kafka.oracle.broker_configs` writes the file."""
 
 
 class UpdateMode(Enum):

@@ -19,7 +19,7 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
    it is sent once more, as INCREMENTAL.
 
 With `like_kafka` nothing is remembered (2) or added (5), no repetition waits (6) and 7 has no exception.
-`tests/oracle/test_broker_requests.py` sends the requests of generated stories to Kafka's own broker code.
+`tests/with_kafka/oracle/test_broker_requests.py` sends the requests of generated stories to Kafka's own broker code.
 """
 
 from __future__ import annotations

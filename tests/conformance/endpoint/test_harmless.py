@@ -16,9 +16,9 @@ from pykraft.conformance.endpoint.discovery import discover, new_prefix
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.testing import cluster
-from tests.command import PYKRAFT
-from tests.profile import NIGHTLY
-from tests.waiting import until
+from tests.support.command import PYKRAFT
+from tests.support.profile import NIGHTLY
+from tests.support.waiting import until
 from tests.wire.sides import DEADLINE_S, Side
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]

@@ -14,7 +14,7 @@ from tests.conformance.endpoint.broken_targets import Draw, verdict, verdicts
 from tests.conformance.endpoint.proxy import Call, Fault, proxied
 from tests.conformance.endpoint.real_clients import Use
 from tests.conformance.endpoint.runs import SHORT, run
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 LEFT_OUT = {"GetTelemetrySubscriptions", "PushTelemetry"}
 """Clients use these only if a broker has a plug-in for their metrics. The manual lists them."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import unquote_plus
 
-from tests.oracle.unusual_metadata import MECHANISMS, escaped
+from tests.with_kafka.oracle.unusual_metadata import MECHANISMS, escaped
 
 CONFIG_CHANGES = "/config/changes"
 ACL_STORES = {"/kafka-acl-changes": "/kafka-acl", "/kafka-acl-extended-changes": "/kafka-acl-extended/prefixed"}

@@ -10,7 +10,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from tests.migration import small_tree
 from tests.migration.zk_sides import BROKER, TOPIC, acl, config, quota
-from tests.oracle.unusual_metadata import ELEMENTS, MECHANISMS, RESOURCE_TYPES, escaped
+from tests.with_kafka.oracle.unusual_metadata import ELEMENTS, MECHANISMS, RESOURCE_TYPES, escaped
 
 from .broker import CONFIG_CHANGES
 

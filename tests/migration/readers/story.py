@@ -14,8 +14,8 @@ from pykraft.zookeeper.errors import ConnectionLossError, RequestTooLargeError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort
 from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES, Create, Delete, SetData, failed_index, largest_path
 from tests.migration.migrating_controller import DUAL_WRITE, Log, make, migrating_controller
-from tests.oracle.unusual_metadata import escaped
-from tests.situations import reached
+from tests.support.situations import reached
+from tests.with_kafka.oracle.unusual_metadata import escaped
 
 from .broker import CONFIG_CHANGES, Broker, steps
 from .metadata import FOREIGN_CHILD, Metadata, values_of_log

@@ -22,7 +22,7 @@ from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, write_pla
 from pykraft.migration_tools.orchestrator.plan import PlanError, read_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.zookeeper.znodes import BrokerRegistration
-from tests.profile import seeds
+from tests.support.profile import seeds
 
 SEEDS = seeds(44, nightly=2_000)
 CLUSTER_ID, CONTROLLER = "-9PC9aZTaKjyjLnbX3gmAA", 3000

@@ -14,7 +14,7 @@ from pykraft.testing.migration.handle import LINES_SHOWN_MAX, stages_of
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import encode_config
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
-from tests.command import send, started
+from tests.support.command import send, started
 
 TIMEOUT_S = 60
 

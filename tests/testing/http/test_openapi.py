@@ -17,7 +17,7 @@ from pykraft.testing.http.openapi import document
 from pykraft.testing.http.rules import RULES
 from pykraft.testing.http.serve import all_tables
 from pykraft.testing.quorum_handle import Quorum
-from tests.profile import NIGHTLY
+from tests.support.profile import NIGHTLY
 from tests.testing.http.process import remote
 
 ROUTES = [route for table in all_tables() for route in table]

@@ -9,7 +9,7 @@ from http.client import HTTPException
 
 import pytest
 
-from tests.command import PYKRAFT
+from tests.support.command import PYKRAFT
 from tests.testing.http.process import TIMEOUT_S, remote
 
 pytestmark = pytest.mark.integration

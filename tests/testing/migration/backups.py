@@ -3,8 +3,8 @@
 import json
 import shutil
 
+from tests.support.waiting import until
 from tests.testing.migration.twins import TIMEOUT_S
-from tests.waiting import until
 
 
 def create_and_store_topic(m, name):

@@ -12,9 +12,9 @@ from confluent_kafka import Producer
 
 from pykraft.errors import PykraftError
 from pykraft.testing import FaultError
+from tests.support.waiting import until
 from tests.testing.migration import twins
 from tests.testing.migration.twins import TIMEOUT_S
-from tests.waiting import until
 
 IN_VAIN_S = 3
 """How long a procedure watches for something that must not happen."""

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from pykraft.migration.propagator import RequestType, is_deletion
-from tests import waiting
+from tests.support import waiting
 
 TIMEOUT_S = 60
 until = partial(waiting.until, deadline_s=TIMEOUT_S)

@@ -1,4 +1,7 @@
-"""The fixture `kafka_migration` with simulated brokers; tests/kafka/test_migration_fixture.py has real ones."""
+"""The fixture `kafka_migration` with simulated brokers.
+
+tests/with_kafka/kafka/test_migration_fixture.py has real ones.
+"""
 
 import pytest
 import trio
@@ -18,7 +21,7 @@ from pykraft.testing.controller_handle import Controller
 from pykraft.testing.start import node_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from tests.waiting import until
+from tests.support.waiting import until
 
 simulated = pytest.mark.kafka_migration.with_args(simulated=True, topics={"orders": 3})
 

@@ -1,6 +1,6 @@
 """With `like_kafka` a cluster has the problems of Kafka's controller. Without it, the test is told of each.
 
-tests/kafka/test_known_problems.py has the same steps under Kafka's controller.
+tests/with_kafka/kafka/test_known_problems.py has the same steps under Kafka's controller.
 """
 
 import subprocess
@@ -20,7 +20,7 @@ from pykraft.testing.handle import group_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
-from tests.profile import chosen
+from tests.support.profile import chosen
 from tests.testing.migration import twins
 from tests.testing.migration.twins import TIMEOUT_S, reaches, told
 

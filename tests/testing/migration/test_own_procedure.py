@@ -1,4 +1,7 @@
-"""A test's own procedure, with simulated brokers. tests/kafka/test_migration_fixture.py has the other two ways."""
+"""A test's own procedure, with simulated brokers.
+
+tests/with_kafka/kafka/test_migration_fixture.py has the other two ways.
+"""
 
 from functools import partial
 

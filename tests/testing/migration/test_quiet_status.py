@@ -19,7 +19,7 @@ from pykraft.raft.requests import end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration.procedures.hidden_faults import as_kafka_writes
-from tests.waiting import until
+from tests.support.waiting import until
 from tools.surface.samples import send_request
 
 pytestmark = pytest.mark.integration

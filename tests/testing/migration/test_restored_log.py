@@ -12,6 +12,7 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration import claim_record, refused_logs
 from tests.log_tools.disks import write_replica
 from tests.log_tools.recovery_operator import output_of
+from tests.support.waiting import until
 from tests.testing.migration.backups import (
     accept_the_loss,
     copy_directories,
@@ -23,7 +24,6 @@ from tests.testing.migration.backups import (
     start_and_see_the_refusal,
 )
 from tests.testing.migration.twins import TIMEOUT_S
-from tests.waiting import until
 
 FREQUENT_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 

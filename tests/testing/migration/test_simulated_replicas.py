@@ -1,4 +1,7 @@
-"""Simulated brokers act on the requests that they receive. tests/kafka/test_twin_brokers.py has real ones too."""
+"""Simulated brokers act on the requests that they receive.
+
+tests/with_kafka/kafka/test_twin_brokers.py has real ones too.
+"""
 
 import pytest
 

@@ -13,7 +13,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.transport import BlockingConnection
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

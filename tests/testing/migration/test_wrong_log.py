@@ -17,6 +17,7 @@ from pykraft.migration_tools.status import has_older_log
 from pykraft.migration_tools.status_facts import status_facts
 from pykraft.testing import WaitTimeoutError
 from pykraft.zookeeper.errors import ConnectTimeoutError
+from tests.support.waiting import until
 from tests.testing.migration.backups import (
     copy_directories,
     create_and_store_topic,
@@ -26,7 +27,6 @@ from tests.testing.migration.backups import (
     start_and_see_the_refusal,
 )
 from tests.testing.migration.twins import TIMEOUT_S
-from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})]
 OTHER_ID = "QW5vdGhlckNsdXN0ZXJJZA"

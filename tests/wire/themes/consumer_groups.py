@@ -18,7 +18,7 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 from pykraft.protocol.messages import consumer_protocol_assignment as assigned
 from pykraft.protocol.messages import consumer_protocol_subscription as subscribed
-from tests.waiting import until
+from tests.support.waiting import until
 from tests.wire.comparison import Replay
 from tests.wire.episodes import Recorder
 from tests.wire.requests import TIMEOUT_MS
@@ -330,7 +330,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
 
 class ConsumerGroupReplay(Replay):
     """Which of several equally good assignments Kafka takes depends on the hashes of random ids. So pykraft gets
-    Kafka's assignment if its own is as even. tests/oracle/test_consumer_groups.py compares them exactly."""
+    Kafka's assignment if its own is as even. tests/with_kafka/oracle/test_consumer_groups.py compares them exactly."""
 
     change_state = Replay.change_state | {K.CONSUMER_GROUP_HEARTBEAT}
 

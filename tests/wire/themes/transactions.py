@@ -14,7 +14,7 @@ from pykraft.conformance.endpoint.generator.episodes import STATE
 from pykraft.conformance.endpoint.generator.transactions import READS
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import error_name
-from tests.waiting import until
+from tests.support.waiting import until
 from tests.wire.comparison import CHANGE_STATE, Replay
 from tests.wire.episodes import Recorder
 from tests.wire.requests import TIMEOUT_MS

@@ -1,0 +1,45 @@
+"""The outcome of a client's call as an error code, and waiting for what a call has changed."""
+
+from pykraft.protocol.errors import ErrorCode
+from tests.client_libraries.targets import DEADLINE_S, POLL_S
+from tests.support.waiting import until
+
+CLIENTS = ("confluent", "kafka_python", "aiokafka")
+
+
+def error_of(call):
+    """Call a function, and return the Kafka error that its client raises, or NONE."""
+    import aiokafka.errors
+    import confluent_kafka
+    import kafka.errors
+
+    try:
+        call()
+    except confluent_kafka.KafkaException as error:
+        return ErrorCode(error.args[0].code())
+    except (kafka.errors.BrokerResponseError, aiokafka.errors.BrokerResponseError) as error:
+        return ErrorCode(error.errno)
+    return ErrorCode.NONE
+
+
+def only(futures):
+    """Return the result of the one future in a dictionary of confluent-kafka."""
+    (future,) = futures.values()
+    return future.result(DEADLINE_S)
+
+
+def eventually(read, expected):
+    """Wait until `read()` returns `expected`."""
+    seen = [None]
+
+    def is_met():
+        seen[0] = read()
+        return seen[0] == expected
+
+    until(is_met, repr(expected), lambda: f"last {seen[0]!r}", deadline_s=DEADLINE_S, poll_s=POLL_S)
+
+
+def settle(target):
+    """Wait until all brokers have applied the changes so far: a broker that shows two later topics has."""
+    for _ in range(2):
+        target.create_topic(replicas=1)

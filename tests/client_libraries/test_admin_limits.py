@@ -1,0 +1,122 @@
+"""Where pykraft's brokers differ from Kafka 3.9 on purpose, and what the releases after it add."""
+
+import pytest
+
+from pykraft.broker import metadata_barrier, topic_creation
+from pykraft.protocol.errors import ErrorCode as E
+from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
+from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRequestData
+from pykraft.protocol.messages.describe_groups_request import DescribeGroupsRequestData
+from pykraft.protocol.messages.find_coordinator_request import FindCoordinatorRequestData
+from pykraft.protocol.messages.list_client_metrics_resources_request import ListClientMetricsResourcesRequestData
+from pykraft.protocol.messages.offset_commit_request import (
+    OffsetCommitRequestData,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData, OffsetFetchRequestGroup
+from pykraft.protocol.messages.produce_request import ProduceRequestData
+from pykraft.transport import FrameError
+from tests.client_libraries.members import RawGroup
+from tests.client_libraries.outcomes import eventually
+from tests.client_libraries.targets import DEADLINE_S
+
+pytestmark = pytest.mark.pykraft_only
+
+
+def own_cluster(**settings):
+    """Mark a case that gets a new cluster, in which no session ends and no follower leaves an ISR."""
+    mark = pytest.mark.cluster(broker_session_timeout_ms=600_000, replica_lag_time_max_ms=600_000, **settings)
+    return lambda case: pytest.mark.faults(mark(case))
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    """Brokers that wait for as long as a loaded machine needs."""
+    monkeypatch.setattr(metadata_barrier, "BARRIER_WAIT_S", DEADLINE_S)
+    monkeypatch.setattr(topic_creation, "CREATION_WAIT_S", DEADLINE_S)
+
+
+@own_cluster()
+@pytest.mark.usefixtures("patient")
+def test_all_brokers_have_a_change_when_it_is_acknowledged(target, name):
+    target.handle.leader.on("Fetch", client_id="raft-client-3", delay_s=0.2)
+    for topic in (f"{name}a", f"{name}b"):
+        target.send(1, CreateTopicsRequestData([CreatableTopic(topic, 1, 1)], 30_000), 7)
+        assert target.partition(topic, via=3) is not None
+
+
+@own_cluster()
+@pytest.mark.usefixtures("patient")
+def test_the_first_request_finds_a_coordinator_and_a_cut_off_broker_delays_nothing(target, name):
+    assert target.send(1, FindCoordinatorRequestData(key=name), 3).node_id in target.broker_ids
+    target.broker(3).cut_off()
+    assert not target.send(1, CreateTopicsRequestData([CreatableTopic(name, 1, 1)], 30_000), 7).topics[0].error_code
+    assert target.partition(name, via=3) is None
+
+
+@own_cluster(offsets_topic_replication_factor=4)
+@pytest.mark.usefixtures("patient")
+def test_the_log_says_once_why_there_is_no_coordinator(target, caplog):
+    for _ in range(2):
+        assert target.send(1, FindCoordinatorRequestData(key="g"), 3).error_code == E.COORDINATOR_NOT_AVAILABLE
+    (message,) = (each for each in caplog.messages if "Auto topic creation failed for '__consumer_offsets'" in each)
+    assert "replication factor of 4" in message
+
+
+@own_cluster(offsets_commit_timeout_ms=100)
+def test_kafka_3_forgets_a_commit_that_has_timed_out(target, name):
+    topic, group = target.create_topic(), RawGroup(target, name)
+    follower = target.broker(next(each for each in target.broker_ids if each != group.coordinator))
+    follower.pause_replication()
+    assert (group.commit(topic, 1), group.offsets()) == (E.REQUEST_TIMED_OUT, {})
+    follower.resume_replication()
+    other = target.create_topic()
+    eventually(lambda: group.commit(other, 2), E.NONE)
+    assert group.offsets() == {(other, 0): 2}
+
+
+def test_the_new_group_protocols_fail_at_once(target, clients, name, caplog):
+    from confluent_kafka import KafkaException, ShareConsumer
+
+    topic, consumer = target.create_topic(), clients.confluent_consumer({"group.protocol": "consumer"})
+    consumer.subscribe([topic])
+    assert "API version not supported" in consumer.poll(DEADLINE_S).error().str()
+    assert "release 4.0 or later" in caplog.text
+    with ShareConsumer({"bootstrap.servers": target.bootstrap_servers, "group.id": name}) as sharing:
+        sharing.subscribe([topic])
+        with pytest.raises(KafkaException, match="API version not supported"):
+            sharing.poll(DEADLINE_S)
+
+
+@own_cluster(release="4.4")
+def test_the_versions_of_kafka_4(target, name):
+    topic, group = target.create_topic(), RawGroup(target, name)
+    assert group.send(DescribeGroupsRequestData([name]), 6).groups[0].error_code == E.GROUP_ID_NOT_FOUND
+    topic_id = target.handle.broker(1).read(lambda image: image.topics_by_name[topic].id)
+    partitions = [OffsetCommitRequestPartition(0, 5)]
+    topics = [OffsetCommitRequestTopic(topic_id=each, partitions=partitions) for each in (topic_id, b"u" * 16)]
+    committed = group.send(OffsetCommitRequestData(name, topics=topics), 10).topics
+    assert [each.partitions[0].error_code for each in committed] == [E.NONE, E.UNKNOWN_TOPIC_ID]
+    assert group.send(DescribeGroupsRequestData([name], True), 6).groups[0].authorized_operations.bit_count() == 5
+    (fetched,) = group.send(OffsetFetchRequestData(groups=[OffsetFetchRequestGroup(name, topics=None)]), 10).groups
+    assert [(each.topic_id, each.partitions[0].committed_offset) for each in fetched.topics] == [(topic_id, 5)]
+    listed = target.send(1, ListClientMetricsResourcesRequestData([4]), 1).client_metrics_resources
+    assert sorted(each.name for each in listed) == ["1", "2", "3"]
+    target.broker(3).shut_down()
+
+    def brokers(**fields):
+        return {
+            each.broker_id: each.is_fenced for each in target.send(1, DescribeClusterRequestData(**fields), 2).brokers
+        }
+
+    eventually(lambda: brokers(include_fenced_brokers=True), {1: False, 2: False, 3: True})
+    assert brokers() == {1: False, 2: False}
+
+
+def test_the_broker_logs_why_it_closes_the_connection_of_an_old_client(target, caplog):
+    with pytest.raises((OSError, FrameError)):
+        target.send(1, ProduceRequestData(acks=1), 2)
+    warnings = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
+    reason = "Produce version 2 of the client 'case' is not supported: the client has to use version 3 to 11"
+    assert any(reason in each for each in warnings)

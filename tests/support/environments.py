@@ -1,0 +1,72 @@
+"""`python -m tests.support.environments lowest|newest`: runs the tests without a JVM in a new virtual environment.
+
+`lowest` has the lowest version of each dependency that pyproject.toml declares. `newest` has the newest Python on the
+PATH and the newest version of each dependency. Further arguments go to pytest, instead of the two tiers.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+from typing import Final
+
+from tools.dependency_groups import group_requirements
+
+HOME: Final = Path(__file__).parents[2]
+KINDS: Final = ("lowest", "newest")
+PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
+LINTERS: Final = ("import-linter",)
+"""No test runs it."""
+INSTALLED_LAST: Final = ("rich==",)
+"""schemathesis declares a later rich than pykraft does, but needs it only for its own command line."""
+
+
+def requirements(kind: str) -> list[str]:
+    """Return what to install. Of the development tools only pytest counts as a dependency: users run the plugin."""
+    content = tomllib.loads((HOME / "pyproject.toml").read_text())
+    project = content["project"]
+    used = [*project["dependencies"], *(each for extra in project["optional-dependencies"].values() for each in extra)]
+    tools = [tool for tool in group_requirements("dev") if not tool.startswith(LINTERS)]
+    if kind == "lowest":
+        used = [each.replace(">=", "==") for each in (*used, *(each for each in tools if each.startswith("pytest>=")))]
+    return list(dict.fromkeys([*used, *tools]))
+
+
+def newest_python() -> str:
+    """Return the newest python3.N on the PATH that runs, or this interpreter. pyenv's shims may be inactive."""
+    for minor in range(sys.version_info.minor + 20, sys.version_info.minor, -1):
+        if (path := shutil.which(f"python3.{minor}")) and not subprocess.call([path, "-V"], stderr=subprocess.DEVNULL):
+            return path
+    return sys.executable
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("python -m tests.support.environments", description=__doc__)
+    parser.add_argument("kind", choices=KINDS)
+    options, given = parser.parse_known_args()
+    with tempfile.TemporaryDirectory(prefix=f"pykraft-{options.kind}-") as directory:
+        python, wanted = f"{directory}/bin/python", requirements(options.kind)
+        install = [python, "-m", "pip", "install", "--quiet", "--no-compile", "--no-warn-conflicts"]
+        last = [each for each in wanted if each.startswith(INSTALLED_LAST)]
+        for command in (
+            [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
+            [*install, "--editable", ".", *(each for each in wanted if each not in last)],
+            *([*install, each] for each in last),
+            [python, "--version"],
+            [python, "-m", "pip", "freeze", "--exclude-editable"],
+        ):
+            subprocess.run(command, cwd=HOME, check=True)
+        runs = [given] if given else [["--tier", tier, *PARALLEL] for tier in ("fast", "integration")]
+        environment = os.environ | {"PYKRAFT_PROFILE": ""}  # The nightly repetitions have jobs of their own.
+        codes = [subprocess.call([python, "-m", "pytest", "--quiet", *run], cwd=HOME, env=environment) for run in runs]
+    return 1 if any(codes) else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,74 @@
+"""Lists everything that a nightly run can test: pytest's tests, Kafka's test classes, and some long commands."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support import environments
+from tests.support.profile import nightly_environment
+from tests.with_kafka.suite import class_paths, table
+
+HOME = Path(__file__).parents[3]
+REPEATED = [f"{kind}/kafka-{version}" for kind in ("controllers", "brokers") for version in ("3.9.1", "4.4.0")]
+"""The targets to which the conformance suite has to give the same verdicts, run after run."""
+CONFORMANCE_PARTS, CONFORMANCE_RUNS_PER_PART = 10, 2
+
+
+class Entry(NamedTuple):
+    """One test with one parameter set. Python runs its `command`; without one, `name` is a node id of pytest's.
+
+    The entries of one `sequence` share a cluster and may depend on their order, so they only run together.
+    """
+
+    tier: str
+    name: str
+    sequence: str = ""
+    command: tuple[str, ...] = ()
+
+    @property
+    def function(self):
+        """The name without the parameters."""
+        return self.name.partition("[")[0]
+
+    @property
+    def file(self):
+        return self.name.partition("::")[0]
+
+
+def entries():
+    """Return all entries. Exits with pytest's output if a test file fails to load."""
+    return [*_collected(), *_commands()]
+
+
+def _collected():
+    with tempfile.NamedTemporaryFile() as listing:
+        done = subprocess.run(
+            [sys.executable, "-m", "pytest", "-qq", "--collect-only", f"--listing={listing.name}"],
+            cwd=HOME,
+            env=os.environ | nightly_environment(0),
+            capture_output=True,
+            text=True,
+        )
+        if done.returncode:
+            sys.exit(f"{done.stdout}{done.stderr}pytest could not collect the tests")
+        return [Entry(*each) for each in json.loads(Path(listing.name).read_text())]
+
+
+def _commands():
+    for kind in environments.KINDS:
+        yield Entry("dependencies", f"{kind} dependencies", command=("-m", "tests.support.environments", kind))
+    for part in range(CONFORMANCE_PARTS):
+        for name in REPEATED:
+            command = ("-m", "tools.conformance_matrix", "--only", name, "--repeat", str(CONFORMANCE_RUNS_PER_PART))
+            yield Entry("conformance", f"published verdicts[{name}-{part}]", command=command)
+    tables = {version: ("--version", version) for version in class_paths.JUNIT}
+    tables |= {each + table.WITH_BROKERS: ("--version", each, "--cluster") for each in class_paths.WITH_BROKERS}
+    for name, options in tables.items():
+        for row in table.read(name).values():
+            if row.mark != table.JUDGES_BROKERS:
+                command = ("-m", "tests.with_kafka.suite", *options, row.name)
+                yield Entry("suite", f"Kafka's tests {name}[{row.name}]", command=command)

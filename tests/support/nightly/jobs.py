@@ -1,0 +1,82 @@
+"""Divides the tests into jobs of a few minutes, and orders the jobs: failed ones first, then the oldest. Pure."""
+
+from collections import defaultdict
+from typing import NamedTuple
+
+from tests.support.nightly.history import LastRun
+from tests.support.results import FAILED
+
+JOB_S_MAX = 180.0
+"""Only a single test or a sequence makes a longer job."""
+GUESSED_S = {
+    "kafka": 20,
+    "dependencies": 900,
+    "oracle": 2,
+    "integration": 1,
+    "fast": 0.02,
+    "conformance": 300,
+    "suite": 60,
+}
+"""The duration of a test that has never run, by tier. Jobs of the same age run in this order."""
+TIERS = tuple(GUESSED_S)
+
+
+class Job(NamedTuple):
+    """The entries that one process runs. A job that has failed keeps its seed, or a new one would hide the failure."""
+
+    entries: list
+    failed_seed: int | None
+    expected_s: float
+
+    def __str__(self):
+        first, others = self.entries[0], len(self.entries) - 1
+        return f"{first.tier} {first.name}" + (f" and {others} more" if others else "")
+
+
+def plan(entries, history):
+    """Return jobs that have each entry once, in the order in which they should run.
+
+    Among tests that have never run, one parameter set of every function comes before the other sets.
+    """
+    has_run = {each.function for each in entries if history[each.name] != LastRun()}
+    firsts = {each.function: each for each in reversed(entries) if each.function not in has_run}
+
+    def urgency(entry):
+        last = history[entry.name]
+        return last.outcome != FAILED, last.tried_s, firsts.get(entry.function) != entry, TIERS.index(entry.tier)
+
+    groups = defaultdict(list)
+    for entry in entries:
+        last = history[entry.name]
+        if entry.sequence or entry.command:
+            groups[entry.sequence or entry.name].append(entry)
+        else:
+            place = entry.file.rpartition("/")[0] if entry.tier == "fast" else entry.file
+            is_first = entry.tier == "fast" or firsts.get(entry.function) == entry
+            groups[entry.tier, place, last.outcome == FAILED, last.seed, is_first].append(entry)
+    jobs = [_job(part, history) for group in groups.values() for part in _split(group, history)]
+    return sorted(jobs, key=lambda job: min(map(urgency, job.entries)))
+
+
+def _expected_s(entry, history):
+    known_s = history[entry.name].duration_s
+    if known_s is not None:
+        return known_s
+    return 0 if entry.sequence else GUESSED_S[entry.tier]
+
+
+def _split(group, history):
+    part, part_s = [], 0
+    for entry in group:
+        expected_s = _expected_s(entry, history)
+        if part and not entry.sequence and part_s + expected_s > JOB_S_MAX:
+            yield part
+            part, part_s = [], 0
+        part.append(entry)
+        part_s += expected_s
+    yield part
+
+
+def _job(entries, history):
+    failed = (history[each.name].seed for each in entries if history[each.name].outcome == FAILED)
+    return Job(entries, next(failed, None), sum(_expected_s(each, history) for each in entries))

@@ -1,0 +1,20 @@
+"""`python -m tests.support.nightly.passed FILE`: tells the nightly run which tests have passed in `tools/test`.
+
+The nightly run then begins with the test functions that nothing has run yet.
+"""
+
+import sys
+
+from tests.support import results
+from tests.support.nightly.history import PATH, History, LastRun, current_commit_id
+from tests.support.results import PASSED
+
+
+def note_passed(found, history, commit_id):
+    """Store the passes of tests that no nightly run has tried. They stay the oldest, as they had no new seeds."""
+    untried = (each.name for each in found if each.outcome == PASSED and not history[each.name].tried_s)
+    history.save(dict.fromkeys(untried, LastRun(PASSED, commit_id=commit_id)))
+
+
+if __name__ == "__main__":
+    note_passed(results.read(sys.argv[1]), History(PATH), current_commit_id())

@@ -1,0 +1,37 @@
+"""The timeouts of the controllers that tests start in their own process.
+
+No session expires and no election begins because the machine is slow. A test that waits for a session to expire, or
+for a lost leader to be replaced, has the mark `expiry`. Options that a test gives by itself always win.
+"""
+
+from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+from pykraft.testing import quorum_handle, start
+
+LONG_MS = 120_000
+ELECTION = {"controller_quorum_election_timeout_ms": 1000}
+"""A quorum's start waits for this once, and an election that takes longer is only repeated."""
+STEADY = ELECTION | {"controller_quorum_fetch_timeout_ms": LONG_MS}
+FAILOVER = ELECTION | {"controller_quorum_fetch_timeout_ms": 3000}
+TESTS = Path(__file__).parents[1]
+AS_SHIPPED = "compatibility", "docs", "with_kafka/kafka", "with_kafka/oracle"
+"""The directories whose tests run as a user's would, with the product's timeouts."""
+
+
+@contextmanager
+def timeouts_of(item):
+    """Give a test and its fixtures their timeouts until the end of the block."""
+    if any(item.path.is_relative_to(TESTS / directory) for directory in AS_SHIPPED):
+        yield
+    elif item.get_closest_marker("expiry"):
+        with patch.dict(quorum_handle.QUICK, FAILOVER):
+            yield
+    else:
+        with patch.dict(quorum_handle.QUICK, STEADY), patch.object(start, "_config", _with_long_session):
+            yield
+
+
+def _with_long_session(release, node_id, zookeeper, overrides, config=start._config):
+    return config(release, node_id, zookeeper, {"broker_session_timeout_ms": LONG_MS} | overrides)

@@ -1,0 +1,72 @@
+"""The end of `tools/test`: a line for each tier, each failed test with its command, and the counts of the whole run.
+
+`python -m tests.support.verdict FILE` prints the verdict on the results in a file, and exits with 1 unless the run has
+passed.
+
+`python -m tests.support.verdict FILE TIER COMMAND…` runs one step of the run, and adds the result that the step has
+left out.
+"""
+
+import shlex
+import subprocess
+import sys
+import time
+from collections import Counter
+
+from tests.support import results
+from tests.support.results import FAILED, NIGHTLY_ONLY, PASSED, SKIPPED, Result
+
+PYTEST_SELECTED_NOTHING = 5
+
+
+def run_step(path, tier, command):
+    """Run a command. A linter counts as one test, and so does a test runner that fails without a failed test."""
+    before, begun_s = len(results.read(path)), time.time()
+    code = subprocess.call(command)
+    outcomes = {each.outcome for each in results.read(path)[before:]}
+    has_failed = code != 0 and (tier, code) != ("pytest", PYTEST_SELECTED_NOTHING)
+    text = shlex.join(each for each in command if not each.startswith("--record="))
+    if has_failed and FAILED not in outcomes:
+        results.append(path, Result(tier, f"{tier}, with exit code {code}", FAILED, begun_s, time.time(), text))
+    elif tier == "lint":
+        results.append(path, Result(tier, text, PASSED, begun_s, time.time()))
+
+
+def count(found, outcome):
+    return sum(each.count for each in found if each.outcome == outcome)
+
+
+def counts(found):
+    """Return `N passed, N failed, N skipped`."""
+    return ", ".join(f"{count(found, outcome)} {outcome}" for outcome in (PASSED, FAILED, SKIPPED))
+
+
+def lines(found):
+    """Yield the lines of the verdict."""
+    for tier in dict.fromkeys(each.tier for each in found):
+        own = [each for each in found if each.tier == tier]
+        duration_s = max(each.ended_s for each in own) - min(each.begun_s for each in own)
+        yield f"{tier:<12} {counts(own)} ({duration_s:.0f} s)"
+    if nightly := count(found, NIGHTLY_ONLY):
+        yield f"`tools/test nightly` has {nightly} more tests, and more seeds and releases of the others."
+    for reason, times in Counter(each.detail for each in found if each.outcome == SKIPPED).items():
+        yield f"SKIPPED {times}: {reason}"
+    yield from (each.detail for each in found if each.outcome == PASSED and each.detail)
+    yield from (f"FAILED {each.name}\n    {each.detail}" for each in found if each.outcome == FAILED)
+    yield counts(found)
+
+
+def main(path, tier=None, *command):
+    if tier is not None:
+        run_step(path, tier, command)
+        return 0
+    found = results.read(path)
+    sys.stdout.writelines(f"{line}\n" for line in ("", *lines(found)))
+    return 1 if count(found, FAILED) or not count(found, PASSED) else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main(*sys.argv[1:]))
+    except KeyboardInterrupt:
+        sys.exit(130)

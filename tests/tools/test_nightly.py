@@ -1,0 +1,152 @@
+"""The nightly run covers every test, begins with failures and old results, and keeps to its time budget."""
+
+import os
+import re
+import subprocess
+import sys
+import time
+import tomllib
+from itertools import chain
+
+import pytest
+
+from tests.support import environments
+from tests.support.nightly import catalog
+from tests.support.nightly.__main__ import run, selected, status
+from tests.support.nightly.catalog import HOME, Entry
+from tests.support.nightly.history import History, LastRun
+from tests.support.nightly.jobs import TIERS, plan
+from tests.support.nightly.passed import note_passed
+from tests.support.profile import nightly_environment
+from tests.support.results import Result
+
+PROPERTY_TEST = """
+from hypothesis import given, strategies
+
+@given(strategies.uuids())
+def test_property(value): print("drawn", value)
+"""
+CATCHES_THE_INTERRUPT = """#!/bin/sh
+for word; do case $word in --record=*) record=${word#*=};; esac; done
+fail() { echo '["fast", "a::x", "failed", 1, 2, "", 1]' >"$record"; exit 1; }
+trap fail INT
+while :; do sleep 1; done
+"""
+
+
+@pytest.fixture
+def history(tmp_path):
+    return History(tmp_path / "results")
+
+
+def names(jobs):
+    return [[each.name for each in job.entries] for job in jobs]
+
+
+def program(name, code):
+    return Entry("fast", name, command=("-c", code))
+
+
+@pytest.mark.integration
+def test_the_jobs_have_every_collected_test_once_whatever_the_seed(history):
+    command, environment = [sys.executable, "-m", "pytest", "-q", "--collect-only"], nightly_environment(7_000_000)
+    output = subprocess.check_output(command, cwd=HOME, env=os.environ | environment, text=True)
+    collected = [line for line in output.splitlines() if "::" in line]
+    planned = [each.name for job in plan(catalog.entries(), history) for each in job.entries if not each.command]
+    assert (set(planned) ^ set(collected), len(planned)) == (set(), len(collected))
+    assert any("on_kafka" in each for each in planned), "only the nightly profile collects these"
+
+    alone = [*command, "tests/client_libraries/test_records.py"]
+    output = subprocess.check_output(alone, cwd=HOME, env=os.environ | environment, text=True)
+    assert set() < {line for line in output.splitlines() if "::" in line} <= set(planned), "a job names its files"
+
+
+def test_the_scheduled_workflow_runs_every_tier():
+    [listed] = re.findall(r"tiers: \[(.*)]", (HOME / ".github/workflows/nightly.yml").read_text())
+    assert sorted(re.findall(r"\w+", listed)) == sorted(TIERS)
+
+
+def test_failures_come_first_then_new_functions_then_new_parameters_then_the_oldest(history):
+    entries = [Entry("kafka", each) for each in ("a::new", "b::old", "c::x[1]", "c::x[2]", "d::y", "e::failed")]
+    history.save({"a::new": LastRun("passed", 20), "b::old": LastRun("passed", 10), "e::failed": LastRun("failed", 30)})
+    assert names(plan(entries, history)) == [["e::failed"], ["c::x[1]"], ["d::y"], ["c::x[2]"], ["b::old"], ["a::new"]]
+
+
+def test_a_long_file_is_split_unless_its_tests_are_a_sequence(history):
+    entries = [Entry("kafka", f"{file}::{test}", file * (file == "b")) for file in "ab" for test in "xyz"]
+    history.save({each.name: LastRun("passed", 1, duration_s=80) for each in entries})
+    assert names(plan(entries, history)) == [["a::x", "a::y"], ["a::z"], ["b::x", "b::y", "b::z"]]
+    assert [each.name for each in selected(entries, ["::y"])] == ["a::y", "b::x", "b::y", "b::z"]
+
+
+def test_a_failure_is_kept_and_repeated_with_its_seed(history, tmp_path):
+    entries = [program("good", ""), program("bad", "import os; assert os.environ['PYKRAFT_SEED'] != '7'")]
+    run(plan(entries, history), history, 7, time.monotonic() + 60)
+    later = History(tmp_path / "results")
+    found = run(plan(entries, later), later, 8, time.monotonic() + 60)
+    assert [(each.name, each.outcome, later[each.name].seed) for each in found] == [
+        ("bad", "failed", 7),
+        ("good", "passed", 8),
+    ]
+    assert "PYKRAFT_SEED=7" in list(status(entries, later))[-1]
+
+
+@pytest.mark.integration
+def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first(history, monkeypatch):
+    monkeypatch.setattr("tests.support.nightly.runner.CLEAN_UP_S", 1)
+    entries = [program("endless", "import signal; signal.pause()"), program("short", "")]
+    assert run(plan(entries, history), history, 1, time.monotonic() + 1) == []
+    assert list(status(entries, history))[-2:] == ["    1 in endless", "    1 in short"]
+    assert names(plan(entries, history)) == [["short"], ["endless"]]
+
+
+def test_a_test_that_fails_because_it_catches_the_interrupt_has_not_run(history, monkeypatch, tmp_path):
+    (instead_of_pytest := tmp_path / "python").write_text(CATCHES_THE_INTERRUPT)
+    instead_of_pytest.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(instead_of_pytest))
+    assert run(plan([Entry("fast", "a::x")], history), history, 1, time.monotonic() + 1) == []
+    assert history["a::x"].outcome == "not run"
+
+
+def test_a_command_that_hangs_fails_before_the_budget_is_used_up(history, monkeypatch):
+    monkeypatch.setattr("tests.support.nightly.runner.COMMAND_S_MAX", 0.05)
+    run(plan([program("hangs", "import time; time.sleep(600)")], history), history, 1, time.monotonic() + 30)
+    assert history["hangs"].outcome == "failed"
+
+
+@pytest.mark.integration
+def test_pytest_runs_only_the_tests_of_the_job_and_a_missing_result_is_a_failure(history):
+    tests = ("test_every_dependency_has_a_lowest_version", "test_that_is_gone")
+    entries = [Entry("fast", f"tests/tools/test_nightly.py::{each}") for each in tests]
+    found = run(plan(entries, history), history, 1, time.monotonic() + 200)
+    assert [each.outcome for each in found] == ["passed", "failed"]
+
+
+def test_every_dependency_has_a_lowest_version() -> None:
+    pinned = {each for each in environments.requirements("lowest") if "==" in each}
+    project = tomllib.loads((HOME / "pyproject.toml").read_text())["project"]
+    declared = chain(project["dependencies"], *project["optional-dependencies"].values())
+    assert {each.replace(">=", "==") for each in declared} < pinned
+    assert not any("==" in each for each in environments.requirements("newest"))
+
+
+def test_a_pass_of_an_ordinary_run_neither_hides_a_failure_nor_replaces_a_nightly_run(history):
+    entries = [Entry("kafka", name) for name in ("old", "ordinary", "skipped", "failing")]
+    history.save({"failing": LastRun("failed", 2), "old": LastRun("passed", 1)})
+    found = [Result("kafka", each.name, "skipped" if each.name == "skipped" else "passed", 3, 4) for each in entries]
+    note_passed(found, history, "abc")
+    assert names(plan(entries, history)) == [["failing"], ["skipped"], ["ordinary"], ["old"]]
+    assert "not run or skipped: 1 test functions, and 1 parameter sets in all" in status(entries, history)
+
+
+@pytest.mark.integration
+def test_the_seed_of_a_run_repeats_the_examples_of_a_property_test(tmp_path):
+    (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_addoption, pytest_configure\n")
+    (tmp_path / "test_property.py").write_text(PROPERTY_TEST)
+
+    def examples(seed):
+        environment = os.environ | nightly_environment(seed) | {"PYTHONPATH": str(HOME)}
+        command = [sys.executable, "-m", "pytest", "-s"]
+        return re.findall(r"drawn \S+", subprocess.check_output(command, cwd=tmp_path, env=environment, text=True))
+
+    assert examples(7) == examples(7) != examples(8)

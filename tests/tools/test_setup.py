@@ -1,0 +1,80 @@
+"""tools/setup in an empty checkout, with stand-ins for the programs that would change the machine."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tools.dependency_groups import group_requirements
+
+TOOLS = Path(__file__).parents[2] / "tools"
+DPKG_QUERY = """
+if [ "$1" = -W ]; then
+    echo installed old
+    [ -f installed ] && echo installed new
+else
+    shift
+    for package; do echo /etc/init.d/$package; echo /lib/systemd/system/$package.service; done
+fi
+exit 0
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Run a script of tools/ on a PATH without Java. Returns the result and the calls of the stand-ins."""
+    for directory in "tools", "bin":
+        (tmp_path / directory).mkdir()
+    for name in "setup", "test", "demo":
+        shutil.copy(TOOLS / name, tmp_path / "tools")
+    for name in "bash", "dirname", "sed", "grep", "xargs":
+        (tmp_path / "bin" / name).symlink_to(shutil.which(name))
+
+    def run(command, stand_ins):
+        for name, script in {"python3": "exit 1", **stand_ins}.items():
+            (tmp_path / "bin" / name).write_text(f'#!/bin/sh\necho {name} "$@" >>calls\n{script}\n')
+            (tmp_path / "bin" / name).chmod(0o755)
+        environment = {"PATH": str(tmp_path / "bin")}
+        result = subprocess.run(command.split(), cwd=tmp_path, env=environment, capture_output=True, text=True)
+        return result, (tmp_path / "calls").read_text().splitlines()
+
+    return run
+
+
+@pytest.mark.parametrize("command", ["tools/setup", "tools/test", "tools/test system", "tools/demo"])
+def test_a_missing_java_is_reported_before_anything_is_installed(run, command):
+    result, calls = run(command, {"id": "echo 1000"})
+    assert (result.returncode, calls) == (2, ["id -u"])
+    assert f"run {command} again" in result.stderr
+    assert "tools/test fast" in result.stderr
+
+
+@pytest.mark.parametrize("apt_exit_code", [0, 100])
+def test_root_leaves_no_new_service_and_touches_no_other(run, apt_exit_code):
+    apt_get = f'[ "$2" = update ] && exit; : >installed; exit {apt_exit_code}'
+    recorded = dict.fromkeys(["invoke-rc.d", "update-rc.d", "systemctl", "find"], "")
+    _, calls = run("tools/setup", {"id": "echo 0", "apt-get": apt_get, "dpkg-query": DPKG_QUERY, **recorded})
+    assert {"invoke-rc.d --quiet new stop", "update-rc.d new disable", "systemctl stop new.service"} <= {*calls}
+    assert any(call.startswith("find ") and "new.service -delete" in call for call in calls)
+    assert not any("old" in call for call in calls)
+
+
+def test_the_manual_needs_only_some_of_the_development_tools():
+    assert set() < {*group_requirements("docs")} < {*group_requirements("dev")}
+
+
+def test_the_quick_tests_need_no_browser_no_node_and_no_theme():
+    fast, dev = {*group_requirements("fast")}, {*group_requirements("dev")}
+    assert fast < dev
+    assert [each for each in fast if each.startswith(("playwright", "pyright", "mkdocs"))] == []
+
+
+@pytest.mark.parametrize(("code", "tiers"), [(0, ["fast", "rest"]), (1, ["fast"])])
+def test_ci_runs_the_quick_tests_first_and_then_only_the_rest(tmp_path, code, tiers):
+    shutil.copytree(TOOLS.parent / ".ci", tmp_path / ".ci")
+    (tmp_path / "tools").mkdir()
+    (tmp_path / "tools/test").write_text(f'#!/bin/sh\necho "$@"\nexit {code}\n')
+    (tmp_path / "tools/test").chmod(0o755)
+    result = subprocess.run([tmp_path / ".ci/run"], capture_output=True, text=True)
+    assert (result.returncode, result.stdout.splitlines()) == (code, tiers)

@@ -1,0 +1,42 @@
+"""A generated test passes only if its own examples reach each of its situations."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+SAMPLES = """
+from pathlib import Path
+import pytest
+from hypothesis import given, strategies as st
+from tests.support.situations import CORE, reached
+
+CORE.add(Path(__file__).parent)
+
+@pytest.mark.reaches("true")
+@given(st.booleans())
+def test_reached(value):
+    reached("true", value)
+
+@pytest.mark.reaches("false", "true")
+@given(st.just(False))
+def test_missed(value):
+    reached("true", value)
+    reached("false", not value)
+
+@given(st.booleans())
+def test_without_mark(value): ...
+"""
+
+
+@pytest.mark.integration
+def test_a_missed_situation_and_a_missing_mark_fail(tmp_path):
+    (tmp_path / "test_samples.py").write_text(SAMPLES)
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.situations"]
+    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+    assert re.findall(r"(?m)^FAILED \S+::test_(\w+)", output) == ["missed", "without_mark"]
+    assert "no example has reached ['true']" in output

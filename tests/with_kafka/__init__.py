@@ -1,0 +1,1 @@
+"""The tiers that need a JVM and Apache Kafka."""

@@ -1,0 +1,148 @@
+"""A cluster of real brokers in ZooKeeper mode, with a plan whose commands a test carries out."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]  # it is there
+
+from pykraft.lab import jars
+from pykraft.lab.clients import Workload
+from pykraft.lab.cluster import Lab
+from pykraft.testing.migration.real_nodes import RealNodes
+from tests.support import operating, waiting
+
+TOPIC: Final = "orders"
+PARTITIONS: Final = 4
+RATE: Final = 20
+"""Messages a second. With 100, five brokers spend as much processor time on them as on their restarts."""
+FIRST_CONTROLLER: Final = 3000
+DEADLINE_S: Final = 120.0
+LOOK_PAUSE_S: Final = 0.2
+TOO_FEW_IN_SYNC: Final = "NotEnoughReplicas"
+"""What brokers log when a producer with acks=all meets a partition below min.insync.replicas."""
+
+until = partial(waiting.until, deadline_s=DEADLINE_S)
+
+
+class Cluster:
+    """Brokers of a release in ZooKeeper mode, and controllers that have not run yet.
+
+    Each topic has `replication` replicas, all but one of which have to be in sync. `on_restart` gets the id of a node
+    that was restarted, before the command of the plan ends; `formats` are the controllers that were formatted.
+    """
+
+    def __init__(
+        self, lab: Lab, *, brokers: int = 2, replication: int = 2, controllers: int = 1, pykraft: bool = False
+    ) -> None:
+        """With `pykraft` the controllers are its own, otherwise those of the lab's release of Kafka."""
+        self.lab, self._replication = lab, replication
+        self.on_restart: Callable[[int], None] = lambda _: None
+        self.formats: list[int] = []
+        self.zookeeper = lab.zookeeper()
+        extra = {"offsets.topic.replication.factor": replication, "min.insync.replicas": max(1, replication - 1)}
+        ids = range(FIRST_CONTROLLER, FIRST_CONTROLLER + controllers)
+        self.nodes = RealNodes(lab, self.zookeeper.address, range(brokers), ids, pykraft=pykraft, extra=extra)
+        self.brokers = list(self.nodes.brokers.values())
+        self.bootstrap = ",".join(node.address for node in self.brokers)
+        self.admin = AdminClient({"bootstrap.servers": self.bootstrap})
+        until(lambda: len(self.admin.list_topics(timeout=10).brokers) == brokers, "all brokers are in the cluster")
+        self.create(TOPIC)
+
+    def operate(self, action: str, node_id: int) -> bool:
+        """Carry out a command of the plan."""
+        is_done = self.nodes.operate(action, node_id)
+        if action == "restart":
+            self.on_restart(node_id)
+        elif action == "format":
+            self.formats.append(node_id)
+        return is_done
+
+    def create(self, topic: str) -> None:
+        self.admin.create_topics([NewTopic(topic, PARTITIONS, self._replication)])[topic].result(DEADLINE_S)
+
+    def start_clients(self) -> Workload:
+        """They count every message."""
+        workload = Workload(self.lab.folder, self.bootstrap, TOPIC, PARTITIONS, rate=RATE, version=self.lab.version)
+        self.lab.own(workload.process)
+        return workload.start()
+
+    def write_plan(self, path: Path, operator: str) -> None:
+        """`operator` is the address that `operating.operated` gives."""
+        brokers, controllers = self.nodes.plan.brokers, self.nodes.plan.controllers
+        path.write_text(
+            "\n".join(
+                [
+                    f'zookeeper = "{self.zookeeper.address}"',
+                    "settle_s = 1",
+                    "[brokers]",
+                    operating.nodes(operator, brokers.properties, operating.BROKER, *brokers.hosts),
+                    "[controllers]",
+                    operating.nodes(operator, controllers.properties, operating.CONTROLLER, *controllers.hosts),
+                ]
+            )
+        )
+
+    # -- what must never be so -------------------------------------------------------------------------------------
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Fails at the end when a partition had fewer replicas in sync than producers with acks=all need."""
+        seen, below, is_over = set[str](), dict[str, str](), threading.Event()
+
+        def watch() -> None:
+            while not is_over.wait(LOOK_PAUSE_S):
+                try:
+                    metadata = self.admin.list_topics(timeout=5)
+                except KafkaException:
+                    continue
+                for name, isr in isrs(metadata.topics).items():
+                    seen.add(name)
+                    if len(isr) < self._replication - 1:
+                        below.setdefault(name, f"{isr} at {time.strftime('%X')}, says broker {metadata.orig_broker_id}")
+
+        thread = threading.Thread(target=watch)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+        assert seen, "no broker has answered"
+        assert not below, f"fewer replicas in sync than needed: {below}"
+        logs = [node.process.log for node in self.brokers if TOO_FEW_IN_SYNC in node.process.log.read_text()]
+        assert not logs, f"producers were refused: {logs}"
+
+
+def isrs(topics: dict[str, Any]) -> dict[str, list[int]]:
+    """Return the ISR of each partition in a broker's Metadata response."""
+    return {
+        f"{name}-{number}": partition.isrs
+        for name, topic in topics.items()
+        for number, partition in topic.partitions.items()
+    }
+
+
+@contextmanager
+def orchestrated(directory: Path, plan: Path, version: str = jars.DEFAULT_VERSION, **options: Any) -> Iterator[Cluster]:
+    """A cluster in `directory` and its `plan`; the options are those of `Cluster`."""
+    made: list[Cluster] = []
+
+    def act(action: str, node_id: int) -> bool:
+        return made[0].operate(action, node_id)
+
+    jars.ensure(version)
+    with Lab(directory, version) as lab, operating.operated(act) as operator:
+        made.append(Cluster(lab, **options))
+        made[0].write_plan(plan, operator)
+        try:
+            yield made[0]
+        finally:
+            del made[0].admin  # Or it would go on reconnecting, and write to stderr during later tests.

@@ -1,0 +1,46 @@
+"""`pykraft migration agent` migrates real brokers under load, and `pykraft migration finalize` ends the migration."""
+
+from pykraft.cli.main import main
+from pykraft.lab.facts import read_tree
+from pykraft.lab.process import Process
+from pykraft.migration_tools.orchestrator.node_properties import Mode
+from pykraft.migration_tools.orchestrator.znodes import ROOT
+from pykraft.testing.migration.stages import Stages
+from tests.lab.helpers import require_whole
+from tests.support.command import PYKRAFT
+
+from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, until
+
+NODES = (0, 1, FIRST_CONTROLLER)
+
+
+def start_agent(lab, plan, node_id):
+    command = [*PYKRAFT, "migration", "agent", str(plan), "--node", str(node_id)]
+    agent = Process(f"agent-{node_id}", command, lab.folder)
+    lab.own(agent)
+    return agent.start()
+
+
+def test_agents_migrate_and_finalize_frees_the_cluster_from_zookeeper(tmp_path):
+    plan = tmp_path / "PLAN.toml"
+    with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
+        workload, zookeeper = cluster.start_clients(), cluster.zookeeper.address
+        plan.write_text(f"agents = true\n{plan.read_text()}")
+        agents = [start_agent(cluster.lab, plan, each) for each in NODES]
+        until(lambda: {f"{ROOT}/nodes/{each}" for each in NODES} <= read_tree(zookeeper).keys(), "all agents report")
+        assert main(["migration", "run", str(plan), "--until", "kraft-brokers", "--approve", "never"]) == 0
+        assert cluster.nodes.restarts == {0: 2, 1: 2, FIRST_CONTROLLER: 1}
+        for agent in agents:
+            agent.stop()
+
+        controller = cluster.nodes.controllers[FIRST_CONTROLLER]
+        controller.stop()
+        data = str(controller.folder / "data")
+        assert main(["migration", "finalize", "--data", data, "--zookeeper", zookeeper, "--delete-controller"]) == 0
+        assert "/controller" not in read_tree(zookeeper)
+        Stages(cluster.nodes).restart(FIRST_CONTROLLER, Mode.KRAFT)
+        cluster.nodes.controllers.wait_started(FIRST_CONTROLLER, DEADLINE_S)
+        cluster.zookeeper.stop()
+        cluster.create("finalized")
+        workload.wait_flowing()
+        require_whole(workload.finish())

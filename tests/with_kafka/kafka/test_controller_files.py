@@ -1,0 +1,24 @@
+"""A real broker registers with a controller that runs the file of a common distribution.
+
+Every build uses the file with TLS, JKS stores and passwords from a provider; the nightly run uses all.
+"""
+
+import pytest
+
+from pykraft.lab.ports import free_port
+from tests.security.controller_files import SHAPES, running
+from tests.support.profile import chosen
+from tests.with_kafka.kafka.own_process import DEADLINE_S
+
+
+@pytest.mark.parametrize("write", chosen(SHAPES[0], nightly=SHAPES[1:]))
+def test_a_broker_registers(lab, write, tmp_path):
+    port, folder = free_port(), tmp_path / "controller-of-file"
+    folder.mkdir()
+    shape = write(folder, port)
+    with running(shape, folder) as (controller, ready):
+        voters = f"{ready['node_id']}@localhost:{port}"
+        broker = lab.kraft_broker(7, ready["cluster_id"], voters, extra=shape.broker_settings(), wait=False)
+        event = controller.wait_event(lambda each: each["event"] == "broker_registered", "a broker", DEADLINE_S)
+        broker.process.kill()
+    assert event["broker_id"] == 7

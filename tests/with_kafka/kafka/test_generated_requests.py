@@ -1,0 +1,38 @@
+"""The same generated requests to pykraft's broker and to Kafka's: every difference is in tools/broker_differences.toml.
+
+Every build runs a few episodes on one release. The nightly run has over 20,000 requests for 3.9.1 and for 4.4.0.
+"""
+
+import pytest
+
+from pykraft.lab.prepare import prepare
+from tests.support.profile import NIGHTLY, seeds
+from tests.wire.themes import themes
+from tests.wire.verdict import Verdict
+
+RUNS = [
+    pytest.param(theme, release, id=f"{name}-{release}", marks=[] if theme.ci_seeds and not at else pytest.mark.nightly)
+    for name, theme in themes().items()
+    for at, release in enumerate(theme.releases)
+]
+
+
+@pytest.mark.timeout(3600 if NIGHTLY else 600)
+@pytest.mark.parametrize(("theme", "release"), RUNS)
+def test_every_difference_is_listed(tmp_path, theme, release):
+    prepare(release)
+    verdict, settings = Verdict(release), theme.settings(release)
+    with (
+        theme.sides.pykraft_side(release, settings) as pykraft,
+        theme.sides.kafka_side(tmp_path, release, settings) as kafka,
+    ):
+        theme.prepare(kafka)
+        theme.prepare(pykraft)
+        for seed in seeds(theme.ci_seeds or 1, nightly=theme.nightly_seeds):
+            verdict.add(seed, theme.replay(pykraft, theme.recorder(kafka, pykraft.versions, seed).run()))
+    assert not verdict.problems, "\n".join(verdict.problems[:20])
+    assert verdict.compared >= 0.95 * verdict.sent, "listed differences end too many episodes early"
+    if NIGHTLY:
+        assert verdict.compared >= theme.nightly_requests
+        assert verdict.failing >= theme.nightly_failing
+        assert verdict.keys >= theme.recorder.apis & pykraft.versions.keys() & kafka.versions.keys()

@@ -1,0 +1,54 @@
+"""Real brokers are migrated by a controller that ends at each point of its work, in each state of the migration.
+
+Only with PYKRAFT_PROFILE=nightly: each state has a cluster of its own. With simulated brokers the same runs in every
+build, see tests/faults/test_migration_matrix.py.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import pykraft.testing
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.lab.admin import AdminShell
+from pykraft.lab.cluster import HOST, Lab, free_port
+from pykraft.migration.states import MigrationDriverState
+from tests.faults.migrating_cluster import MigratingCluster
+from tests.with_kafka.kafka.own_process import CONTROLLER_ID, until
+
+BROKERS = (0, 1)
+DEADLINE_S = 120.0
+
+
+@pytest.mark.nightly  # a whole migration for each state
+@pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
+def test_a_crash_at_each_point_in_each_state(state: str, lab: Lab, tmp_path: Path) -> None:
+    port = free_port()
+    zookeeper = lab.zookeeper().address
+    nodes = [
+        lab.zk_broker(each, zookeeper, controllers=f"{CONTROLLER_ID}@{HOST}:{port}", wait=False) for each in BROKERS
+    ]
+    for node in nodes:
+        node.process.wait_port(node.port)
+    with AdminShell(tmp_path, nodes[0].address) as shell:
+        until(lambda: len(shell.call("describe_cluster")["nodes"]) == len(BROKERS), "both brokers are in the cluster")
+        shell.call("create_topics", topics=[{"name": "copied", "partitions": 4, "replication_factor": 2}])
+    with pykraft.testing.controller(node_id=CONTROLLER_ID, port=port, zookeeper=zookeeper, seed=1) as c:
+        c.migration.hold(before=state)
+        c.restart()  # The first states may be past already.
+        cluster = MigratingCluster(c, zookeeper, {"copied"}, DEADLINE_S)
+        cluster.crash_everywhere(state)
+        cluster.finish()
+        c.wait(all_in_sync, DEADLINE_S)
+        assert all(node.process.running for node in nodes)
+
+
+def all_in_sync(image: MetadataImage) -> bool:
+    """Whether every replica on a broker that runs is in sync; others are of one that has only registered."""
+    return all(
+        state.leader in BROKERS and set(state.isr) == set(state.replicas).intersection(BROKERS)
+        for topic in image.topics_by_name.values()
+        for state in topic.partitions.values()
+    )

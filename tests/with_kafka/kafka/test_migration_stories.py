@@ -1,0 +1,44 @@
+"""A generated migration gives the same records, znodes and requests under Kafka's controller and under pykraft."""
+
+import pytest
+
+from tests.migration.procedures import recording as procedures
+from tests.migration.procedures.controllers import start_host
+from tests.migration.procedures.generator import draw_story
+from tests.migration.procedures.mistakes import MISTAKES, ending
+from tests.migration.stories.comparison import compare
+from tests.migration.stories.recording import record, repeat
+from tests.support.profile import NIGHTLY, seeds
+
+
+@pytest.mark.parametrize("seed", seeds(1, nightly=10))
+def test_every_difference_is_in_the_table(lab, tmp_path, seed):
+    steps = 500 if NIGHTLY else 120
+    server = lab.zookeeper(extra={"forceSync": "no"}).address
+    recording = record(tmp_path / "kafka", server, lab.version, seed, steps)
+
+    like_kafka = compare(recording, repeat(recording, server, like_kafka=True), like_kafka=True)
+    assert like_kafka.unlisted == []
+
+    outcomes = repeat(recording, server)
+    assert compare(recording, outcomes, like_kafka=False).unlisted == []
+    assert len(compare(recording, outcomes, like_kafka=True).unlisted) > steps / 10
+
+
+@pytest.fixture
+def record_procedure(lab):
+    host = start_host(lab)
+    server = lab.zookeeper(extra={"forceSync": "no"}).address
+    return lambda story: procedures.record(story, host, server, lab.version)
+
+
+@pytest.mark.parametrize("seed", seeds(1, nightly=40))
+def test_a_procedure_with_mistakes_has_only_listed_differences(record_procedure, seed):
+    recording = record_procedure(draw_story(seed))
+    assert procedures.compare(recording, like_kafka=True).unlisted is None
+    assert procedures.compare(recording, like_kafka=False).unlisted is None
+
+
+def test_each_mistake_ends_under_kafka_as_the_tests_of_the_guards_expect(record_procedure):
+    endings = {name: ending(record_procedure(mistake.story)["outcomes"][-1]) for name, mistake in MISTAKES.items()}
+    assert endings == {name: mistake.kafka for name, mistake in MISTAKES.items()}

@@ -1,0 +1,145 @@
+"""What a real broker does next when the controller does what a test says, for each action of a rule."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+import pykraft.testing
+from pykraft.journal.request import Request
+from pykraft.lab import jars
+from pykraft.lab.jvm import jvm_command
+from pykraft.lab.process import Process
+from pykraft.testing import Controller
+from tests.support.profile import chosen
+
+pytestmark = pytest.mark.kafka
+
+DEADLINE_S: Final = 120.0
+BROKER: Final = 2
+HEARTBEAT_INTERVAL_MS: Final = 2000
+"""`broker.heartbeat.interval.ms` when nobody sets it."""
+DELAY_S: Final = 3
+
+
+def move_to_another_rack(request: Request) -> None:
+    request.message.rack = "elsewhere"
+
+
+@pytest.fixture(
+    scope="module", params=chosen(("3.9.1", "3.9-IV0"), nightly=[("4.4.0", "4.4")]), ids=lambda param: param[0]
+)
+def c(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Controller]:
+    """A controller with a real broker that was refused first and is registered in another rack than it thinks."""
+    version, release = request.param
+    folder: Path = tmp_path_factory.mktemp("broker")
+    with pykraft.testing.controller(release=release) as handle:
+        refused = handle.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION")
+        moved = handle.on("BrokerRegistration", change_request=move_to_another_rack)
+        path = folder / "server.properties"
+        # A broker waits half of this time for an answer to its heartbeat, and then connects anew.
+        path.write_text(str(handle.broker_properties(BROKER, broker_session_timeout_ms=120_000)))
+        command = jvm_command(version, folder, "kafka.Kafka", [str(path)], class_path=jars.class_path(version))
+        broker = Process("broker", command, folder)
+        broker.start()
+        try:
+            refused.wait(DEADLINE_S)
+            moved.wait(DEADLINE_S)
+            handle.wait(lambda image: BROKER in image.brokers and not image.brokers[BROKER].fenced, DEADLINE_S)
+            yield handle
+        finally:
+            broker.kill()
+
+
+def the_next(c: Controller, api: str, after: Request) -> Request:
+    """The broker's first request of an API after another one."""
+
+    def comes_later(request: Request) -> bool:
+        sent = [each.sent for each in c.requests(api, broker=BROKER)]
+        return any(each is after.sent for each in sent[: sent.index(request.sent)])
+
+    return c.wait_request(api, broker=BROKER, when=comes_later, timeout_s=DEADLINE_S)
+
+
+def test_a_refused_broker_registers_again_and_a_changed_request_counts(c: Controller) -> None:
+    refused, accepted = c.requests("BrokerRegistration", broker=BROKER)
+    assert refused.errors == ["DUPLICATE_BROKER_REGISTRATION"]
+    assert accepted.errors == []
+    assert c.read(lambda image: image.brokers[BROKER].rack) == "elsewhere"
+
+
+@pytest.mark.parametrize("api", ["BrokerHeartbeat", "Fetch"])
+@pytest.mark.parametrize("options", [{"close": True}, {"truncate": 6}, {"drop": True}], ids=str)
+def test_after_a_broken_connection_it_connects_and_asks_again(c: Controller, api: str, options: dict[str, Any]) -> None:
+    rule = c.on(api, broker=BROKER, **options)
+    rule.wait(DEADLINE_S)
+    lost = rule.requests[0]
+    again = the_next(c, api, lost)
+    assert again.sent.peer != lost.sent.peer
+    assert again.errors == []
+
+
+def test_it_sends_no_heartbeat_before_the_last_is_answered(c: Controller) -> None:
+    rule = c.on("BrokerHeartbeat", broker=BROKER, hold=True)
+    rule.wait(DEADLINE_S)
+    late = rule.requests[0]
+    overdue_ms = late.time_ms + HEARTBEAT_INTERVAL_MS + 500
+    c.wait_request("Fetch", broker=BROKER, when=lambda each: each.time_ms > overdue_ms, timeout_s=DEADLINE_S)
+    assert c.requests("BrokerHeartbeat", broker=BROKER)[-1].sent is late.sent
+    rule.release()
+    assert the_next(c, "BrokerHeartbeat", late).errors == []
+
+
+def test_it_waits_for_a_late_answer(c: Controller) -> None:
+    rule = c.on("BrokerHeartbeat", broker=BROKER, delay_s=DELAY_S)
+    rule.wait(DEADLINE_S)
+    late = rule.requests[0]
+    assert the_next(c, "BrokerHeartbeat", late).time_ms >= late.time_ms + 1000 * DELAY_S
+
+
+def test_with_another_controller_it_looks_for_it(c: Controller) -> None:
+    rule = c.on("BrokerHeartbeat", broker=BROKER, error="NOT_CONTROLLER")
+    rule.wait(DEADLINE_S)
+    assert the_next(c, "BrokerHeartbeat", rule.requests[0]).sent.peer != rule.requests[0].sent.peer
+
+
+def test_a_broker_that_is_told_of_its_fencing_stays(c: Controller) -> None:
+    def fenced(request: Request, response: Any) -> None:
+        response.is_fenced = True
+
+    rule = c.on("BrokerHeartbeat", broker=BROKER, change=fenced)
+    rule.wait(DEADLINE_S)
+    assert not the_next(c, "BrokerHeartbeat", rule.requests[0]).message.want_fence
+
+
+def test_it_reads_corrupted_records_again(c: Controller) -> None:
+    rule = c.on("Fetch", broker=BROKER, corrupt="crc")
+    rule.wait(DEADLINE_S)
+    corrupted = rule.requests[0].message.topics[0].partitions[0].fetch_offset
+    assert the_next(c, "Fetch", rule.requests[0]).message.topics[0].partitions[0].fetch_offset == corrupted
+
+
+def test_an_epoch_that_is_over_makes_it_ask_for_the_leader(c: Controller) -> None:
+    rule = c.on("Fetch", broker=BROKER, error="FENCED_LEADER_EPOCH")
+    rule.wait(DEADLINE_S)
+    assert the_next(c, "Fetch", rule.requests[0]).errors == []
+
+
+def test_a_given_response_is_believed(c: Controller) -> None:
+    from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
+
+    def shut_down(request: Request) -> BrokerHeartbeatResponseData:
+        return BrokerHeartbeatResponseData(is_caught_up=True, is_fenced=False, should_shut_down=True)
+
+    rule = c.on("BrokerHeartbeat", broker=BROKER, respond=shut_down)
+    rule.wait(DEADLINE_S)
+    assert the_next(c, "BrokerHeartbeat", rule.requests[0]).message.want_shut_down is False
+
+
+def test_after_a_fencing_and_a_restart_it_is_there_again(c: Controller) -> None:
+    c.fence(BROKER)
+    c.restart()
+    c.wait(lambda image: not image.brokers[BROKER].fenced, DEADLINE_S)

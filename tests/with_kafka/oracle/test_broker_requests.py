@@ -1,0 +1,116 @@
+"""Kafka's own broker code gets the requests of the channels to ZooKeeper-mode brokers, in generated stories.
+
+The checks are in the package `zk_brokers`, each with the problems that it excuses:
+
+* `zookeeper_order.py`: no request has a new replica before ZooKeeper has had its config, and has responded.
+* `cache.py`: after every request, a broker lists the topics that a client can expect. This runs on several releases.
+* `broker.py`: a broker never deletes a log that it should keep, and ends with the log's replicas and no old log.
+"""
+
+import logging
+import shutil
+from contextlib import ExitStack
+from random import Random
+
+import pytest
+import trio
+import trio.testing
+
+from pykraft.migration import propagator
+from pykraft.migration.held_changes import HeldChanges
+from pykraft.migration.missed_deletions import MissedDeletions
+from pykraft.server.migration import broker_channels
+from pykraft.server.migration.request_batches import Queued
+from tests.support.profile import chosen, seeds
+from tests.support.situations import reached
+from tests.with_kafka.oracle.zk_brokers.process import java_program
+from tests.with_kafka.oracle.zk_brokers.story import Story
+
+RELEASES = chosen("3.9.1", "3.6.1", nightly=("3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1"))
+
+
+@pytest.fixture(scope="module")
+def java(tmp_path_factory):
+    with java_program("ZkBrokers.java", "3.9.1", tmp_path_factory.mktemp("java")) as run:
+        yield run
+
+
+@pytest.fixture(scope="module")
+def caches(tmp_path_factory):
+    with ExitStack() as stack:
+        yield {
+            release: stack.enter_context(java_program("ZkCaches.java", release, tmp_path_factory.mktemp("cache")))
+            for release in RELEASES
+        }
+
+
+@pytest.fixture
+def run_story(java, caches, tmp_path, monkeypatch, caplog):
+    caplog.set_level("INFO", broker_channels.__name__)
+
+    def warnings():
+        return [record.message for record in caplog.records if record.levelno > logging.INFO]
+
+    def run(seed, **options):
+        caplog.clear()
+        directory = tmp_path / str(seed)
+        story = Story(seed, java, caches, directory, warnings, **options)
+        with monkeypatch.context() as patch:
+            for name, value in story.limits.items():
+                patch.setattr(broker_channels, name, value)
+            patch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+            patch.setattr(trio._core._run, "_r", Random(seed))
+            trio.run(story.run, clock=trio.testing.MockClock(autojump_threshold=0))
+        reached("a queue overflows", "too far behind" in caplog.text)
+        shutil.rmtree(directory, ignore_errors=True)
+        (tmp_path / f"{seed}.txt").write_text("\n".join([*story.lines, *story.findings]))
+        return story.findings
+
+    return run
+
+
+@pytest.mark.reaches(
+    "a request is lost",
+    "a response is lost",
+    "a request is rejected",
+    "a queue overflows",
+    "a failover",
+    "ZooKeeper is away",
+    "ZooKeeper rejects a write",
+    "a replica is added while ZooKeeper is away",
+    "a restarted broker lists an old topic",
+    "a log is deleted",
+    "a replica returns to a broker",
+    "a broker is killed while it creates logs",
+    "a broker returns with a log without an id",
+    "a broker returns with a future replica",
+    "Kafka rejects a FULL request",
+)
+def test_brokers_are_right_after_every_request_and_end_with_the_state_of_the_log(run_story, tmp_path):
+    found = [f"seed {seed}: {line}" for seed in seeds(30, nightly=200) for line in run_story(seed)[:3]]
+    assert not found, "\n".join([*found, f"The stories are in {tmp_path}."])
+
+
+def test_kafkas_order_of_writes_and_requests_passes_the_check_of_that_order(run_story):
+    """These stories have no failover, since Kafka's controller can send a change of its sync before it is written."""
+    found = [line for seed in seeds(3, nightly=30) for line in run_story(seed, like_kafka=True)]
+    assert [line for line in found if "unwritten config" in line or "no response from ZooKeeper" in line] == []
+
+
+MISTAKES = {
+    "no change waits for its config": (HeldChanges, "_note_configs", lambda *_: None, "unwritten config"),
+    "no change waits for ZooKeeper": (HeldChanges, "first_offset", None, "no response from ZooKeeper"),
+    "no INCREMENTAL request follows a rejection": (broker_channels, "is_rejected_full", lambda *_: False, "replica"),
+    "a FULL UpdateMetadata is not repeated": (Queued, "sequel", None, "topic id"),
+    "lost replicas are forgotten": (MissedDeletions, "replicas_to_stop", lambda *_: [], "old log"),
+    "no request settles a loss": (MissedDeletions, "_forget", lambda *_: None, "deleted log"),
+    "a deletion is sent as it is": (propagator, "_for_any_cache", lambda deleted: deleted, "topic id"),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", MISTAKES)
+def test_a_mistake_is_found(run_story, monkeypatch, name):
+    *change, kind = MISTAKES[name]
+    monkeypatch.setattr(*change)
+    assert any(f": {kind}: " in line for seed in range(200) for line in run_story(seed))

@@ -1,0 +1,90 @@
+"""Checks that no broker hears of a new replica before ZooKeeper has had its topic's config and has responded.
+
+The check watches the committed image, the znodes and the controller's ZooKeeper requests. It asks the driver nothing.
+"""
+
+from dataclasses import dataclass
+
+from pykraft.protocol.uuids import uuid_to_text
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.port import failed_index
+from tests.migration.migrating_controller import content
+from tests.support.situations import reached
+
+
+@dataclass
+class _NewReplica:
+    name: str
+    partition: tuple
+    """The topic id and the number of the partition."""
+    partition_epoch: int
+    configs: list
+    """The configs that the topic's name has had in the log since the change. Writes are merged, so any is right."""
+    has_config: bool = False
+    has_response: bool = False
+
+
+class ZooKeeperOrder:
+    """Follows each new replica of a story until brokers may be told of it."""
+
+    def __init__(self, zookeeper):
+        self._zookeeper = zookeeper
+        self._waiting = []
+        self._image = None
+        self._follows_rejection = False
+        """Whether ZooKeeper has rejected a write, and has lacked a topic's config ever since."""
+
+    def watch(self, port):
+        """Observe the responses that a controller gets through this port."""
+
+        def observed(send, *, is_write):
+            async def send_and_observe(operations):
+                sent_after = list(self._waiting)
+                results = await send(operations)
+                for replica in sent_after:
+                    replica.has_response = True
+                if is_write and (index := failed_index(results)) is not None and results[index].code is ZkCode.NO_AUTH:
+                    reached("ZooKeeper rejects a write")
+                    self._follows_rejection = True
+                self._read_configs()
+                return results
+
+            return send_and_observe
+
+        port.read_many, port.multi = observed(port.read_many, is_write=False), observed(port.multi, is_write=True)
+
+    def on_change(self, image, new_replicas):
+        """Note a committed change. `new_replicas` has the topic id, partition and broker of each added replica."""
+        self._image = image
+        topics = {uuid_to_text(topic.id): topic for topic in image.topics_by_id.values()}
+        for topic_id, number, _ in sorted(new_replicas):
+            reached("a replica is added while ZooKeeper is away", not self._zookeeper.is_running)
+            topic = topics[topic_id]
+            epoch = topic.partitions[number].partition_epoch
+            self._waiting.append(_NewReplica(topic.name, (topic_id, number), epoch, []))
+        for replica in self._waiting:
+            replica.configs.append(dict(image.topic_configs(replica.name)))
+        self._read_configs()
+
+    def problems(self, topic_id, number, partition_epoch):
+        """Yield the reasons why this state of a partition must not be sent to a broker yet."""
+        for replica in self._waiting:
+            if replica.partition == (topic_id, number) and replica.partition_epoch <= partition_epoch:
+                if not replica.has_config:
+                    yield f"unwritten config: of {replica.name}-{number}"
+                if not replica.has_response:
+                    yield f"no response from ZooKeeper: since {replica.name}-{number} got a replica"
+
+    def _read_configs(self):
+        for replica in self._waiting:
+            replica.has_config |= self._follows_rejection or self._stored_config(replica.name) in replica.configs
+        self._waiting = [replica for replica in self._waiting if not (replica.has_config and replica.has_response)]
+        if self._follows_rejection:
+            names = {*self._image.topics_by_name, *self._zookeeper.tree.nodes["/config/topics"].children}
+            self._follows_rejection = any(
+                self._stored_config(name) != self._image.topic_configs(name) for name in names
+            )
+
+    def _stored_config(self, name):
+        path = f"/config/topics/{name}"
+        return content(self._zookeeper, path)["config"] if path in self._zookeeper.tree.nodes else {}
