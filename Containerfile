@@ -5,7 +5,7 @@
 #   docker run --publish 9093:9093 --volume pykraft:/data --env KAFKA_ADVERTISED_LISTENERS=CONTROLLER://localhost:9093 pykraft
 FROM python:3.13-slim AS build
 COPY . /source
-RUN pip install --no-cache-dir --prefix=/installed --constraint /source/tools/constraints.txt "/source[tls,metrics]"
+RUN pip install --no-cache-dir --prefix=/installed --constraint /source/tools/installation/constraints.txt "/source[tls,metrics]"
 
 FROM python:3.13-slim
 COPY --from=build /installed /usr/local

@@ -17,7 +17,7 @@ theme:
       scheme: slate
       primary: black
 extra_css: [site.css]
-hooks: [tools/site_pages.py, tools/site_redirects.py]
+hooks: [tools/manual/site_pages.py, tools/manual/site_redirects.py]
 exclude_docs: |
   conformance/**/*.gz
 plugins:
@@ -26,7 +26,7 @@ plugins:
       handlers:
         python:
           options:
-            extensions: [tools/site_docstrings.py]
+            extensions: [tools/manual/site_docstrings.py]
             docstring_options: {warnings: false}
             heading_level: 2
             inherited_members: true
@@ -47,7 +47,7 @@ markdown_extensions:
       custom_fences:
         - name: mermaid
           class: diagram
-          format: !!python/name:tools.site_diagrams.fence
+          format: !!python/name:tools.manual.site_diagrams.fence
 validation:
   anchors: warn
   links: {absolute_links: warn, unrecognized_links: warn}

@@ -12,8 +12,8 @@ import pytest
 from pykraft.cli import main
 from pykraft.cli.common import Parser, alias, run, table
 from pykraft.cli.completion import load_all, subparsers
-from tools.releases import RELEASES
-from tools.surface.released import listing_of
+from tools.public_api.released import listing_of
+from tools.release_history.releases import RELEASES
 
 PARSER = main.make_parser(main.COMMANDS)
 load_all(PARSER)

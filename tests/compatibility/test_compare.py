@@ -2,10 +2,10 @@
 
 import pytest
 
-from tools.surface import read, write
-from tools.surface.compare import breaks
-from tools.surface.members import describe
-from tools.surface.samples import keys
+from tools.public_api import read, write
+from tools.public_api.compare import breaks
+from tools.public_api.members import describe
+from tools.public_api.samples import keys
 
 
 def test_a_removed_flag_is_reported():

@@ -11,7 +11,7 @@ import pytest
 import pykraft.testing
 from pykraft.cli.main import parse
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
-from tools.surface.samples import RECORDED_LOG, TREE, in_memory_zookeeper, run, send_request, started
+from tools.public_api.samples import RECORDED_LOG, TREE, in_memory_zookeeper, run, send_request, started
 
 pytestmark = pytest.mark.integration
 

@@ -1,4 +1,4 @@
-"""Everything that a release stored opens whole. `python -m tools.surface.stored` had each release write its samples."""
+"""Everything that a release stored opens whole. `python -m tools.public_api.stored` wrote each release's samples."""
 
 import gzip
 import json
@@ -33,10 +33,9 @@ from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
-from tools import releases
-from tools.surface.dual_write import GCM, KEY_PASSWORD, SPELLINGS
-from tools.surface.endpoint import failing_run
-from tools.surface.samples import (
+from tools.public_api.dual_write import GCM, KEY_PASSWORD, SPELLINGS
+from tools.public_api.endpoint import failing_run
+from tools.public_api.samples import (
     CLUSTER_ID,
     DATA,
     TIMEOUT_S,
@@ -48,7 +47,8 @@ from tools.surface.samples import (
     send_request,
     started,
 )
-from tools.surface.stored import PROPERTIES, create_topic
+from tools.public_api.stored import PROPERTIES, create_topic
+from tools.release_history import releases
 
 
 def since(release):

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from pykraft.migration_tools.codes import Code
-from tools.releases import RELEASES, since
-from tools.surface import PARTS, read
-from tools.surface import released as stored
-from tools.surface.compare import breaks
-from tools.surface.released import LISTINGS, listing_of
+from tools.public_api import PARTS, read
+from tools.public_api import released as stored
+from tools.public_api.compare import breaks
+from tools.public_api.released import LISTINGS, listing_of
+from tools.release_history.releases import RELEASES, since
 
 ROOT = Path(__file__).parents[2]
 
@@ -50,7 +50,7 @@ NOW_NONE = dict.fromkeys(
 @pytest.mark.integration
 @pytest.mark.parametrize("part", PARTS)
 def test_nothing_released_is_gone_or_narrower(part, tmp_path):
-    subprocess.run([sys.executable, "-m", "tools.surface", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
+    subprocess.run([sys.executable, "-m", "tools.public_api", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
     found = []
     for release in since(FIRST_RELEASE.get(part, "0.1.0")):

@@ -8,8 +8,8 @@ import pytest
 
 from tests.compatibility.skip_listed import LEFT_OUT_PREFIX
 from tests.compatibility.upgrade import FROZEN, LEFT_OUT, verdict
-from tools.commits import ROOT
-from tools.releases import RELEASES
+from tools.release_history.commits import ROOT
+from tools.release_history.releases import RELEASES
 
 
 def test_every_release_has_frozen_tests():

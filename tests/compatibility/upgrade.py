@@ -16,8 +16,8 @@ from xml.etree import ElementTree as ET
 
 from pykraft.lab import jars
 from tests.compatibility.skip_listed import LEFT_OUT_LIST, LEFT_OUT_PREFIX
-from tools.commits import ROOT, unpack
-from tools.releases import RELEASES, since
+from tools.release_history.commits import ROOT, unpack
+from tools.release_history.releases import RELEASES, since
 
 FROZEN = Path("tests/compatibility/frozen")
 LEFT_OUT = Path("tests/compatibility/left_out")

@@ -19,7 +19,7 @@ from pykraft.conformance.runner import Selection, run
 from pykraft.controller.releases import Release
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import Create, ZooKeeperPort
-from tools.conformance_matrix import MIGRATION_SETTINGS
+from tools.manual.conformance_matrix import MIGRATION_SETTINGS
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 

@@ -4,7 +4,7 @@ from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.needs import unmet
 from pykraft.conformance.report import SUITE
-from tools.conformance_matrix import PUBLISHED, TABLES, page, published
+from tools.manual.conformance_matrix import PUBLISHED, TABLES, page, published
 
 
 def test_the_page_is_generated_from_the_reports():

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.installed import install, run
+from tools.installation.installed import install, run
 
 pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
 

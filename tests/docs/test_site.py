@@ -15,8 +15,8 @@ import pykraft.testing
 from pykraft.testing.pytest_plugin import MARKS
 from tests.docs.checkout import ROOT
 from tools.generators.diagrams import MACHINES
-from tools.screenshots import browser_path, launched
-from tools.site_redirects import MOVED
+from tools.manual.screenshots import browser_path, launched
+from tools.manual.site_redirects import MOVED
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 

@@ -20,7 +20,7 @@ import pytest
 
 from pykraft.lab.ports import free_port
 from pykraft.testing import EXAMPLE_LOG
-from tools.installed import ROOT, install, run
+from tools.installation.installed import ROOT, install, run
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 

@@ -16,7 +16,7 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
-from tools.dependency_groups import group_requirements
+from tools.installation.dependency_groups import group_requirements
 
 HOME: Final = Path(__file__).parents[2]
 KINDS: Final = ("lowest", "newest")

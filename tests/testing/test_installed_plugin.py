@@ -2,7 +2,7 @@
 
 import pytest
 
-from tools.installed import install, run
+from tools.installation.installed import install, run
 
 USERS_TESTS = """
 import sys

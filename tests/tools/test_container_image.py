@@ -17,7 +17,7 @@ import pytest
 
 from pykraft import open_log
 from pykraft.lab.process import EventProcess
-from tools.surface.stored import CLUSTER_ID
+from tools.public_api.stored import CLUSTER_ID
 
 pytestmark = [pytest.mark.integration, pytest.mark.nightly]
 
@@ -51,7 +51,7 @@ def make_base_image(buildah, name):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     wanted = ["hatchling", *project["dependencies"], *extras["tls"], *extras["metrics"]]
-    pip = [sys.executable, "-m", "pip", "wheel", "--constraint", ROOT / "tools/constraints.txt"]
+    pip = [sys.executable, "-m", "pip", "wheel", "--constraint", ROOT / "tools/installation/constraints.txt"]
     output_of(*pip, "--wheel-dir", root / "wheels", *wanted)
     (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
     output_of(*buildah, "config", "--env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin", container)

@@ -20,7 +20,7 @@ from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.images import broker, image_of
 from tools.benchmarks import orchestrator
 from tools.benchmarks.large_listeners import Listeners
-from tools.commits import ROOT
+from tools.release_history.commits import ROOT
 
 BROKERS = frozenset({1, 2, 3})
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.dependency_groups import group_requirements
+from tools.installation.dependency_groups import group_requirements
 
 TOOLS = Path(__file__).parents[2] / "tools"
 DPKG_QUERY = """

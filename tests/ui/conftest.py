@@ -13,7 +13,7 @@ try:
 except ModuleNotFoundError as error:
     raise ImportError("`tools/setup fast` leaves out Playwright: run `tools/test integration tests/ui`") from error
 
-from tools.screenshots import browser_path, launched, serving
+from tools.manual.screenshots import browser_path, launched, serving
 
 # How long a condition may take on a machine that does other things, too.
 expect.set_options(timeout=30_000)

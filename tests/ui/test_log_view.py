@@ -17,7 +17,7 @@ from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, rec
 from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
 from tests.ui.slider import slide
-from tools.screenshots import serving
+from tools.manual.screenshots import serving
 
 pytestmark = pytest.mark.integration
 

@@ -1,4 +1,4 @@
-"""Looks up a difference in tools/broker_differences.toml."""
+"""Looks up a difference in tools/generators/broker_differences.toml."""
 
 from fnmatch import fnmatchcase
 

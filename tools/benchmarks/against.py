@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.lab import jars
 from tools.benchmarks.compare import progress, work_folder
-from tools.commits import unpack
+from tools.release_history.commits import unpack
 
 ROOT: Final = Path(__file__).parents[2]
 NOW: Final = "now"

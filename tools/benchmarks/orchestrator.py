@@ -34,7 +34,7 @@ from tools.benchmarks.compare import CACHE, Figure, progress, report, work_folde
 from tools.benchmarks.large_cluster import LargeCluster, migrated
 from tools.benchmarks.large_listeners import Listeners
 from tools.benchmarks.large_tree import Size
-from tools.commits import ROOT, unpack
+from tools.release_history.commits import ROOT, unpack
 
 BASELINE: Final = "f14c3a7a"
 """The commit that the two goals below are relative to."""

@@ -11,7 +11,7 @@ import sys
 import time
 
 from tools.benchmarks.compare import Figure, progress, report, work_folder
-from tools.installed import install, run
+from tools.installation.installed import install, run
 
 OPTIONS = {"pykraft": [], "plain": ["--assert=plain"]}
 

@@ -30,7 +30,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from tools.benchmarks.compare import Figure, parser, progress, report, work_folder
 from tools.benchmarks.hostile import Probe, percentile
 from tools.benchmarks.log_sample import EPOCH, TIMESTAMP_MS, Cluster, write_log
-from tools.screenshots import launched, serving
+from tools.manual.screenshots import launched, serving
 
 PAINT_MS_MAX: Final = 300.0
 STEP_MS_MAX: Final = 200.0

@@ -19,30 +19,30 @@ def outputs() -> Iterator[Output]:
         [ROOT / PROTOCOL / folder / "*.py" for folder in FOLDERS],
     )
     # These import the message classes, so they must wait until the caller has written those.
-    from tools import conformance_matrix
     from tools.generators import (
         broker_differences,
         conformance_rules,
         diagrams,
-        event_words,
-        fault_words,
+        event_tables,
+        fault_tables,
         finding_codes,
         log_lines,
         migration_differences,
         releases,
         supported,
     )
+    from tools.manual import conformance_matrix
 
     parts: Mapping[Path, Callable[[str], str]] = {
         broker_differences.PAGE: broker_differences.render,
         diagrams.PAGE: diagrams.render,
-        event_words.PAGE: event_words.render,
+        event_tables.PAGE: event_tables.render,
         finding_codes.PAGE: finding_codes.render,
         log_lines.PAGE: log_lines.render,
         migration_differences.PAGE: migration_differences.render,
         releases.PAGE: releases.render,
         supported.PAGE: supported.render,
-        **fault_words.PAGES,
+        **fault_tables.PAGES,
     }
     yield Output({page: render(page.read_text("utf-8")) for page, render in parts.items()})
     rules = conformance_rules.DIRECTORY

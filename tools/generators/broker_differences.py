@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from tools.generators import page_parts
 
-TABLE: Final = Path(__file__).parents[1] / "broker_differences.toml"
+TABLE: Final = Path(__file__).with_name("broker_differences.toml")
 PAGE: Final = Path(__file__).parents[2] / "docs/reference/limits.md"
 
 

@@ -18,7 +18,7 @@ from pykraft.conformance.report import Verdict, releases, result
 from pykraft.controller.releases import RELEASES
 
 DIRECTORY: Final = Path(__file__).parents[2] / "docs" / "conformance" / "rules"
-TOPICS: Final = Path(__file__).parents[1] / "conformance_topics.toml"
+TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
 GENERATED: Final = "<!-- `tools/generate` generates this page: do not edit it. -->"
 _LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_/-]+)")
 """Errors, internal topics, settings and znodes."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.generators import page_parts
-from tools.releases import RELEASES
+from tools.release_history.releases import RELEASES
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "install.md"
 

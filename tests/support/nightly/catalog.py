@@ -63,7 +63,14 @@ def _commands():
         yield Entry("dependencies", f"{kind} dependencies", command=("-m", "tests.support.environments", kind))
     for part in range(CONFORMANCE_PARTS):
         for name in REPEATED:
-            command = ("-m", "tools.conformance_matrix", "--only", name, "--repeat", str(CONFORMANCE_RUNS_PER_PART))
+            command = (
+                "-m",
+                "tools.manual.conformance_matrix",
+                "--only",
+                name,
+                "--repeat",
+                str(CONFORMANCE_RUNS_PER_PART),
+            )
             yield Entry("conformance", f"published verdicts[{name}-{part}]", command=command)
     tables = {version: ("--version", version) for version in class_paths.JUNIT}
     tables |= {each + table.WITH_BROKERS: ("--version", each, "--cluster") for each in class_paths.WITH_BROKERS}

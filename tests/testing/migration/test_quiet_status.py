@@ -20,7 +20,7 @@ from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.migration.procedures.hidden_faults import as_kafka_writes
 from tests.support.waiting import until
-from tools.surface.samples import send_request
+from tools.public_api.samples import send_request
 
 pytestmark = pytest.mark.integration
 SNAPSHOTS = {"metadata.log.max.snapshot.interval.ms": 1000}

@@ -8,7 +8,7 @@ from typing import Final
 from pykraft.cli import main
 from pykraft.conformance.report import Verdict, load
 from pykraft.lab.cluster import Lab, new_cluster_id
-from tools.conformance_matrix import Column, migrating_controller
+from tools.manual.conformance_matrix import Column, migrating_controller
 
 SHORT: Final = ("C-FRM", "C-REG", "C-SNP", "C-CFG")
 """All groups take half a minute; `tools/conformance` runs them."""

@@ -1,4 +1,6 @@
-"""The same generated requests to pykraft's broker and to Kafka's: every difference is in tools/broker_differences.toml.
+"""pykraft's broker responds to generated requests as Kafka's does.
+
+The exceptions are listed in tools/generators/broker_differences.toml.
 
 Every build runs a few episodes on one release. The nightly run has over 20,000 requests for 3.9.1 and for 4.4.0.
 """

@@ -11,8 +11,8 @@ from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.links import Link
 from tests.lab.helpers import require_whole
-from tools.commits import unpack
-from tools.releases import since
+from tools.release_history.commits import unpack
+from tools.release_history.releases import since
 
 from .orchestrated_cluster import FIRST_CONTROLLER, orchestrated, until
 from .sites.designs import Design

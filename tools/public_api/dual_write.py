@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import trio
 
-from tools.surface.samples import TIMEOUT_S, send_request
+from tools.public_api.samples import TIMEOUT_S, send_request
 
 GCM: Final[dict[str, Any]] = {"password_encoder_secret": "s", "password_encoder_cipher_algorithm": "AES/GCM/NoPadding"}
 KEY_PASSWORD: Final = "listener.name.tls.ssl.key.password"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 def group_requirements(group: str) -> Iterator[str]:
     """Yield the requirements of a group, and of the groups that it includes."""
-    project = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text("utf-8"))
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))
     for entry in project["dependency-groups"][group]:
         yield from [entry] if isinstance(entry, str) else group_requirements(entry["include-group"])
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tools.surface import Listing
-from tools.surface.members import find
-from tools.surface.samples import run
+from tools.public_api import Listing
+from tools.public_api.members import find
+from tools.public_api.samples import run
 
 
 def listing() -> Listing:

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import IO, Final
 from unittest.mock import patch
 
-from tools.surface import Listing, commands
-from tools.surface.members import find
-from tools.surface.outputs import printed
-from tools.surface.samples import CLUSTER_ID, TIMEOUT_S, checkout_environment
+from tools.public_api import Listing, commands
+from tools.public_api.members import find
+from tools.public_api.outputs import printed
+from tools.public_api.samples import CLUSTER_ID, TIMEOUT_S, checkout_environment
 
 MODULE: Final = "pykraft.cli.launched"
 ARGUMENTS: Final = ("controller.properties", "--override", "log.dirs=data")

@@ -6,7 +6,7 @@ import argparse
 from functools import cache
 from unittest.mock import patch
 
-from tools.surface import Listing
+from tools.public_api import Listing
 
 
 class _Help(BaseException):

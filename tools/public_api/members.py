@@ -11,7 +11,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from tools.surface import Listing
+from tools.public_api import Listing
 
 
 class _Computed:

@@ -1,17 +1,17 @@
 """Write the listing of a checkout's public surface.
 
-The directory of a release in tools/releases.py gets only the differences from the previous release.
+The directory of a release in tools/release_history/releases.py gets only the differences from the previous release.
 
-example: python -m tools.surface . tests/compatibility/released/COMMIT
+example: python -m tools.public_api . tests/compatibility/released/COMMIT
 """
 
 from __future__ import annotations
 
-from tools.surface import PARTS, checkout_arguments, list_part, released, write
+from tools.public_api import PARTS, checkout_arguments, list_part, released, write
 
 
 def main() -> None:
-    options = checkout_arguments("python -m tools.surface", __doc__, parts=True)
+    options = checkout_arguments("python -m tools.public_api", __doc__, parts=True)
     for part in options.part or PARTS:
         listing = list_part(part)
         if options.directory.resolve().parent == released.LISTINGS:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pkgutil
 from importlib import import_module
 
-from tools.surface import Listing
+from tools.public_api import Listing
 
 
 def listing() -> Listing:

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import trio
 
-from tools.surface import Listing
-from tools.surface.members import members
-from tools.surface.samples import RECORDED_LOG
+from tools.public_api import Listing
+from tools.public_api.members import members
+from tools.public_api.samples import RECORDED_LOG
 
 NODE: Final = ("address", "cluster_id", "finalized_features", "leader_id", "log", "migration", "services", "writer")
 """The public members of the node. Its other members wire internal parts together."""

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
-from tools.surface import Listing, commands
-from tools.surface.cluster import routes
-from tools.surface.members import find
-from tools.surface.outputs import INCIDENT, printed
-from tools.surface.samples import RECORDED_LOG, SCHEDULE, keys, send, started
+from tools.public_api import Listing, commands
+from tools.public_api.cluster import routes
+from tools.public_api.members import find
+from tools.public_api.outputs import INCIDENT, printed
+from tools.public_api.samples import RECORDED_LOG, SCHEDULE, keys, send, started
 
 VALUES: Final = ("bootstrap_servers", "java_properties", "librdkafka_properties")
 APPLICATION: Final = """

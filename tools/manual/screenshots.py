@@ -1,4 +1,4 @@
-"""Takes the pictures in docs/ui.md, of recorded data of real clusters: python -m tools.screenshots"""
+"""Takes the pictures in docs/ui.md, of recorded data of real clusters: python -m tools.manual.screenshots"""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from playwright.sync_api import Browser, Playwright, sync_playwright
 
-ROOT: Final = Path(__file__).parents[1]
+ROOT: Final = Path(__file__).parents[2]
 BROWSERS: Final = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 """The first is the quickest, because it builds no browser window for each page."""
 WIDTH: Final = 1280

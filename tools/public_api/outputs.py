@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, get_args, get_type_hints
 
-from tools.surface import Listing, commands
-from tools.surface.members import find
-from tools.surface.samples import (
+from tools.public_api import Listing, commands
+from tools.public_api.members import find
+from tools.public_api.samples import (
     CLUSTER_ID,
     DATA,
     RECORDED_LOG,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from tools.surface import Listing, commands
+from tools.public_api import Listing, commands
 
 
 def listing() -> Listing:

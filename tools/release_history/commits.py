@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).parents[1]
+ROOT: Final = Path(__file__).parents[2]
 
 
 def unpack(commit: str, directory: Path, *paths: str) -> Path:

@@ -10,10 +10,10 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from tools.surface import Listing, commands
-from tools.surface.members import find
-from tools.surface.outputs import printed
-from tools.surface.samples import TIMEOUT_S, keys, run, send, started
+from tools.public_api import Listing, commands
+from tools.public_api.members import find
+from tools.public_api.outputs import printed
+from tools.public_api.samples import TIMEOUT_S, keys, run, send, started
 
 
 def listing() -> Listing:

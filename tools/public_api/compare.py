@@ -20,7 +20,7 @@ import inspect
 from collections.abc import Iterator
 from inspect import Parameter
 
-from tools.surface import Listing
+from tools.public_api import Listing
 
 
 def breaks(released: Listing, current: Listing) -> dict[str, str]:

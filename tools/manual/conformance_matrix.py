@@ -42,7 +42,7 @@ from pykraft.lab.prepare import prepare
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 
-ROOT: Final = Path(__file__).parents[1]
+ROOT: Final = Path(__file__).parents[2]
 REPORTS: Final = ROOT / ".conformance"
 PUBLISHED: Final = ROOT / "docs" / "conformance"
 NODE_ID: Final = 3000

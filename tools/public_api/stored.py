@@ -1,6 +1,6 @@
 """Have a checkout write a small sample of every format that it stores, for tests/compatibility/test_stored.py.
 
-example: python -m tools.surface.stored . tests/data/released/COMMIT
+example: python -m tools.public_api.stored . tests/data/released/COMMIT
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from unittest.mock import patch
 
 import trio
 
-from tools.surface import checkout_arguments, commands, dual_write
-from tools.surface.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
-from tools.surface.members import find
-from tools.surface.samples import (
+from tools.public_api import checkout_arguments, commands, dual_write
+from tools.public_api.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
+from tools.public_api.members import find
+from tools.public_api.samples import (
     CLUSTER_ID,
     DATA,
     SCHEDULE,
@@ -79,7 +79,7 @@ default.replication.factor=2
 
 
 def main() -> None:
-    options = checkout_arguments("python -m tools.surface.stored", __doc__, parts=False)
+    options = checkout_arguments("python -m tools.public_api.stored", __doc__, parts=False)
     has_later_formats = "pykraft journal" in commands.listing()  # f04b79b has no journal, conformance or orchestrator.
     with chdir(options.directory), in_memory_zookeeper(TREE) as (server, zookeeper):
         if any(Path().iterdir()):

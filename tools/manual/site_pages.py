@@ -26,9 +26,9 @@ from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.main import COMMANDS, make_parser
 from pykraft.protocol import api, fields, layout, message
 from pykraft.testing import pytest_plugin
-from tools.site_docstrings import with_code_blocks
+from tools.manual.site_docstrings import with_code_blocks
 
-ROOT: Final = Path(__file__).parents[1]
+ROOT: Final = Path(__file__).parents[2]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
 GUIDE_BOOST: Final = 3.0
 SEARCH_BOOSTS: Final = {

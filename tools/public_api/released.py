@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tools.releases import RELEASES
-from tools.surface import Listing, read, write
+from tools.public_api import Listing, read, write
+from tools.release_history.releases import RELEASES
 
 LISTINGS: Final = Path(__file__).resolve().parents[2] / "tests/compatibility/released"
 REMOVED: Final = "removed"
@@ -29,7 +29,7 @@ def store(commit: str, part: str, listing: Listing) -> None:
 def _before(commit: str) -> list[str]:
     commits = [release.commit for release in RELEASES]
     if commit not in commits:
-        raise SystemExit(f"{commit} is no release: add it to tools/releases.py")
+        raise SystemExit(f"{commit} is no release: add it to tools/release_history/releases.py")
     return commits[: commits.index(commit)]
 
 

@@ -13,10 +13,10 @@ from urllib.parse import urlsplit
 
 import trio
 
-from tools.surface import Listing, commands
-from tools.surface.members import find
-from tools.surface.outputs import printed
-from tools.surface.samples import TIMEOUT_S, keys, send, started
+from tools.public_api import Listing, commands
+from tools.public_api.members import find
+from tools.public_api.outputs import printed
+from tools.public_api.samples import TIMEOUT_S, keys, send, started
 
 Options: TypeAlias = dict[str, Any]
 

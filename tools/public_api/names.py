@@ -6,8 +6,8 @@ import inspect
 from types import SimpleNamespace
 from typing import Final
 
-from tools.surface import Listing
-from tools.surface.members import describe, find, members
+from tools.public_api import Listing
+from tools.public_api.members import describe, find, members
 
 MODULES: Final = (
     "pykraft",

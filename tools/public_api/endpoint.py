@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from tools.surface import Listing, commands
-from tools.surface.members import find
-from tools.surface.samples import TIMEOUT_S, keys, run
+from tools.public_api import Listing, commands
+from tools.public_api.members import find
+from tools.public_api.samples import TIMEOUT_S, keys, run
 
 
 def listing() -> Listing:

@@ -1,7 +1,7 @@
 """Lists the public surface of a checkout of pykraft, and compares it with that of a release (docs/stability.md).
 
 A listing has parts, one file each. A line of a part is a name and, behind a tab, the details of that name.
-A release stores only its differences from the previous release: see `tools.surface.released`.
+A release stores only its differences from the previous release: see `tools.public_api.released`.
 The parts import pykraft only inside their functions, so that they can list any checkout.
 """
 
@@ -49,7 +49,7 @@ def checkout_arguments(program: str, description: str | None, *, parts: bool) ->
 
 def list_part(part: str) -> Listing:
     """List one part of the pykraft that this process imports."""
-    listing: Listing = import_module(f"tools.surface.{part}").listing()
+    listing: Listing = import_module(f"tools.public_api.{part}").listing()
     return listing
 
 

@@ -1,0 +1,1 @@
+"""Installs pykraft and its development tools, in the versions of constraints.txt."""

@@ -1,0 +1,1 @@
+"""Builds the site of the manual, its screenshots and its conformance results."""
