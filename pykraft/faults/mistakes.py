@@ -150,6 +150,21 @@ def _is_from_users_code(error: Exception) -> bool:
     return any(module.partition(".")[0] not in _NOT_THE_USERS for module in modules)
 
 
+def _signature_advice(function: Callable[..., Any], args: Sequence[Any], names: list[str], unknown: list[str]) -> str:
+    """Return the advice for a call that does not fit the signature. `unknown` are its keywords outside of `names`."""
+    parameters = inspect.signature(function).parameters
+    slips = ((name, meant) for name in unknown if (meant := nearest(name, names)))
+    hint = next((f"did you mean {meant}{unit_note(name, meant)}? " for name, meant in slips), "")
+    usage = _usage(function)
+    if function.__name__ in _OF_ONE_NODE and args and hasattr(type(args[0]), "broker"):
+        usage += f", or for one broker, call broker(id).{function.__name__}()"
+    kinds = [own.kind for own in parameters.values()]
+    has_surplus = Parameter.VAR_POSITIONAL not in kinds and len(args) > sum(k < Parameter.KEYWORD_ONLY for k in kinds)
+    if has_surplus and Parameter.VAR_KEYWORD in kinds:
+        hint += "give each further option as name=value. "
+    return f"{hint}Write {usage}"
+
+
 def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     """Raise ArgumentError if a wrong argument explains one of Python's errors. Add advice to one of pykraft's."""
     __tracebackhide__ = True
@@ -165,18 +180,8 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     except TypeError as mismatch:
         if is_users:  # A decorator has supplied the other arguments.
             return
-        slips = ((name, meant) for name in unknown if (meant := nearest(name, names)))
-        hint = next((f"did you mean {meant}{unit_note(name, meant)}? " for name, meant in slips), "")
-        usage = _usage(function)
-        if function.__name__ in _OF_ONE_NODE and args and hasattr(type(args[0]), "broker"):
-            usage += f", or for one broker, call broker(id).{function.__name__}()"
-        kinds = [own.kind for own in parameters.values()]
-        has_surplus = Parameter.VAR_POSITIONAL not in kinds and len(args) > sum(
-            k < Parameter.KEYWORD_ONLY for k in kinds
-        )
-        if has_surplus and Parameter.VAR_KEYWORD in kinds:
-            hint += "give each further option as name=value. "
-        raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {usage}") from None
+        advice = _signature_advice(function, args, names, unknown)
+        raise ArgumentError(f"{function.__name__}(): {mismatch}: {advice}") from None
     for name, value in (given | dict(kwargs)).items():
         is_default = name in parameters and value is parameters[name].default
         if name not in _FORMS or is_default or _FORMS[name].fits(value):

@@ -91,26 +91,16 @@ def candidates(
     found = Candidates(points := array("q"), {})
     names: dict[Uuid, str] = {}
     if log.start_offset > 0:  # The cluster is known from the oldest snapshot on.
-        oldest = next((each.end.offset - 1 for each in reversed(log.starting_points())), None)
-        image = log.image(oldest)
-        names = {topic.id: topic.name for topic in image.topics_by_id.values()}
-        if first is None or first <= image.offset:
-            first = image.offset
+        oldest_offset, names = _oldest_snapshot(log)
+        if first is None or first <= oldest_offset:
+            first = oldest_offset
             points.append(first)
     is_open, offset = False, log.start_offset - 1
     for logged in log.batches(progress, no_ops="last"):
         header = logged.batch.header
         if last is not None and logged.skipped and header.base_offset > last and not is_open:
             points.append(last)
-        for record in _noted_records(logged):
-            match record:
-                case TopicRecord(name=name, topic_id=topic_id):
-                    names[topic_id] = name
-                case RemoveTopicRecord(topic_id=topic_id):
-                    if topic_id in names and points:
-                        found.before_deletion[names.pop(topic_id)] = points[-1]
-                case boundary:
-                    is_open = isinstance(boundary, BeginTransactionRecord)
+        is_open = _follow_records(logged, found, names, is_open=is_open)
         offset = header.next_offset - 1
         if not is_open and first is not None and logged.begin.offset <= first < header.base_offset:
             points.insert(0, first)
@@ -127,6 +117,27 @@ def candidates(
     if not points or (first is not None and last is not None and first > last):
         raise NotALogError(f"{log.root} has no batch that ends between offsets {first} and {last}")
     return found
+
+
+def _oldest_snapshot(log: StoredLog) -> tuple[int, dict[Uuid, str]]:
+    """Return the last offset in the oldest snapshot, and the names of its topics by id."""
+    image = log.image(next((snapshot.end.offset - 1 for snapshot in reversed(log.starting_points())), None))
+    return image.offset, {topic.id: topic.name for topic in image.topics_by_id.values()}
+
+
+def _follow_records(logged: LoggedBatch, found: Candidates, names: dict[Uuid, str], *, is_open: bool) -> bool:
+    """Note the topics that a batch creates and deletes. Return whether a transaction is open after the batch."""
+    points, before_deletion = found
+    for record in _noted_records(logged):
+        match record:
+            case TopicRecord(name=name, topic_id=topic_id):
+                names[topic_id] = name
+            case RemoveTopicRecord(topic_id=topic_id):
+                if topic_id in names and points:
+                    before_deletion[names.pop(topic_id)] = points[-1]
+            case boundary:
+                is_open = isinstance(boundary, BeginTransactionRecord)
+    return is_open
 
 
 def _noted_records(logged: LoggedBatch) -> Iterator[object]:

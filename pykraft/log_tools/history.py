@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from pykraft.common.spelling import nearest
 from pykraft.image.fast_forward import PartitionStep
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.log.errors import LogError
 from pykraft.log_tools.changes import Change, changes, changes_of, partition_change
@@ -157,6 +158,22 @@ def _entries(
                 if change.offset >= window.first:
                     change.timestamp_ms = step.time_ms
                     yield change
+    _require_subjects(source, selection, image, partitions, has_broker=has_broker)
+
+
+def _require_subjects(
+    source: StoredLog,
+    selection: Selection,
+    image: MetadataImage,
+    partitions: Collection[int] | None,
+    *,
+    has_broker: bool,
+) -> None:
+    """Raise SubjectError if the log never had the selected topic, partition or broker.
+
+    `partitions` are those that the topic was seen to have, or None if it was not seen.
+    """
+    topic, partition, broker, _ = selection
     if topic is not None and partitions is None:
         raise unknown_topic(topic, image.topics_by_name)
     if partition is not None and partition not in (partitions or ()):

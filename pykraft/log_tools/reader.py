@@ -184,11 +184,8 @@ class StoredLog:
         header. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and
         OSError.
         """
-        if start is not None and start.path not in self.segments:
-            raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
-        if start is not None and start.path.stat().st_size < start.position:
-            # As a controller does with what no majority had when another one was elected.
-            raise NotALogError(f"{start.path} was cut off before offset {start.offset}: open it again")
+        if start is not None:
+            self._require_position(start)
         first = 0 if start is None else self.segments.index(start.path)
         expected = self.start_offset if start is None else start.offset
         done, total = sum(path.stat().st_size for path in self.segments[:first]), self.size
@@ -214,13 +211,7 @@ class StoredLog:
                     if progress is not None and (skipped or header.record_count > 1 or not expected & 63):
                         progress(done + position + header.size, total)
             except CorruptBatchError as bad:
-                if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
-                    later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
-                    raise DamagedLogError(path, expected, bad, self.start_offset, later) from bad
-                if not is_live:
-                    warn_once(
-                        f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}"
-                    )
+                self._require_incomplete_append(path, expected, bad, is_live=is_live)
             finally:
                 os.close(fd)
                 if unknown is not None:
@@ -230,6 +221,22 @@ class StoredLog:
                 progress(done, total)
         if self.segments and self.checkpoints and self.checkpoints[-1].end.offset > expected:
             warn_once(self.gap_before(self.checkpoints[-1]) or f"{self.root} ends before its newest snapshot")
+
+    def _require_position(self, start: Place) -> None:
+        """Raise NotALogError if this position has been deleted or truncated since it was read."""
+        if start.path not in self.segments:
+            raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
+        if start.path.stat().st_size < start.position:
+            # As a controller does with what no majority had when another one was elected.
+            raise NotALogError(f"{start.path} was cut off before offset {start.offset}: open it again")
+
+    def _require_incomplete_append(self, path: Path, expected: int, bad: CorruptBatchError, *, is_live: bool) -> None:
+        """Raise DamagedLogError unless the bad batch, at offset `expected`, is an incomplete append at the end."""
+        if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
+            later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
+            raise DamagedLogError(path, expected, bad, self.start_offset, later) from bad
+        if not is_live:
+            warn_once(f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}")
 
     def snapshot_batches(self, path: Path) -> Iterator[Batch]:
         """Yield the validated batches of a checkpoint. Raises CorruptLogError, OSError."""

@@ -110,10 +110,7 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
         response.responses.append(m.TopicProduceResponse(*key, [each.result for each in own]))
         writes += own
     if request.acks == _ACKS_ALL:
-        appended = [(each.result, each.appended) for each in writes if each.appended is not None]
-        codes = await wait_for_commits([each for _, each in appended], request.timeout_ms / 1000)
-        for (result, _), code in zip(appended, codes, strict=True):
-            result.error_code = code
+        await _wait_for_isr(writes, request.timeout_ms)
     if context.injected:
         for name, result, _ in writes:
             result.error_code = context.injected_error(name, result.index) or result.error_code
@@ -124,11 +121,24 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
             log.info("Closing a producer's connection: its write to %.249r with acks=0 has failed with %s", name, error)
         raise NoResponseError(closes=True) if failed else OneWayRequestError("acks=0")
     if failed and context.api_version >= _LEADER_HINTS_SINCE:
-        hints = LeaderHints(context)
-        for name, result, _ in failed:
-            result.current_leader = m.LeaderIdAndEpoch(*hints.leader(name, result.index, result.error_code))
-        response.node_endpoints = [m.NodeEndpoint(*each) for each in hints.endpoints]
+        _add_leader_hints(context, response, failed)
     return response
+
+
+async def _wait_for_isr(writes: list[_Write], timeout_ms: int) -> None:
+    """Wait until the ISR has each appended batch, and set the error code of its result."""
+    appended = [(each.result, each.appended) for each in writes if each.appended is not None]
+    codes = await wait_for_commits([each for _, each in appended], timeout_ms / 1000)
+    for (result, _), code in zip(appended, codes, strict=True):
+        result.error_code = code
+
+
+def _add_leader_hints(context: ClientContext, response: m.ProduceResponseData, failed: list[_Write]) -> None:
+    """Name the current leader of each failed partition in the response, with its endpoint (KIP-951)."""
+    hints = LeaderHints(context)
+    for name, result, _ in failed:
+        result.current_leader = m.LeaderIdAndEpoch(*hints.leader(name, result.index, result.error_code))
+    response.node_endpoints = [m.NodeEndpoint(*each) for each in hints.endpoints]
 
 
 def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[PartitionProduceData]) -> _Checked:

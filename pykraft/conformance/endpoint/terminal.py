@@ -44,9 +44,7 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     target = f"endpoint at {report.target.address}, {brokers}"
     yield [(f"{target}, compared with pykraft's model of Kafka {report.target.version}: ", "title"), outcome]
     if to_fix := [*causes[Verdict.FAIL], *causes[Verdict.WARN]]:
-        check = "its rerun command" if to_fix[0].rerun else "another run"
-        yield [(f"Next: fix {to_fix[0].id}, which is explained below, and check the fix with {check}.", "")]
-        yield from ([(_LEVELS[level], "quiet")] for level in _LEVELS if any(case.level == level for case in to_fix))
+        yield from _next_step(to_fix)
     for section in (
         *(_overview(found) for verdict, found in causes.items() if found and (verbose or verdict is not Verdict.SKIP)),
         _abilities(report),
@@ -68,6 +66,13 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
 
 def _heading(result: Result) -> Line:
     return [(f"{result.id}  {result.level:<{len(Level.SHOULD)}}  ", _SECTIONS[result.verdict][1]), (result.title, "")]
+
+
+def _next_step(to_fix: list[Result]) -> Iterator[Line]:
+    """Yield the lines that name the cause to fix first, and explain the levels of all causes."""
+    check = "its rerun command" if to_fix[0].rerun else "another run"
+    yield [(f"Next: fix {to_fix[0].id}, which is explained below, and check the fix with {check}.", "")]
+    yield from ([(_LEVELS[level], "quiet")] for level in _LEVELS if any(case.level == level for case in to_fix))
 
 
 def _overview(results: Sequence[Result]) -> Iterator[Line]:

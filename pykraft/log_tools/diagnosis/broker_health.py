@@ -118,15 +118,7 @@ class BrokerTracker:
         old = self.health.get(key) or BrokerHealth(mark, mark, ())
         new, lost = old, tuple[Uuid, ...]()
         if before is None or _is_new_process(before, after):
-            lost = tuple(each for each in old.directories if after.directories and each not in after.directories)
-            if lost:
-                self._count(key, Event.REPLACED_DIRECTORY, mark)
-            for _, failed in old.failed:
-                self._count(key, Event.FAILED_DIRECTORY, failed)
-            if before is not None and old.starts is None and (before.fenced or after.fenced):
-                self._count_restart(key, before, old, mark)
-            starts = repeated(old.starts, mark) if after.fenced else None
-            new = BrokerHealth(old.since, mark, after.directories, old.stop, starts)
+            new, lost = self._start_process(key, before, after, old, mark)
         elif before.epoch != after.epoch:  # Some releases fence a process that repeats its registration.
             starts = (old.starts or repeated(None, mark)) if after.fenced else None
             new = old._replace(registered=mark, directories=after.directories, starts=starts)
@@ -144,6 +136,20 @@ class BrokerTracker:
             new = new._replace(since=mark)
         self.health[key] = new
         return lost
+
+    def _start_process(
+        self, key: int, before: BrokerRegistration | None, after: BrokerRegistration, old: BrokerHealth, mark: Mark
+    ) -> tuple[BrokerHealth, tuple[Uuid, ...]]:
+        """Count the events of a new process's registration. Return its health and the directories that it has lost."""
+        lost = tuple(each for each in old.directories if after.directories and each not in after.directories)
+        if lost:
+            self._count(key, Event.REPLACED_DIRECTORY, mark)
+        for _, failed in old.failed:
+            self._count(key, Event.FAILED_DIRECTORY, failed)
+        if before is not None and old.starts is None and (before.fenced or after.fenced):
+            self._count_restart(key, before, old, mark)
+        starts = repeated(old.starts, mark) if after.fenced else None
+        return BrokerHealth(old.since, mark, after.directories, old.stop, starts), lost
 
     def _count_restart(self, key: int, before: BrokerRegistration, old: BrokerHealth, mark: Mark) -> None:
         if not before.fenced and not before.in_controlled_shutdown:

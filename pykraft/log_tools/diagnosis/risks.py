@@ -167,6 +167,20 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
     yield from found.values()
 
 
+def _share_a_rack(replicas: tuple[int, ...], racks: dict[int, str]) -> bool:
+    """Return whether there are several replicas, and all are known to be in the same rack."""
+    return len(replicas) > 1 and racks.keys() >= {*replicas} and len({racks[replica] for replica in replicas}) == 1
+
+
+def _throttled_brokers(moment: Moment) -> list[Subject]:
+    configs = moment.image.configs
+    return [
+        moment.broker(broker_id)
+        for broker_id in moment.brokers
+        if configs.get(ConfigResource(ResourceType.BROKER, str(broker_id)), {}).keys() & {*THROTTLE_RATES}
+    ]
+
+
 def topic_risks(moment: Moment) -> Iterator[Problem]:
     """Yield the risks in the placement and the configs of the chosen topics."""
     image, settings = moment.image, moment.health.partitions.min_isr
@@ -189,24 +203,13 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
             unclean.append(own)
         if not is_moving and any(image.topic_configs(name).get(each) for each in THROTTLED_REPLICAS):
             throttled.append(own)
-        if has_racks and (
-            bad := {
-                each
-                for each in assignments
-                if len(each) > 1 and racks.keys() >= {*each} and len({racks[key] for key in each}) == 1
-            }
-        ):
+        if has_racks and (bad := {replicas for replicas in assignments if _share_a_rack(replicas, racks)}):
             one_rack += [
                 Subject(moment.undated, name, number)
                 for number, state in topic.partitions.items()
                 if state.replicas in bad
             ]
-    limited = [
-        moment.broker(key)
-        for key in moment.brokers
-        if not is_any_moving
-        and image.configs.get(ConfigResource(ResourceType.BROKER, str(key)), {}).keys() & {*THROTTLE_RATES}
-    ]
+    limited = [] if is_any_moving else _throttled_brokers(moment)
     throttle = Explanation(
         "leftover-throttle",
         "{has} a replication throttle without a reassignment",
