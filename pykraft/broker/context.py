@@ -29,7 +29,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.request_header import RequestHeaderData
 
 if TYPE_CHECKING:
-    from pykraft.security.login import Login
+    from pykraft.security.login import SaslServerAuthenticator
 
 PartT = TypeVar("PartT")
 
@@ -119,7 +119,7 @@ class ClientContext:
     frame: bytes
     wait_disconnected: Callable[[], Awaitable[None]] = trio.sleep_forever
     injected: InjectedError | None = None
-    login: Login | None = None
+    login: SaslServerAuthenticator | None = None
     """The connection's SASL exchange, if the listener has SASL."""
     has_fault: bool = False
     """Whether a fault rule has fired on the request."""

@@ -20,8 +20,8 @@ from pykraft.controller.authorizer import (
 )
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError, check_record_limit
-from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Acl
 from pykraft.image.records import access_control_entry_record

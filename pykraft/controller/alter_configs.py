@@ -26,9 +26,9 @@ from pykraft.controller.configs.group_definitions import check_group_configs
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
-from pykraft.controller.parts import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode

@@ -10,8 +10,8 @@ from typing import Final
 
 from pykraft.controller.errors import broker_with_epoch
 from pykraft.controller.partition_change import PartitionChangeBuilder
-from pykraft.controller.parts import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, LeaderRecoveryState, PartitionRegistration, TopicImage
 from pykraft.image.partition_merge import merge_partition

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from pykraft.controller.errors import ApiError, broker_with_epoch
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leader_and_isr_updates
-from pykraft.controller.parts import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import JUDGED_US, Parts, TimeSlice, in_parts
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
 from pykraft.protocol.errors import ErrorCode

@@ -11,8 +11,8 @@ from typing import Final
 
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leaderless_partitions
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData

@@ -12,9 +12,9 @@ from typing import Final
 
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.errors import ApiError
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.metadata_version import (
     ELR_VERSION,
     FEATURE_NAME,

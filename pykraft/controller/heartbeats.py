@@ -64,7 +64,7 @@ class Guard(Enum):
     """Every broker that is unfenced and not shutting down has read up to where the shutdown began."""
 
 
-class Move(NamedTuple):
+class Transition(NamedTuple):
     """A row of the table: from `state`, when a heartbeat has one of `wishes` and `guard` holds, to `next_state`."""
 
     state: BrokerControlState
@@ -82,17 +82,17 @@ def _only(wish: Wish) -> frozenset[Wish]:
 
 
 HEARTBEAT_MOVES: Final = (
-    Move(FENCED, _SHUT_DOWN, Guard.ALWAYS, SHUTDOWN_NOW),
-    Move(FENCED, _only(Wish.NOTHING), Guard.CAUGHT_UP, UNFENCED),
-    Move(FENCED, _ANY, Guard.ALWAYS, FENCED),
-    Move(UNFENCED, _only(Wish.FENCE_AND_SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
-    Move(UNFENCED, _only(Wish.FENCE), Guard.ALWAYS, FENCED),
-    Move(UNFENCED, _only(Wish.SHUT_DOWN), Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
-    Move(UNFENCED, _only(Wish.SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
-    Move(UNFENCED, _ANY, Guard.ALWAYS, UNFENCED),
-    Move(CONTROLLED_SHUTDOWN, _ANY, Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
-    Move(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
-    Move(CONTROLLED_SHUTDOWN, _ANY, Guard.ALWAYS, CONTROLLED_SHUTDOWN),
+    Transition(FENCED, _SHUT_DOWN, Guard.ALWAYS, SHUTDOWN_NOW),
+    Transition(FENCED, _only(Wish.NOTHING), Guard.CAUGHT_UP, UNFENCED),
+    Transition(FENCED, _ANY, Guard.ALWAYS, FENCED),
+    Transition(UNFENCED, _only(Wish.FENCE_AND_SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
+    Transition(UNFENCED, _only(Wish.FENCE), Guard.ALWAYS, FENCED),
+    Transition(UNFENCED, _only(Wish.SHUT_DOWN), Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
+    Transition(UNFENCED, _only(Wish.SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
+    Transition(UNFENCED, _ANY, Guard.ALWAYS, UNFENCED),
+    Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
+    Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
+    Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.ALWAYS, CONTROLLED_SHUTDOWN),
 )
 """The transitions on a heartbeat; the first matching row applies. A broker that was sent SHUTDOWN_NOW is FENCED."""
 

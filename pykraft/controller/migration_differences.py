@@ -1,7 +1,7 @@
 """The table of differences between pykraft and the controller of Kafka 3.9 during a migration.
 
-Code that differs from Kafka's names its entry and asks `Differences` which way to take. The manual's list is generated
-from this table, and `tests/migration/stories` and `tests/migration/procedures` compare both ways with Kafka.
+Code that differs from Kafka's names its entry and asks `DifferencePolicy` which way to take. The manual's list is
+generated from this table, and `tests/migration/stories` and `tests/migration/procedures` compare both ways with Kafka.
 """
 
 from __future__ import annotations
@@ -327,7 +327,7 @@ class ReproducedError(PykraftError):
 
 
 @dataclass(frozen=True, slots=True)
-class Differences:
+class DifferencePolicy:
     """Which way a controller takes. `on_avoided` gets each problem that the cluster is spared, and its subject."""
 
     like_kafka: bool = False
@@ -345,5 +345,5 @@ class Differences:
             raise ReproducedError(difference, subject)
 
 
-OWN_WAY: Final = Differences()
+OWN_WAY: Final = DifferencePolicy()
 """pykraft's way, without reports."""

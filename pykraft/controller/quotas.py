@@ -12,8 +12,8 @@ from typing import Final
 
 from pykraft.common.java.addresses import parse_address
 from pykraft.controller.errors import ApiError
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.model import QuotaEntity
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_client_quotas_response as answer

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, Rejection, TimeSlice, in_parts, validated
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, Rejection, TimeSlice, in_parts, validated
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
 from pykraft.protocol.errors import ErrorCode

@@ -12,8 +12,8 @@ from itertools import chain
 from typing import Final, TypeAlias
 
 from pykraft.controller.errors import ApiError, check_record_limit
-from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.image.model import ScramKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_user_scram_credentials_request import (

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.migration import claim_record
 from pykraft.migration.claim_record import Claimant, ClaimRecord
 from pykraft.migration.states import ZkMigrationLeadershipState
@@ -40,7 +40,7 @@ class AlreadyClaimed(msgspec.Struct, frozen=True):
     state: ZkMigrationLeadershipState
 
 
-class Recording(msgspec.Struct, frozen=True):
+class ClaimRecordUpdate(msgspec.Struct, frozen=True):
     """How a claim records its log. `previous` is as in `ClaimRecord`, and `stored` is what the znode has now."""
 
     claimant: Claimant
@@ -67,9 +67,9 @@ def plan_claim(
     epoch_after: DataResult | None,
     state: ZkMigrationLeadershipState,
     now_ms: int,
-    differences: Differences = OWN_WAY,
+    differences: DifferencePolicy = OWN_WAY,
     accepted_version: int | None = None,
-    recording: Recording | None = None,
+    recording: ClaimRecordUpdate | None = None,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
     """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
 
@@ -119,7 +119,7 @@ def plan_renewal(
     state: ZkMigrationLeadershipState,
     started_ms: int,
     now_ms: int,
-    recording: Recording | None = None,
+    recording: ClaimRecordUpdate | None = None,
 ) -> list[Op]:
     """Return the transaction that makes a recognised claim anew, if this process has not made it.
 
@@ -152,7 +152,7 @@ def plan_recording(
     epoch: DataResult | None,
     controller: DataResult | None,
     migration: ZkMigrationLeadershipState,
-) -> Recording:
+) -> ClaimRecordUpdate:
     """Decide what a claim records, given the record, `/controller_epoch`, `/controller` and `/migration` before it.
 
     Raises ZnodeError.
@@ -160,11 +160,11 @@ def plan_recording(
     holder = None if controller is None else znodes.decode_controller(controller.data)
     zk_epoch = None if epoch is None else znodes.decode_controller_epoch(epoch.data)
     if isinstance(stored, ClaimRecord) and stored.is_of_last_claim(holder, zk_epoch):
-        return Recording(claimant, stored.claimant_of(migration), stored)
-    return Recording(claimant, None, stored)
+        return ClaimRecordUpdate(claimant, stored.claimant_of(migration), stored)
+    return ClaimRecordUpdate(claimant, None, stored)
 
 
-def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: Differences) -> int:
+def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: DifferencePolicy) -> int:
     """Return the ZooKeeper epoch that a claim starts.
 
     Kafka's claim and the election after a rollback each add one, so a quorum that is up to two epochs ahead does no

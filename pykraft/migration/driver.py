@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any, Final
 
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -61,7 +61,7 @@ class MigrationDriver:
         passwords: PasswordEncoder | None = None,
         listener: str = "PLAINTEXT",
         protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT,
-        differences: Differences = OWN_WAY,
+        differences: DifferencePolicy = OWN_WAY,
     ) -> None:
         self._differences = differences
         self.state = S.UNINITIALIZED

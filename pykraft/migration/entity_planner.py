@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import client_entities
@@ -28,7 +28,7 @@ class EntityPlanner:
     """Builds the operations for the users, client ids and addresses of `image`."""
 
     image: MetadataImage
-    differences: Differences
+    differences: DifferencePolicy
 
     def reconcile(self, held: Configs, unreadable: Collection[str], *, tidies: bool) -> list[ZkOperation]:
         """Return the writes that make the znodes `held` equal to the image.

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.errors import PykraftError
 from pykraft.migration.entity_znodes import is_other_spelling
 from pykraft.migration.states import ZkMigrationLeadershipState
@@ -195,7 +195,7 @@ def paths_to_check(ops: Sequence[Op]) -> list[str]:
 
 
 def repair(
-    ops: Sequence[Op], existing: Collection[str], differences: Differences = OWN_WAY, *, set_acl: bool = False
+    ops: Sequence[Op], existing: Collection[str], differences: DifferencePolicy = OWN_WAY, *, set_acl: bool = False
 ) -> list[Op]:
     """The ops adapted to the znodes that exist (of `paths_to_check`), with the same result.
 
@@ -253,7 +253,7 @@ def _without_idle_notifications(ops: Sequence[Op], existing: Collection[str]) ->
     return [op for index, op in enumerate(ops) if index not in idle or op.path != paths.CONFIG_CHANGE_PREFIX]
 
 
-def _create_instead(op: SetData, differences: Differences, *, set_acl: bool) -> Create:
+def _create_instead(op: SetData, differences: DifferencePolicy, *, set_acl: bool) -> Create:
     if op.path.startswith(paths.BROKER_TOPICS):
         differences.fail_as_kafka(Difference.LOST_WRITE, f"the write of the missing znode {op.path}")
     is_secret = set_acl and paths.parent(op.path) in (paths.CONFIG_USERS, paths.CONFIG_BROKERS)

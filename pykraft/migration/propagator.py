@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
@@ -92,7 +92,7 @@ class Propagator:
 
     controller_id: int
     listener: str
-    differences: Differences = OWN_WAY
+    differences: DifferencePolicy = OWN_WAY
 
     def full(self, image: Image, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
         """All metadata for the given brokers: UpdateMetadata of all partitions, then LeaderAndIsr of their own."""

@@ -20,7 +20,7 @@ from itertools import filterfalse
 from typing import Final
 
 from pykraft.common.java.znode_paths import is_znode_name
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import (
@@ -75,7 +75,7 @@ class ZkPlanner:
     a key that has its old value again is written, too."""
     with_versions: bool = True
     """Whether a reconcile writes a state whose content is right and whose version is too low."""
-    differences: Differences = OWN_WAY
+    differences: DifferencePolicy = OWN_WAY
     tidies: bool = True
     """False for a mere comparison, which omits what changes nothing for a starting broker, such as empty znodes."""
     spellings: Spellings = field(default_factory=dict)

@@ -20,7 +20,7 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
-from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range, tolerated
+from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_version import (
@@ -529,7 +529,7 @@ def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
         each.host == "0.0.0.0" for own, each in config.listeners.items() if own not in config.advertised_listeners
     ):
         problems.append("listeners has the host 0.0.0.0, which cannot be advertised; leave the host empty")
-    for problem in (*problems, *(text.partition("; pykraft")[0] for text in tolerated(config, release))):
+    for problem in (*problems, *(text.partition("; pykraft")[0] for text in kafka_rejection_reasons(config, release))):
         yield blocker(
             Code.REJECTED_BY_KAFKA, name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
         )

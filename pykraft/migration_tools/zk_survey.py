@@ -22,7 +22,7 @@ from pykraft.migration_tools.preflight import Survey
 from pykraft.migration_tools.preflight_znode_acls import FIXED_PATHS, closed_paths, needed_permissions, with_equal_acls
 from pykraft.migration_tools.status import ZooKeeperFacts
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
-from pykraft.server.migration.refusals import record_of_last_claim, stored_refusal
+from pykraft.server.migration.older_log_znodes import record_of_last_claim, stored_refusal
 from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import dump_tree

@@ -111,11 +111,11 @@ class KerberosClient:
                     raise HandshakeError("the server did not continue GSSAPI authentication")
                 if context.complete:
                     break
-                token = self._call(partial(explained, invalid, context.step, challenge)) or b""
-            offer = self._call(partial(explained, invalid, context.unwrap, challenge)).message
+                token = self._call(partial(call_gssapi, invalid, context.step, challenge)) or b""
+            offer = self._call(partial(call_gssapi, invalid, context.unwrap, challenge)).message
             if len(offer) == 4 and offer[0] & NO_SECURITY_LAYER:
                 choice = bytes([NO_SECURITY_LAYER, 0, 0, 0])
-                yield self._call(partial(explained, invalid, context.wrap, choice, False)).message
+                yield self._call(partial(call_gssapi, invalid, context.wrap, choice, False)).message
                 return
         except HandshakeError as error:
             self._was_rejected = True
@@ -151,7 +151,7 @@ class KerberosClient:
         import gssapi
 
         credentials = self._credentials()
-        server = explained("the server's principal is not valid", _server_name, find_server())
+        server = call_gssapi("the server's principal is not valid", _server_name, find_server())
         log.log(self._log_level, "Authenticating as %s to %s", self.principal, server)
         context = gssapi.SecurityContext(
             name=server,
@@ -161,7 +161,7 @@ class KerberosClient:
             flags=[gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity],
         )
         context.__DEFER_STEP_ERRORS__ = False
-        return context, str(server), explained(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
+        return context, str(server), call_gssapi(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
 
     def _credentials(self) -> Any:
         options = self._options
@@ -235,7 +235,7 @@ class KerberosClient:
             self.principal = str(credentials.name)
             return credentials, life_s
 
-        return explained(failure, acquire)
+        return call_gssapi(failure, acquire)
 
     def _renewal_delay_s(self, life_s: float) -> float:
         return life_s * min(self._renewal.window_factor + self._renewal.jitter * random.random(), 0.95)
@@ -306,7 +306,7 @@ def _server_name(server: ServicePrincipal) -> Any:
     return gssapi.Name(principal, gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
 
 
-def explained(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
+def call_gssapi(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
     """Call the library, and turn its errors into a HandshakeError that begins with `failure` and says what to do."""
     import gssapi
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from pykraft.security.kerberos import FIRST_CODE, NO_SECURITY_LAYER, explained, load_library
+from pykraft.security.kerberos import FIRST_CODE, NO_SECURITY_LAYER, call_gssapi, load_library
 from pykraft.security.kerberos_rules import LOCAL_RULES_KEY, is_rule, short_name
 from pykraft.security.kerberos_settings import KerberosOptions, select_krb5_file
 from pykraft.security.login_contexts import require_context
@@ -56,7 +56,7 @@ def _service_identity(options: KerberosOptions) -> tuple[Any, str]:
         return gssapi.Credentials(name=name, usage="accept", mechs=[gssapi.MechType.kerberos], store=store)
 
     try:
-        credentials = explained(f"{options.source} cannot accept clients as {options.principal}", acquire)
+        credentials = call_gssapi(f"{options.source} cannot accept clients as {options.principal}", acquire)
     except HandshakeError as error:
         raise SecurityError(str(error)) from None
     try:
@@ -82,7 +82,7 @@ class KerberosServer:
     def answer(self, message: bytes) -> bytes:
         """Return the response to the client's next message. Raises LoginError."""
         try:
-            return explained("the client's Kerberos token is rejected", self._next_step, message)
+            return call_gssapi("the client's Kerberos token is rejected", self._next_step, message)
         except HandshakeError as error:
             raise LoginError(str(error)) from None
 

@@ -22,7 +22,7 @@ class Mechanism(NamedTuple):
 Mechanisms: TypeAlias = Mapping[str, Mechanism]
 
 
-class Login:
+class SaslServerAuthenticator:
     """The login of one connection.
 
     The peer has to re-authenticate before its token expires, and within its mechanism's `session_ms_max` if that is

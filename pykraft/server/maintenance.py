@@ -16,7 +16,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import fence_stale_broker, replace_silent_leaders
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.tokens import sweep_expired_tokens
 from pykraft.image.model import ZkMigrationState
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 FENCING_CHECK_INTERVAL_MS_MAX: Final = 1_000
 
 
-async def run_maintenance(writer: Writer, config: ControllerConfig, differences: Differences = OWN_WAY) -> None:
+async def run_maintenance(writer: Writer, config: ControllerConfig, differences: DifferencePolicy = OWN_WAY) -> None:
     """Run all of it until cancelled; it has no effect while the node is not the active controller."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_fence, writer, differences)
@@ -45,7 +45,7 @@ async def run_maintenance(writer: Writer, config: ControllerConfig, differences:
             nursery.start_soon(_every, interval_ms, writer, "maybeExpireDelegationTokens", _sweep_tokens)
 
 
-async def _fence(writer: Writer, differences: Differences) -> None:
+async def _fence(writer: Writer, differences: DifferencePolicy) -> None:
     """Fence each broker when its session expires.
 
     Sessions are only ever extended, so it is enough to check at the next expiry, and for new brokers every
@@ -70,7 +70,7 @@ async def _is_before_copy(writer: Writer) -> bool:
     return await writer.read(lambda image: image.zk_migration_state is ZkMigrationState.PRE_MIGRATION)
 
 
-async def _replace_silent_leaders(writer: Writer, differences: Differences) -> None:
+async def _replace_silent_leaders(writer: Writer, differences: DifferencePolicy) -> None:
     while True:
         await trio.sleep(FENCING_CHECK_INTERVAL_MS_MAX / 1000)
         if await _write(writer, "maybeReplaceSilentLeaders", replace_silent_leaders, runs_in_premigration=True):

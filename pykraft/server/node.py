@@ -43,6 +43,7 @@ from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.gauges import Gauges
 from pykraft.server.image_loader import FollowsImage, ImageLoader
+from pykraft.server.join_failures import Refusals
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
@@ -55,7 +56,6 @@ from pykraft.server.quorum.leadership import LeadershipTask
 from pykraft.server.quorum.standby import Standby
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_connections import VoterConnections
-from pykraft.server.refusals import Refusals
 from pykraft.server.registry import handler
 from pykraft.server.responder import controller_listener
 from pykraft.server.services import Services

@@ -6,7 +6,7 @@ import logging
 from typing import Final
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.server.events import Emit
 
 log = logging.getLogger(__name__)
@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 _AVOIDED: Final = "pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)"
 
 
-def reporting_differences(config: ControllerConfig, emit: Emit) -> Differences:
+def reporting_differences(config: ControllerConfig, emit: Emit) -> DifferencePolicy:
     """Return the way of a controller. A guard acts at every poll, so it is reported only when its subject changes."""
     last_subjects: dict[Difference, str] = {}
     logged_spellings: set[str] = set()  # Every sync finds them all again.
@@ -31,4 +31,4 @@ def reporting_differences(config: ControllerConfig, emit: Emit) -> Differences:
             logged_spellings.add(subject)
         emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
 
-    return Differences(config.like_kafka, report)
+    return DifferencePolicy(config.like_kafka, report)

@@ -26,12 +26,12 @@ from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterR
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
 from pykraft.raft import voter_set
 from pykraft.raft.events import RaftRequest, RaftResponse
-from pykraft.server.refusals import Refusals
+from pykraft.server.join_failures import Refusals
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.unsent import UnsentResponses
 
 if TYPE_CHECKING:
-    from pykraft.security.login import Login
+    from pykraft.security.login import SaslServerAuthenticator
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -169,7 +169,7 @@ class RequestContext(msgspec.Struct, frozen=True):
     api_version: int
     requester: Requester
     peer: str
-    login: Login | None = None
+    login: SaslServerAuthenticator | None = None
 
     def authorize(self, operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
         """Whether the requester may do the operation on a resource."""

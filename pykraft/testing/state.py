@@ -13,7 +13,7 @@ from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import Scope
 from pykraft.log.files import without_sync
 from pykraft.server.events import Emit
-from pykraft.server.fenced import FencedBrokers
+from pykraft.server.forced_fencing import FencedBrokers
 from pykraft.testing.history import History, QuorumFeed, Timeline
 
 STOPPED: Final = "has stopped; start() starts it again"

@@ -30,9 +30,9 @@ from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.lock import MigrationLock
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.plan import PlanError, parse_plan
-from pykraft.migration_tools.orchestrator.release import release
 from pykraft.migration_tools.orchestrator.runner import ApprovalRequest
 from pykraft.migration_tools.orchestrator.znodes import LOCK, REPORTS, ROOT, SharedState
+from pykraft.migration_tools.orchestrator.zookeeper_handback import release
 from pykraft.testing import simulated_brokers
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ZooKeeperError

@@ -7,6 +7,24 @@ import sys
 from pkgutil import resolve_name
 
 RENAMED = {
+    "pykraft.controller.parts": "pykraft.controller.time_slices",
+    "pykraft.server.fenced": "pykraft.server.forced_fencing",
+    "pykraft.server.refusals": "pykraft.server.join_failures",
+    "pykraft.server.migration.refusals": "pykraft.server.migration.older_log_znodes",
+    "pykraft.migration_tools.orchestrator.release": "pykraft.migration_tools.orchestrator.zookeeper_handback",
+    "pykraft.controller.heartbeats:Move": "pykraft.controller.heartbeats:Transition",
+    "pykraft.controller.configs.kafka_checks:tolerated": (
+        "pykraft.controller.configs.kafka_checks:kafka_rejection_reasons"
+    ),
+    "pykraft.controller.migration_differences:Differences": (
+        "pykraft.controller.migration_differences:DifferencePolicy"
+    ),
+    "pykraft.migration.claim:Recording": "pykraft.migration.claim:ClaimRecordUpdate",
+    "pykraft.security.login:Login": "pykraft.security.login:SaslServerAuthenticator",
+    "pykraft.security.kerberos:explained": "pykraft.security.kerberos:call_gssapi",
+    "pykraft.migration_tools.orchestrator.failover:brokers_behind": (
+        "pykraft.migration_tools.orchestrator.failover:brokers_not_following"
+    ),
     "pykraft.conformance.endpoint.connection_cases:CASES": "pykraft.conformance.endpoint.fixed_cases:CASES",
 }
 """Today's name for each former one, as `MODULE` or `MODULE:NAME`."""

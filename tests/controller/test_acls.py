@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pykraft.controller import acl_filters, parts
+from pykraft.controller import acl_filters, time_slices
 from pykraft.controller.acl_filters import AclFilter, AclMatches
 from pykraft.controller.acls import (
     check_create_acls_body,
@@ -395,7 +395,7 @@ def test_the_filters_of_a_request_match_a_limited_number_of_acls(
 
 
 def test_acls_that_are_gone_meanwhile_are_not_removed_again(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parts, "PART_US", 1)
+    monkeypatch.setattr(time_slices, "PART_US", 1)
     first = delete_acls(stocked.ctx(), DeleteAclsRequestData([one_filter()]))
     assert first.rest is not None
     monkeypatch.undo()
@@ -416,7 +416,7 @@ def test_one_filter_matches_a_limited_number_of_acls(stocked: Cluster, monkeypat
 
 def test_a_deletion_in_many_parts_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     count = len(stocked.image.acls)
-    monkeypatch.setattr(parts, "PART_US", 1)
+    monkeypatch.setattr(time_slices, "PART_US", 1)
     (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results
     assert (len(result.matching_acls), len(stocked.image.acls)) == (count, 0)
     assert len(stocked.parts) > count

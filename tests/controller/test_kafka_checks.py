@@ -9,7 +9,7 @@ from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import dynamic_config_problem
 from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
-from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons
 from pykraft.controller.configs.validators import validator
 from pykraft.controller.known_keys import check_keys
 from pykraft.controller.releases import DEFAULT_RELEASE
@@ -121,7 +121,7 @@ def test_the_inter_broker_protocol_must_be_a_security_protocol(protocol, is_inva
 
 def test_missing_listeners_get_no_warning_because_they_have_a_default():
     config = KafkaConfig.of({key: value for key, value in VALID.items() if key != "listeners"})
-    assert list(tolerated(config, DEFAULT_RELEASE)) == []
+    assert list(kafka_rejection_reasons(config, DEFAULT_RELEASE)) == []
 
 
 def test_an_unknown_validator_of_a_new_release_is_not_skipped():

@@ -11,7 +11,7 @@ from pykraft.migration.log_guard import LogGuard
 from pykraft.migration.refused_logs import EpochStart, Unreadable
 from pykraft.migration.states import EMPTY
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
-from pykraft.server.migration.refusals import GUARD_PATHS, first_read
+from pykraft.server.migration.older_log_znodes import GUARD_PATHS, first_read
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 

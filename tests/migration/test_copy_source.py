@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm
 from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.stored_secrets import controllers_passwords
@@ -45,7 +45,7 @@ def secret(stored):
 async def test_the_refusal_names_the_cause_and_kafkas_problem(znodes, named, problems):
     sides, avoided = Sides(), []
     make(sides.server, {path: json.dumps(value) for path, value in znodes.items()})
-    source = CopySource(sides.port, CBC, Differences(on_avoided=lambda problem, _: avoided.append(problem)))
+    source = CopySource(sides.port, CBC, DifferencePolicy(on_avoided=lambda problem, _: avoided.append(problem)))
     with pytest.raises(ZnodeError, match=named):
         await source.check()
     assert avoided == problems

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.migration.entity_znodes import conflicts
 from pykraft.migration.operations import FENCE_BYTES_MAX, split
 from pykraft.migration.zk_contents import PlainPasswords
@@ -175,7 +175,7 @@ async def test_an_acl_below_another_spelling_of_its_resource_type_is_not_read():
 async def test_kafkas_controller_does_not_write_the_other_spelling(like_kafka, held):
     avoided = []
     sides = sides_with({RAW: held}, scram("ann@x"))
-    differences = Differences(like_kafka, lambda *problem: avoided.append(problem))
+    differences = DifferencePolicy(like_kafka, lambda *problem: avoided.append(problem))
     await sides.run(await planned(sides, ZkPlanner(EPOCH, differences=differences)))
     assert content(sides.server, RAW)["config"] == (held if like_kafka else CURRENT)
     assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])

@@ -5,7 +5,7 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.heartbeats import SessionStarted
-from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
+from pykraft.controller.migration_differences import Difference, DifferencePolicy, ReproducedError
 from pykraft.controller.result import ControllerResult
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -75,7 +75,7 @@ def told():
 
 @pytest.fixture(params=[False, True], ids=["default", "like-kafka"])
 def way(request, told):
-    return Differences(request.param, lambda difference, _: told.append(difference.label))
+    return DifferencePolicy(request.param, lambda difference, _: told.append(difference.label))
 
 
 def driver_at(state, way, **log):

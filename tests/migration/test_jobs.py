@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from pykraft.controller.errors import ApiError
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.migration.effects import Reconcile
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.protocol.errors import ErrorCode
@@ -72,6 +72,6 @@ async def test_a_copied_topic_that_is_marked_for_deletion_stays_only_in_kafkas_w
         port, image = server.connect(), controller.image
         job = Reconcile(1, controller.runner.driver.leadership, image.offset, image.epoch)
         fenced = MigrationZooKeeper(port, lambda: 1)
-        await reconcile(port, fenced, controller.writer, PlainPasswords(), job, Differences(like_kafka))
+        await reconcile(port, fenced, controller.writer, PlainPasswords(), job, DifferencePolicy(like_kafka))
         assert ("old" in image.topics_by_name) is like_kafka
         assert paths.delete_topic("old") not in server.tree.nodes

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pykraft.controller.migration_differences import Differences, ReproducedError
+from pykraft.controller.migration_differences import DifferencePolicy, ReproducedError
 from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.states import EMPTY
 from pykraft.server.migration.fenced_writes import MigrationChangedError, MigrationZooKeeper
@@ -27,7 +27,7 @@ class Site:
         self.avoided = []
 
     async def claim(self, *, like_kafka, leader=LEADER):
-        differences = Differences(like_kafka, lambda difference, _: self.avoided.append(difference.label))
+        differences = DifferencePolicy(like_kafka, lambda difference, _: self.avoided.append(difference.label))
         zookeeper = MigrationZooKeeper(self.port, lambda: 1, differences)
         await zookeeper.read_migration_state()
         return zookeeper, await zookeeper.claim(leader)

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from pykraft.client.zk_reader import read_contents
-from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
+from pykraft.controller.migration_differences import Difference, DifferencePolicy, ReproducedError
 from pykraft.image.model import DIRECTORY_MIGRATING
 from pykraft.migration import effects, events, write_queue
 from pykraft.migration.operations import count_by_type, repair
@@ -35,7 +35,7 @@ from tests.migration.zk_sides import (
     topic_id,
 )
 
-KAFKA = Differences(like_kafka=True)
+KAFKA = DifferencePolicy(like_kafka=True)
 TOKEN = DelegationTokenRecord(owner="User:u", requester="User:u", token_id="x")
 DIRECTORIES = [topic_id(8), topic_id(9)]
 DELETE = RemoveTopicRecord(topic_id=topic_id(1))
@@ -91,7 +91,7 @@ async def test_what_a_new_controller_writes(sides, written, unwritten, own, kafk
     sides.apply(*unwritten)
     contents, reported = await read_contents(sides.port, PlainPasswords(), strict=False), []
     for like_kafka, expected in (False, own), (True, kafkas):
-        planner = ZkPlanner(EPOCH, differences=Differences(like_kafka, lambda kind, _: reported.append(kind.name)))
+        planner = ZkPlanner(EPOCH, differences=DifferencePolicy(like_kafka, lambda kind, _: reported.append(kind.name)))
         assert counted(lambda: planner.reconcile(sides.image, contents)) == expected  # noqa: B023 - called at once
     assert reported == avoided
 
@@ -140,7 +140,9 @@ def written_paths(sides, planner, delta):
 def test_what_a_change_writes(sides, before, records, own, kafkas):
     sides.apply(*before), sides.image.take_delta(), sides.apply(*records)
     delta = sides.image.take_delta()
-    assert [written_paths(sides, ZkPlanner(EPOCH, differences=each), delta) for each in (Differences(), KAFKA)] == [
+    assert [
+        written_paths(sides, ZkPlanner(EPOCH, differences=each), delta) for each in (DifferencePolicy(), KAFKA)
+    ] == [
         own,
         kafkas,
     ]
@@ -273,7 +275,7 @@ def test_too_many_waiting_changes_become_a_reconcile(harness, monkeypatch):
 @pytest.mark.parametrize("like_kafka", [False, True])
 def test_only_a_problem_that_was_avoided_is_reported(like_kafka):
     reported = []
-    differences = Differences(like_kafka, lambda *each: reported.append(each))
+    differences = DifferencePolicy(like_kafka, lambda *each: reported.append(each))
     differences.as_kafka(Difference.REWRITES), differences.as_kafka(Difference.LOST_WRITE, "t")
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.migration import operations
 from pykraft.migration.operations import MULTI_OPERATIONS_MAX, ZkOperation, ZkOperationType, fenced, split
 from pykraft.migration.states import EMPTY
@@ -82,7 +82,7 @@ async def test_a_deleted_topic_never_has_the_config_of_the_topic_that_replaces_i
 
 async def test_the_sync_after_a_failed_recreation_reports_no_leftover_config(sides):
     avoided, multi = [], sides.port.multi
-    differences = Differences(on_avoided=lambda difference, _: avoided.append(difference.label))
+    differences = DifferencePolicy(on_avoided=lambda difference, _: avoided.append(difference.label))
     sides.zookeeper = MigrationZooKeeper(sides.port, lambda: 1, differences)
 
     async def fail_at_the_creation(ops):
@@ -108,7 +108,7 @@ async def test_the_deletion_of_a_topic_is_not_announced(sides):
 
 async def test_like_kafka_a_topic_without_a_config_is_not_announced(sides):
     sides.apply(*topic(1, "t"))
-    planner = ZkPlanner(EPOCH, differences=Differences(like_kafka=True))
+    planner = ZkPlanner(EPOCH, differences=DifferencePolicy(like_kafka=True))
     await sides.run(planner.delta(sides.image, sides.image.take_delta()))
     assert (content(sides.server, paths.topic_config("t"))["config"], sides.config_changes()) == ({}, [])
 

@@ -9,7 +9,7 @@ import trio
 from pykraft.cli.main import main
 from pykraft.log_tools.recovery import repairs
 from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.orchestrator import release
+from pykraft.migration_tools.orchestrator import zookeeper_handback
 from pykraft.migration_tools.status_facts import status_facts
 from pykraft.protocol.record_frame import encode_record
 from pykraft.server import snapshots
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
 def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeypatch, caplog):
-    built, reported_at, set_data = [], [], release.SetData
+    built, reported_at, set_data = [], [], zookeeper_handback.SetData
 
     def with_step(record, version):
         if hasattr(record, "partition_epoch"):
@@ -32,7 +32,7 @@ def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeyp
         reported_at.extend([len(built)] * ("writes are left" in record.getMessage()))
 
     monkeypatch.setattr(repairs, "encode_record", with_step)
-    monkeypatch.setattr(release, "SetData", lambda *fields: built.append(1) or set_data(*fields))
+    monkeypatch.setattr(zookeeper_handback, "SetData", lambda *fields: built.append(1) or set_data(*fields))
     caplog.set_level("INFO", "pykraft.testing.migration")
     monkeypatch.setattr(caplog.handler, "emit", note)
     with kafka_migration(simulated=True, topics={"orders": 2}) as m:
@@ -50,7 +50,9 @@ def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeyp
         m.advance("dual-write")
         m.rollback()
     assert epoch_step <= len(built) < 2 * epoch_step + 100  # The controller raises the versions a part of the way.
-    assert [each < release.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(epoch_step)
+    assert [each < zookeeper_handback.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(
+        epoch_step
+    )
 
 
 @pytest.mark.parametrize("has_beginning", [True, False])

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.propagator import Propagator
 from pykraft.protocol.messages import leader_and_isr_response as led
@@ -37,7 +37,7 @@ class Cluster:
         self.image, self.received, self.connections, self.is_responding = MetadataImage(), [], [], trio.Event()
         self.is_responding.set()
         self.leader_and_isr = led.LeaderAndIsrResponseData()
-        propagator = Propagator(3000, "PLAINTEXT", Differences(like_kafka))
+        propagator = Propagator(3000, "PLAINTEXT", DifferencePolicy(like_kafka))
         self.zookeeper = Session()
         self.zookeeper.update(SessionState.CONNECTED)
         self.channels = broker_channels.BrokerChannels(

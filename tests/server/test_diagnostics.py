@@ -10,8 +10,8 @@ from pykraft.server.announcer import Announcer
 from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.server.gated_node import run_gated_node
 from pykraft.server.gauges import Gauges
+from pykraft.server.join_failures import Refusals
 from pykraft.server.metrics import Metrics
-from pykraft.server.refusals import Refusals
 from pykraft.server.settings import NodeSettings
 from tests.server.client import DEADLINE_S, connected, registration
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import propagator
 from pykraft.migration.propagator import Propagator, RequestType
@@ -40,7 +40,7 @@ class Cluster:
 
     def __init__(self, monkeypatch, *, like_kafka=False):
         self.image, self.received, self.silent, self.builders = MetadataImage(), [], set(), []
-        self.propagator = Propagator(3000, "PLAINTEXT", Differences(like_kafka))
+        self.propagator = Propagator(3000, "PLAINTEXT", DifferencePolicy(like_kafka))
         self.channels = broker_channels.BrokerChannels(
             self.propagator, RecordedMetadata(self.image), connect=self.connect
         )

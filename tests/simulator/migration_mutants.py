@@ -198,7 +198,7 @@ def a_restart_forgets_that_a_backup_was_refused(patch: pytest.MonkeyPatch) -> No
 
 @mutant(198, scenario="backups", violation="which its log never had")
 def a_claim_does_not_record_its_log(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(claim.Recording, "ops", lambda *arguments: [])
+    patch.setattr(claim.ClaimRecordUpdate, "ops", lambda *arguments: [])
 
 
 @mutant(2, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")

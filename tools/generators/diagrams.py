@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.groups import group
 from pykraft.broker.transactions import transaction
-from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Move, Wish
+from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Transition, Wish
 from pykraft.migration import states
 from pykraft.raft import roles
 from tools.generators import page_parts
@@ -34,7 +34,7 @@ def broker_life() -> Iterator[Arrow]:
         yield Arrow(state.name, next_state.name, "session expires")
 
 
-def _heartbeat(move: Move, before: list[Move]) -> str:
+def _heartbeat(move: Transition, before: list[Transition]) -> str:
     parts = []
     if move.wishes != frozenset(Wish):
         parts.append("wants to " + " or ".join(wish.value for wish in Wish if wish in move.wishes))

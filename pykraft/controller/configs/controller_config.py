@@ -32,7 +32,7 @@ from pykraft.config.listeners import (
 from pykraft.config.listeners import ConfiguredVoter as ConfiguredVoter
 from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range, tolerated
+from pykraft.controller.configs.kafka_checks import invalid_values, kafka_rejection_reasons, out_of_range
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
@@ -318,7 +318,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
             raise ConfigError(reasons[0])
         # Without roles, a configuration relies on pykraft's defaults. That of a broker or a combined node is refused.
         if "process.roles" in given and "broker" not in given.known.get("process.roles", ""):
-            reasons += tolerated(given, self.release)
+            reasons += kafka_rejection_reasons(given, self.release)
         reasons += out_of_range(given, given, self.release)
         if warn:
             for reason in dict.fromkeys(reasons):

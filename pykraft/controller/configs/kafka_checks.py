@@ -85,7 +85,7 @@ def out_of_range(config: KafkaConfig, keys: Iterable[str], release: Release) -> 
                 yield f"{config.shown(definition.name)}: give {expected}"
 
 
-def tolerated(config: KafkaConfig, release: Release) -> Iterator[str]:
+def kafka_rejection_reasons(config: KafkaConfig, release: Release) -> Iterator[str]:
     """Yield each reason for which Kafka would reject a configuration that has one clear meaning to pykraft.
 
     A missing setting is no reason if pykraft has a default for it. Raises ConfigError.

@@ -26,7 +26,7 @@ from pykraft.migration_tools.orchestrator import checks, partitions, shared_host
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
-from pykraft.migration_tools.orchestrator.failover import brokers_behind
+from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
 from pykraft.migration_tools.orchestrator.last_change import is_log_unread, with_last_change
 from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state
@@ -233,7 +233,7 @@ class PlannedCluster:
         if holder is None or holder.is_kraft or set(modes.values()) != {Mode.MIGRATION}:
             return []
         listeners = await advertised_listeners(port, state, modes)
-        return await brokers_behind(listeners, holder.broker_id, self._broker_login)
+        return await brokers_not_following(listeners, holder.broker_id, self._broker_login)
 
     async def connected(self) -> ZooKeeperPort:
         """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""

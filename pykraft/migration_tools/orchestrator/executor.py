@@ -19,10 +19,10 @@ from pykraft.migration_tools.orchestrator.last_change import begun_change
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, controller_addresses
 from pykraft.migration_tools.orchestrator.progress import Reporter
-from pykraft.migration_tools.orchestrator.release import Release
 from pykraft.migration_tools.orchestrator.shell import in_shell
 from pykraft.migration_tools.orchestrator.state import NodeState
 from pykraft.migration_tools.orchestrator.steps import Action, Step
+from pykraft.migration_tools.orchestrator.zookeeper_handback import Release
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData

@@ -14,7 +14,7 @@ from pykraft.migration_tools.orchestrator.broker_views import Listeners, Listeni
 from pykraft.security.client import ClientSecurity
 
 
-async def brokers_behind(listeners: Listeners, controller_id: int, login: ClientSecurity | None) -> list[int]:
+async def brokers_not_following(listeners: Listeners, controller_id: int, login: ClientSecurity | None) -> list[int]:
     """Return the brokers that do not follow broker `controller_id`. Brokers that cannot be queried are left out."""
     brokers = ListeningBrokers(login, listeners)
     behind = []

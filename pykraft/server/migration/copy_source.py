@@ -6,7 +6,7 @@ Source: KRaftMigrationDriver.areZkBrokersReadyForMigration (Kafka 3.9).
 from __future__ import annotations
 
 from pykraft.client.zk_reader import Assigned, read_assigned
-from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, DifferencePolicy
 from pykraft.migration.entity_znodes import AmbiguousEntityError
 from pykraft.migration.zk_contents import PasswordEncoder, UnsupportedSecretError
 from pykraft.server.migration.jobs import check_copy
@@ -21,7 +21,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 class CopySource:
     """The ZooKeeper of a migration. The copy reads through `port`."""
 
-    def __init__(self, port: ZooKeeperPort, passwords: PasswordEncoder, differences: Differences) -> None:
+    def __init__(self, port: ZooKeeperPort, passwords: PasswordEncoder, differences: DifferencePolicy) -> None:
         skips_malformed = differences.as_kafka(Difference.MALFORMED_ZNODE)
         self.port = without_znodes(port, is_skipped_by_kafka) if skips_malformed else port
         self._passwords = passwords

@@ -18,7 +18,7 @@ from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
-from pykraft.controller.migration_differences import OWN_WAY, Differences
+from pykraft.controller.migration_differences import OWN_WAY, DifferencePolicy
 from pykraft.migration import claim_record
 from pykraft.migration.claim import (
     AlreadyClaimed,
@@ -45,7 +45,7 @@ from pykraft.migration.operations import (
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.kafka_imitation import KafkaImitation
-from pykraft.server.migration.refusals import stored_claim_record
+from pykraft.server.migration.older_log_znodes import stored_claim_record
 from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
@@ -90,7 +90,7 @@ class MigrationZooKeeper:
         self,
         port: ZooKeeperPort,
         now_ms: Callable[[], int],
-        differences: Differences = OWN_WAY,
+        differences: DifferencePolicy = OWN_WAY,
         *,
         set_acl: bool = False,
         passwords: PasswordEncoder | None = None,

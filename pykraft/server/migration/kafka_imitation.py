@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
+from pykraft.controller.migration_differences import Difference, DifferencePolicy, ReproducedError
 from pykraft.migration.operations import topic_with_leftover_config
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import Op
@@ -17,7 +17,7 @@ from pykraft.zookeeper.port import Op
 class KafkaImitation:
     """Tracks whether Kafka's controller would still know the version of `/migration`, which every write needs."""
 
-    def __init__(self, differences: Differences) -> None:
+    def __init__(self, differences: DifferencePolicy) -> None:
         self._differences = differences
         self._claimed_kraft_epoch: int | None = None
         """The epoch of the last claim that was sent."""

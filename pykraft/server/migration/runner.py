@@ -41,7 +41,7 @@ from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
-from pykraft.server.migration.refusals import GUARD_PATHS, confirm_leadership, first_read, replace_refusal
+from pykraft.server.migration.older_log_znodes import GUARD_PATHS, confirm_leadership, first_read, replace_refusal
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling, within_epoch
 from pykraft.server.services import MetadataWriter

@@ -17,7 +17,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
-    from pykraft.security.login import Login
+    from pykraft.security.login import SaslServerAuthenticator
 
 _PEER_HAS_CLOSED: Final = getattr(select, "POLLRDHUP", 0) | select.POLLHUP | select.POLLERR
 """With Linux's POLLRDHUP, the end of a connection also shows behind requests that are not read yet."""
@@ -43,7 +43,7 @@ class Connection:
         self.peer = str(HostPort(self.host, port))
         self.principal = principal
         """The principal without SASL: that of the peer's certificate, or of every peer of the listener."""
-        self.login: Login | None = None
+        self.login: SaslServerAuthenticator | None = None
         """The SASL exchange, if the listener has SASL."""
         self.scope = trio.CancelScope()
         self.idle_since_s = math.inf

@@ -34,7 +34,7 @@ from pykraft.server.unsent import UnsentResponses
 from pykraft.transport import FRAME_BYTES_MAX, FrameStream
 
 if TYPE_CHECKING:
-    from pykraft.security.login import Login
+    from pykraft.security.login import SaslServerAuthenticator
     from pykraft.server.network.listener_security import ListenerSecurity
 
 log = logging.getLogger(__name__)
@@ -257,7 +257,7 @@ class Listener:
                 scope.deadline = inf
                 await trio.sleep(connection.throttle_s)
 
-    def _follow(self, login: Login, frames: FrameStream) -> None:
+    def _follow(self, login: SaslServerAuthenticator, frames: FrameStream) -> None:
         """Follow the SASL exchange after each response. Raises HandshakeError when authentication has failed."""
         if login.failure is not None:
             raise HandshakeError(login.failure)

@@ -17,7 +17,7 @@ from pykraft.controller.configs.effective import broker_configs
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
-from pykraft.security.login import Login
+from pykraft.security.login import SaslServerAuthenticator
 from pykraft.security.mechanisms import ListenerMechanisms
 from pykraft.security.principals import RULES_KEY, principal_of, principal_rules
 from pykraft.security.settings import ANONYMOUS, SecuritySettings
@@ -122,7 +122,9 @@ class ListenerSecurity:
             except Exception as error:  # Not only SecurityError: who may alter configs can have anything read here.
                 log.warning("New connections keep the previous certificate: %s", error)
 
-    async def accept(self, stream: trio.SocketStream) -> tuple[trio.abc.Stream | None, str, Login | None]:
+    async def accept(
+        self, stream: trio.SocketStream
+    ) -> tuple[trio.abc.Stream | None, str, SaslServerAuthenticator | None]:
         """Return the stream inside of TLS if there is one, the principal of the peer's certificate, and the peer's
         login if it needs one. Raises HandshakeError, OSError."""
         inside, principal = None, ANONYMOUS
@@ -130,4 +132,4 @@ class ListenerSecurity:
             inside = await accept_tls(stream, self._tls.context)
             if self._rules is not None:
                 principal = principal_of(inside.getpeercert(binary_form=True), self._rules)
-        return inside, principal, None if self._sasl is None else Login(self._sasl.enabled)
+        return inside, principal, None if self._sasl is None else SaslServerAuthenticator(self._sasl.enabled)

@@ -24,10 +24,12 @@ from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeReques
 from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
 
 if TYPE_CHECKING:
-    from pykraft.security.login import Login
+    from pykraft.security.login import SaslServerAuthenticator
 
 
-def handshake(login: Login | None, request: SaslHandshakeRequestData, version: int) -> SaslHandshakeResponseData:
+def handshake(
+    login: SaslServerAuthenticator | None, request: SaslHandshakeRequestData, version: int
+) -> SaslHandshakeResponseData:
     """Begin an authentication with the requested mechanism."""
     if login is None or not login.is_open:
         return SaslHandshakeResponseData(error_code=ErrorCode.ILLEGAL_SASL_STATE)
@@ -37,7 +39,7 @@ def handshake(login: Login | None, request: SaslHandshakeRequestData, version: i
 
 
 async def authenticate(
-    login: Login | None, request: SaslAuthenticateRequestData, config: ControllerConfig, now_ms: int
+    login: SaslServerAuthenticator | None, request: SaslAuthenticateRequestData, config: ControllerConfig, now_ms: int
 ) -> SaslAuthenticateResponseData:
     """Respond to one message of the mechanism. Raises ApiError, NoResponseError."""
     if login is None or (login.identity is not None and not login.is_under_way):

@@ -82,7 +82,7 @@ class ControllerAddresses:
         return encode_request(header, body)
 
     def _replace_in_log(self, partition: FetchedPartition) -> bool:
-        records = self._in_voters(partition.records or b"")
+        records = self._rewrite_voter_addresses(partition.records or b"")
         if records is None:
             return False
         partition.records = records
@@ -92,7 +92,7 @@ class ControllerAddresses:
         """The voters are in the first batch of a snapshot: what follows moves by as much as that grows."""
         snapshot = _snapshot(partition.snapshot_id)
         data = partition.unaligned_records or b""
-        if not partition.position and (records := self._in_voters(data)) is not None:
+        if not partition.position and (records := self._rewrite_voter_addresses(data)) is not None:
             partition.unaligned_records = records
             self._growth[snapshot] = len(records) - len(data)
             if len(self._growth) > SNAPSHOTS_MAX:
@@ -121,7 +121,7 @@ class ControllerAddresses:
         endpoint.host, endpoint.port = instead
         return True
 
-    def _in_voters(self, data: bytes) -> bytes | None:
+    def _rewrite_voter_addresses(self, data: bytes) -> bytes | None:
         """Batches with other addresses of the voters, None when there are none to replace.
 
         From one on that is cut off or damaged, they stay as they are.

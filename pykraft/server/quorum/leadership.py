@@ -15,7 +15,7 @@ from pykraft.controller.activation import ActivationError, EarlyFinalizationErro
 from pykraft.controller.controller_registration import own_registration
 from pykraft.controller.errors import ApiError
 from pykraft.controller.log_lines import LogLine
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, DifferencePolicy
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint, ZkMigrationState
 from pykraft.log.errors import LogError
@@ -53,7 +53,7 @@ class LeadershipTask:
         report_ready: Callable[[], None],
         on_change: Callable[[int | None, int], None],
         emit: Emit,
-        differences: Differences = OWN_WAY,
+        differences: DifferencePolicy = OWN_WAY,
     ) -> None:
         self._node_id = node_id
         self._incarnation_id = incarnation_id

@@ -4,7 +4,7 @@ from itertools import cycle
 
 import pytest
 
-from pykraft.migration_tools.orchestrator.failover import brokers_behind
+from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step
 from tests.migration_tools.behaviour.scripted_broker import ScriptedBroker
 from tests.migration_tools.orchestrator.model_cluster import Cluster
@@ -15,13 +15,13 @@ async def test_a_broker_that_names_any_other_controller_is_behind(nursery, named
     broker = ScriptedBroker()
     broker.controller_ids = cycle(named)
     target = await broker.start(nursery)
-    assert await brokers_behind(target.brokers, 2, None) == behind
+    assert await brokers_not_following(target.brokers, 2, None) == behind
 
 
 async def test_a_broker_without_a_usable_listener_does_not_hold_up_the_rollback(nursery):
     broker = ScriptedBroker()
     target = await broker.start(nursery)
-    assert await brokers_behind({1: {"INTERNAL": target.brokers[1]["INTERNAL"]}}, 2, None) == []
+    assert await brokers_not_following({1: {"INTERNAL": target.brokers[1]["INTERNAL"]}}, 2, None) == []
     assert broker.requests == []
 
 

@@ -12,7 +12,7 @@ import pytest
 from pykraft.cli.controller_quorum import quorum_of
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.migration.operations import repair
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
 from pykraft.testing import kafka_migration, quorum
@@ -214,7 +214,7 @@ def test_a_copied_topic_is_marked_for_deletion(m, like_kafka):
 
 def test_who_can_read_a_new_user(like_kafka):
     avoided, write = [], SetData(paths.user_config("alice"), b"{}", ANY_VERSION)
-    differences = Differences(like_kafka, lambda difference, _: avoided.append(difference.label))
+    differences = DifferencePolicy(like_kafka, lambda difference, _: avoided.append(difference.label))
     (create,) = repair([write], paths.ancestors(write.path), differences, set_acl=True)
     assert (create.acls, avoided) == ((CREATOR_ALL_WORLD_READ, []) if like_kafka else (None, ["readable-secret"]))
 

@@ -17,7 +17,7 @@ from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
-from pykraft.migration_tools.orchestrator.failover import brokers_behind
+from pykraft.migration_tools.orchestrator.failover import brokers_not_following
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.zk_survey import zookeeper
 from pykraft.security.client import ClientSecurity
@@ -67,7 +67,7 @@ def behind(cluster: OperatorsCluster) -> list[int]:
         holder = decode_controller((await get_data(port, paths.CONTROLLER)).data)
         login = ClientSecurity.of_client(java_login("admin"))
         external = {broker_id: {"EXTERNAL": each["EXTERNAL"]} for broker_id, each in listeners.items()}
-        return await brokers_behind(external, min(listeners) if holder.is_kraft else holder.broker_id, login)
+        return await brokers_not_following(external, min(listeners) if holder.is_kraft else holder.broker_id, login)
 
     return in_zookeeper(cluster, query)
 

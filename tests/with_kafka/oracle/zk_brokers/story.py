@@ -15,7 +15,7 @@ from pykraft.controller.alter_partition import alter_partition
 from pykraft.controller.election import elect_leaders
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import process_broker_heartbeat
-from pykraft.controller.migration_differences import Differences
+from pykraft.controller.migration_differences import DifferencePolicy
 from pykraft.controller.partitions import create_partitions
 from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.controller.registration import register_broker
@@ -96,7 +96,7 @@ class Story:
         reached("a failover", epoch > 1)
         port = self._zookeeper.connect()
         self.zookeeper_order.watch(port)
-        channels = partial(_Channels, self._brokers, port.session, Differences(self._like_kafka))
+        channels = partial(_Channels, self._brokers, port.session, DifferencePolicy(self._like_kafka))
         async with (
             migrating_controller(
                 port, log=self._log, epoch=epoch, channels=channels, like_kafka=self._like_kafka

@@ -16,8 +16,8 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
-from pykraft.server import refusals as module
-from pykraft.server.refusals import REGISTRATION_MS_MAX, REPEAT_MS, Refusals
+from pykraft.server import join_failures as module
+from pykraft.server.join_failures import REGISTRATION_MS_MAX, REPEAT_MS, Refusals
 from pykraft.testing import ControllerError, serve_controller
 from pykraft.transport import KafkaRequest
 from tests.server.client import DEADLINE_S, connected, fetch, header, registration

@@ -26,7 +26,8 @@ KEPT_MAX: Final = 1_000
 """How many reasons and nodes are remembered."""
 BROKER_ID_BYTES: Final = 4
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pykraft.server.refusals")
+"""Users' logging configurations know these warnings under this name."""
 
 Unregistered = Callable[[frozenset[int]], Awaitable[Collection[int]]]
 """Those of some nodes that are neither registered brokers nor controllers. Raises ApiError while that is unknown."""

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from pykraft.controller import parts
+from pykraft.controller import time_slices
 from pykraft.controller.acls import create_acls, delete_acls
 from pykraft.controller.alter_configs import incremental_alter_configs
 from pykraft.controller.alter_partition import alter_partition
@@ -44,7 +44,7 @@ NAMES = ("a", "x", "y", "b", "z")
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """Two entries make a part."""
-    monkeypatch.setattr(parts, "PART_US", 2 * parts.JUDGED_US)
+    monkeypatch.setattr(time_slices, "PART_US", 2 * time_slices.JUDGED_US)
     cluster = Cluster()
     cluster.start(1)
     for name in "ab":
@@ -115,7 +115,7 @@ def test_a_quota_is_drawn_from_once(cluster: Cluster) -> None:
 
 
 def test_too_many_records_are_found_before_the_last_part(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parts, "RECORDS_PER_USER_OPERATION_MAX", 1)
+    monkeypatch.setattr(time_slices, "RECORDS_PER_USER_OPERATION_MAX", 1)
     with pytest.raises(TooManyRecordsError):
         cluster.run(lambda ctx: incremental_alter_configs(ctx, altered()))
     assert len(cluster.image.configs) == 0
@@ -143,7 +143,7 @@ def test_no_part_of_a_large_request_does_much(monkeypatch: pytest.MonkeyPatch, n
     """Counted in function calls. What goes over all entries at once, such as a Counter, does less than all the rest."""
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 50_000)
     monkeypatch.setattr(large_requests, "PARTITIONS_NAMED_MAX", 5_000)
-    monkeypatch.setattr(parts, "PART_US", 200)
+    monkeypatch.setattr(time_slices, "PART_US", 200)
     cluster = Cluster(authorizer_class_name=STANDARD_AUTHORIZER)
     cluster.start(0)
     request = large_requests.LARGE_REQUESTS[name][1](cluster.image.brokers[0].epoch)
