@@ -1,5 +1,7 @@
 """The check of all znodes runs before each claim that deposes a broker, and not where its result cannot matter."""
 
+import json
+
 import pytest
 
 from pykraft import testing
@@ -59,6 +61,20 @@ def test_a_result_without_the_check_leads_to_another_read_and_not_to_a_claim():
     job = only(effects.ReadAssignedBrokers, harness.done()).job
     only(effects.ReadBrokerIds, harness.step(events.AssignedBrokersRead(job, {0: "t-0"}, [], is_copy_checked=False)))
     assert harness.driver.state is MigrationDriverState.WAIT_FOR_BROKERS
+
+
+@pytest.mark.integration
+def test_like_kafka_claims_zookeeper_with_credentials_that_the_metadata_version_has_no_record_for():
+    credential = "salt=c2FsdA==,stored_key=a2V5,server_key=a2V5,iterations=4096"
+    user = json.dumps({"version": 1, "config": {"SCRAM-SHA-256": credential}})
+    with testing.kafka_migration(simulated=True, like_kafka=True, release="3.4.1") as m:
+        m.controllers.restart("migration")
+        m.zookeeper.create("/config/users/alice", user)
+        m.controller.migration.hold(before="ZK_MIGRATION")
+        for broker in m.brokers:
+            broker.restart("migration")
+        m.controller.migration.wait_held(TIMEOUT_S)
+        assert json.loads(m.zookeeper.get("/controller"))["brokerid"] == m.controller.node_id
 
 
 @pytest.mark.integration

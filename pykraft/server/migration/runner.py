@@ -431,7 +431,8 @@ class MigrationRunner:
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
         awaits_broker = await self._writer.read(lambda image: replicas_not_registered(image, found.replicas))
-        driver_will_wait = awaits_broker or found.topics_without_id or users or tokens
+        refuses_credentials = (users or tokens) and not self._differences.as_kafka(Difference.UNSUPPORTED_RECORD)
+        driver_will_wait = awaits_broker or found.topics_without_id or refuses_credentials
         is_checked = job.checks_copy and not driver_will_wait
         if is_checked:
             await self._source.check()
