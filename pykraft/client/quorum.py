@@ -238,7 +238,9 @@ class LeaderSearch:
         self._given, self._security = list(dict.fromkeys(addresses)), security
         self.last_leader: str | None = None
         self.are_all_stopped = False
-        """Set by a caller that has its own evidence that no controller runs. Otherwise refused connections count."""
+        """Set by a caller that has its own evidence that no controller runs. Any response disproves it."""
+        self.voter_count: int | None = None
+        """Set by a caller that knows the size of the quorum. The addresses alone may be those of only some voters."""
         self._silent: set[str] = set()
         """The addresses that were silent in the last search, if it found no leader."""
 
@@ -255,9 +257,7 @@ class LeaderSearch:
         failures: dict[str, NodeRequestError] = {}
 
         def limit_s(address: str) -> float:
-            stopped = [given for given in self._given if isinstance(failures.get(given), _UnreachableError)]
-            has_no_majority = self.are_all_stopped or 2 * len(stopped) >= len({*self._given, address})
-            cannot_lead = address in self._silent and has_no_majority
+            cannot_lead = address in self._silent and self._lacks_majority(failures)
             return min(timeout_s, RECHECK_TIMEOUT_S if cannot_lead else SEARCH_TIMEOUT_S_MAX)
 
         async def require_leader(node: NodeClient) -> QuorumFacts:
@@ -275,6 +275,14 @@ class LeaderSearch:
             self.last_leader, self._silent = leader.address, set()
             with leader.limited_to(timeout_s):
                 yield found
+
+    def _lacks_majority(self, failures: Mapping[str, NodeRequestError]) -> bool:
+        """Return whether too many controllers are stopped to elect a leader, given the failures of this search."""
+        has_response = any(not isinstance(error, _UnreachableError | _SilentError) for error in failures.values())
+        if self.are_all_stopped and not has_response:
+            return True
+        stopped = [address for address in self._given if isinstance(failures.get(address), _UnreachableError)]
+        return self.voter_count is not None and 2 * len(stopped) >= max(self.voter_count, len(self._given))
 
 
 def connected_to_leader(

@@ -107,6 +107,7 @@ async def test_no_leader_takes_the_full_limit_only_once_while_a_majority_is_stop
 ):
     network.roles = {A: silence, B: "stopped", C: "stopped"}
     search = LeaderSearch(ADDRESSES)
+    search.voter_count = 3
     assert await timed(search) == (NodeRequestError, limit_s)
     for _ in range(2):
         assert await timed(search) == (NodeRequestError, quorum.RECHECK_TIMEOUT_S)
@@ -123,6 +124,27 @@ async def test_a_silent_majority_gets_the_full_limit_again_unless_it_is_known_to
     search.are_all_stopped = are_all_stopped
     (_, first_s), (_, second_s) = await timed(search), await timed(search)
     assert (first_s >= LIMIT_S, second_s >= LIMIT_S) == (True, not are_all_stopped)
+
+
+@pytest.mark.parametrize("voter_count", [None, 3])
+async def test_a_slow_leader_is_found_after_its_silence_if_only_some_voters_are_given(
+    voter_count, network, autojump_clock
+):
+    network.roles = {A: "frozen", B: "stopped"}
+    search = LeaderSearch([A, B])
+    search.voter_count = voter_count
+    assert await timed(search) == (NodeRequestError, LIMIT_S)
+    network.roles[A], network.delays_s = "leader", {A: 2}
+    assert await timed(search) == (A, 2)
+
+
+async def test_a_controller_that_responds_disproves_that_all_are_stopped(network, autojump_clock):
+    network.roles = {A: "frozen", B: "follower", C: "stopped"}
+    search = LeaderSearch(ADDRESSES)
+    search.are_all_stopped = True
+    assert await timed(search) == (NodeRequestError, LIMIT_S)
+    network.roles[A], network.delays_s = "leader", {A: 2}
+    assert await timed(search) == (A, 2)
 
 
 async def test_a_rejected_login_is_not_repeated_while_another_address_is_silent(network, autojump_clock):

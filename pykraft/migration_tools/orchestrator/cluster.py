@@ -256,7 +256,9 @@ class PlannedCluster:
     ) -> ClusterState:
         status, problem, zookeeper = None, None, None
         self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
-        self.log.search.are_all_stopped = not any(node.runs for node in nodes if node.kind is Kind.CONTROLLER)
+        controllers = [node for node in nodes if node.kind is Kind.CONTROLLER]
+        self.log.search.voter_count = len(controllers)
+        self.log.search.are_all_stopped = not any(node.runs for node in controllers)
         try:
             status = await status_facts(
                 self.log,
