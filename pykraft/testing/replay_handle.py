@@ -190,13 +190,16 @@ class Replay(Controller):
 
     def _timeouts_of(self, broker_id: int, offset: int) -> str:
         """Return a remark if the requests that a broker needs to pass an offset are timing out, and else nothing."""
-        api = "BrokerHeartbeat" if self._server.followers.has_fetched(broker_id, offset) else "Fetch"
+        has_fetched = self._server.followers.has_fetched(broker_id, offset)
+        apis = ("BrokerRegistration", "BrokerHeartbeat") if has_fetched else ("Fetch", "FetchSnapshot")
         requests = [
             request
             for request in self.journal
-            if request.is_readable and request.api == api and request.broker == broker_id
+            if request.is_readable and request.api in apis and request.broker == broker_id
         ]
-        return f", as its {api} requests have timed out" if are_timing_out(requests, real_time.time_ms()) else ""
+        if not are_timing_out(requests, real_time.time_ms()):
+            return ""
+        return f", as its {requests[-1].api} requests have timed out"
 
     def broker_properties(
         self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object

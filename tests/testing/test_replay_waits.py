@@ -13,7 +13,7 @@ from pykraft.journal import secrets
 from pykraft.log.batch import encode_batch
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.protocol.api import ApiKey as K
-from pykraft.protocol.api import response_class
+from pykraft.protocol.api import api_name, response_class
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
@@ -87,14 +87,30 @@ def test_another_reader_passes_with_its_fetch_even_after_broker_properties(clien
         assert r.advance(r.offset, wait_for=11, timeout_s=WAIT_S) == []
 
 
-@pytest.mark.parametrize("api", ["Fetch", "BrokerHeartbeat"])
-def test_a_step_is_not_blamed_while_a_brokers_requests_time_out(monkeypatch, api):
+@pytest.mark.parametrize(("api", "action"), [("Fetch", "hold"), ("BrokerHeartbeat", "hold"), ("Fetch", "drop")])
+def test_a_step_is_not_blamed_while_a_brokers_requests_time_out(monkeypatch, api, action):
+    monkeypatch.setattr(timeouts, "SILENCE_S", 1)
     monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
     with replay(INCIDENT) as r, simulated_brokers(r, [99]):
         r.step(wait_for=99, timeout_s=WAIT_S)
-        rule = r.on(api, hold=True, times=None)
+        rule = r.on(api, times=None, **{action: True})
         rule.wait(WAIT_S)
         with pytest.raises(WaitTimeoutError, match=f"its {api} requests have timed out") as raised:
             r.step(wait_for=99, timeout_s=1.5)
         rule.remove()
     assert "Controller" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("key", "fields"),
+    [(K.FETCH_SNAPSHOT, {"replica_id": 11, "topics": []}), (K.BROKER_REGISTRATION, {"broker_id": 11})],
+)
+def test_a_step_is_not_blamed_while_the_requests_of_a_brokers_start_time_out(monkeypatch, key, fields):
+    monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
+    with replay(INCIDENT, start=400) as r, reader(r, "raft-client-11", "apache-kafka-java") as send:
+        if key is K.BROKER_REGISTRATION:
+            fetch(send, r.offset + 1)
+        r.on(api_name(key), delay_s=0.2)
+        send(key, 0, cluster_id=r.cluster_id, **fields)
+        with pytest.raises(WaitTimeoutError, match=f"its {api_name(key)} requests have timed out. That says nothing"):
+            r.advance(r.offset, wait_for=11, timeout_s=0.05)

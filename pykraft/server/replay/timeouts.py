@@ -13,7 +13,7 @@ REQUEST_TIMEOUT_S: Final = 2.0
 
 
 def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
-    """Return whether a broker's requests of one API, oldest first, end in a timeout.
+    """Return whether requests that a broker has sent one after another, oldest first, end in a timeout.
 
     Earlier timeouts do not count once a response has come in time, nor do those of a broker that has since fallen
     silent: in both cases the records may well have killed it.
@@ -21,7 +21,9 @@ def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
     if not requests:
         return False
     *earlier, last = requests
-    if last.duration_s is not None and (now_ms - last.time_ms) / 1000 > last.duration_s + SILENCE_S:
+    is_silent = last.duration_s is not None and (now_ms - last.time_ms) / 1000 > last.duration_s + SILENCE_S
+    waits_for_records = _was_dropped(last) and last.api in ("Fetch", "FetchSnapshot")
+    if is_silent and not waits_for_records:
         return False
     if _is_late(last, now_ms):
         return True
@@ -31,8 +33,15 @@ def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
 
 
 def _is_late(request: Request, now_ms: int) -> bool:
-    waited_s = (now_ms - request.time_ms) / 1000 if request.duration_s is None else request.duration_s
+    waited_s = (now_ms - request.time_ms) / 1000
+    if request.duration_s is not None and not _was_dropped(request):
+        waited_s = request.duration_s
     return bool(waited_s >= max(REQUEST_TIMEOUT_S, 2 * getattr(request.message, "max_wait_ms", 0) / 1000))
+
+
+def _was_dropped(request: Request) -> bool:
+    """Return whether a fault rule has left a request without a response, for which the broker may still wait."""
+    return request.answer is None and bool(request.faults)
 
 
 def _was_given_up(request: Request, following: Request) -> bool:
