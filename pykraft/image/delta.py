@@ -47,9 +47,10 @@ class TopicDelta(msgspec.Struct):
         return True
 
     def pieces(self, partitions_max: int) -> Iterator[TopicDelta]:
-        """Yield the change in pieces of at most `partitions_max` partitions.
+        """Split this topic's change into pieces of at most `partitions_max` partitions.
 
-        A change of the number of partitions is one piece: a producer that sees a part of it sends keys elsewhere.
+        A change of the partition count is never split: a producer that saw only a part would map keys to the wrong
+        partitions.
         """
         if self.removed is not None or len(self.partitions) <= partitions_max or None in self.partitions.values():
             yield self
@@ -89,9 +90,10 @@ class MetadataDelta(msgspec.Struct):
         )
 
     def parts(self, partitions_max: int) -> Iterator[MetadataDelta]:
-        """Yield the change in order, in parts of at most `partitions_max` partitions, as far as `pieces` allows.
+        """Split the delta, in order, into deltas of at most `partitions_max` partitions.
 
-        The first part also has all changes that do not concern topics.
+        A topic change that `TopicDelta.pieces` cannot split may exceed the limit. The first delta also has all changes
+        that do not concern topics.
         """
         part, count = msgspec.structs.replace(self, topics={}), 0
         for topic_id, change in self.topics.items():
@@ -105,7 +107,7 @@ class MetadataDelta(msgspec.Struct):
         yield part
 
     def merge(self, later: MetadataDelta) -> None:
-        """Add a delta that came after this one. Values that this one already has are older and stay."""
+        """Merge a later delta into this one. For a key that both have, the older previous value is kept."""
         for name in KEYED:
             if name != "topics":
                 mine = getattr(self, name)

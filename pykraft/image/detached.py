@@ -29,8 +29,10 @@ def detached(value: T) -> T:
 
 
 def without_topics(image: MetadataImage) -> MetadataImage:
-    """Return what ZooKeeper stores of an image besides topics and their configs, which stays as it is when the image
-    changes. This is much quicker than `detached`."""
+    """Copy the metadata that ZooKeeper stores, except for topics and their configs, into a new image.
+
+    This is much faster than `detached`.
+    """
     copied = MetadataImage()
     copied.configs = {key: dict(each) for key, each in image.configs.items() if key.type != ResourceType.TOPIC}
     copied.client_quotas = {entity: dict(quotas) for entity, quotas in image.client_quotas.items()}
@@ -40,7 +42,10 @@ def without_topics(image: MetadataImage) -> MetadataImage:
 
 
 def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
-    """`done` has each original with its copy, by the original's id: a part that occurs twice is copied once."""
+    """Copy the mutable parts of a value recursively.
+
+    `done` maps an object's id to (original, copy), so that an object that occurs twice is copied once.
+    """
     if type(value) in _SCALARS or (isinstance(value, msgspec.Struct) and value.__struct_config__.frozen):
         return value
     if id(value) in done:

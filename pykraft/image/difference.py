@@ -1,4 +1,4 @@
-"""What is different between two images of the same cluster."""
+"""Computes the delta between two metadata images of the same cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _VALUES_BY_NAME = ("configs", "client_quotas")
 
 
 def difference(before: MetadataImage, after: MetadataImage) -> MetadataDelta:
-    """All that changed from one image to a later one, as if it had changed at once."""
+    """Return one delta with all changes from the image `before` to the image `after`."""
     delta = MetadataDelta()
     for name in KEYED:
         if name != "topics":

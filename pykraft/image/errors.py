@@ -6,4 +6,4 @@ from pykraft.errors import PykraftError
 
 
 class ReplayError(PykraftError):
-    """A record that cannot follow on what was replayed before it; the image is unchanged."""
+    """A record is inconsistent with the metadata replayed before it. The image is unchanged."""

@@ -1,7 +1,8 @@
-"""Replays a long stretch of a log whose intermediate states nobody reads.
+"""Replays a long range of the log quickly when only the final image is needed.
 
-A partition changes many times in such a stretch. Its states go straight into its topic here, and the image updates its
-counts and its delta once for each partition instead of once for each record.
+A partition changes many times in such a range. Normal replay updates the image's partition counts and its delta for
+each record. Here each new state is written directly into the topic, and `flush` updates the counts and the delta once
+per partition. Many partitions get the same change, so decoded changes are cached by their bytes.
 """
 
 from __future__ import annotations
@@ -46,9 +47,9 @@ _NO_OP: Final = encode_record(NoOpRecord(), 0)
 _PLACES_MAX: Final = 2 * SHARED_MAX
 
 Row: TypeAlias = tuple[int, int, bytes]
-"""The offset of a record, a number of the caller's such as its time, and its value."""
+"""A record as (offset, a number chosen by the caller such as the timestamp, encoded value)."""
 PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration]
-"""The two numbers of a PartitionChangeRecord's row, its topic and partition, and the states before and after."""
+"""An applied PartitionChangeRecord: (offset, the caller's number from `Row`, topic, partition, old and new state)."""
 _Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
 _IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
 
@@ -59,15 +60,15 @@ class FastForward:
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
         self._before: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
-        """The states that the image has counted."""
+        """By topic id: the topic, and the states that its changed partitions had at the last `flush`."""
         self._places: dict[bytes, _Place] = {}
         """The partition that a PartitionChangeRecord changes, by the record's CHANGE_HEAD."""
-        # Many partitions get the same change. Both are by the bytes after the head, the second with the frame.
+        # Decoded changes, keyed by the bytes after CHANGE_HEAD. The keys of `_records` also include the frame.
         self._isr_and_leader: dict[bytes, _IsrAndLeader] = {}
         self._records: dict[bytes, PartitionChangeRecord] = {}
 
     def apply(self, values: Sequence[bytes], offsets: Sequence[int], epoch: int) -> None:
-        """Apply records as they stand in a batch. Raises ReplayError and ProtocolError as `apply_values` does."""
+        """Apply the encoded records of a batch. Raises ReplayError and ProtocolError as `apply_values` does."""
         image, count = self._image, len(values)
         rows = zip(offsets, range(count), values, strict=False)
         while (left := self.change(rows)) is not None:
@@ -86,9 +87,10 @@ class FastForward:
             image.offset, image.epoch = offsets[-1], epoch
 
     def change(self, rows: Iterator[Row], steps: list[PartitionStep] | None = None) -> Row | None:
-        """Apply PartitionChangeRecords and NoOpRecords, and add the former to `steps`; the image's offset stays.
+        """Apply consecutive PartitionChangeRecords and append them to `steps`, without advancing the image's offset.
 
-        Returns the first row with another record, or with one that does not fit: the image words the errors.
+        NoOpRecords are skipped. Returns the first row that has another record type or is invalid, or None at the end.
+        The caller replays that row through the image, which raises any error.
         """
         place_of, known, size = self._places.get, self._isr_and_leader.get, CHANGE_HEAD.size
         for offset, mark, value in rows:
@@ -134,13 +136,18 @@ class FastForward:
         self.forget()
 
     def forget(self) -> None:
-        """Leave the changes so far out of the counts and the delta. This or `flush` must follow each change of topics
-        that bypasses `apply`."""
+        """Stop tracking the changes so far, without updating the image's counts and delta.
+
+        Call this or `flush` whenever topics were changed other than through `apply`.
+        """
         self._before.clear()
         self._places.clear()
 
     def place(self, value: bytes) -> _Place | None:
-        """Return the topic, its partitions and the number that a PartitionChangeRecord names, if they exist."""
+        """Return (topic, its partitions, partition id) for an encoded PartitionChangeRecord, and track that partition.
+
+        Returns None for another record type or an unknown partition.
+        """
         if value[:3] not in CHANGE_FRAMES or len(value) <= CHANGE_HEAD.size:
             return None
         _, number, topic_id = CHANGE_HEAD.unpack_from(value)
@@ -154,9 +161,10 @@ class FastForward:
         return place
 
     def decoded(self, value: bytes) -> _IsrAndLeader | PartitionChangeRecord:
-        """Return the ISR and leader of a record without other fields, else the record, perhaps of another partition.
+        """Decode and cache a PartitionChangeRecord. Raises ProtocolError.
 
-        Raises ProtocolError.
+        Returns (ISR, leader) if the record changes nothing else. Otherwise returns a record with the same change, which
+        may come from the cache and name another partition.
         """
         tail = value[CHANGE_HEAD.size :]
         if (known := self._records.get(value[:3] + tail)) is not None:

@@ -324,7 +324,7 @@ class MetadataImage(PartitionTallies):
         self.offset, self.epoch = offset + len(records) - 1, epoch
 
     def _clear_elr(self, record: ClearElrRecord, offset: int) -> None:
-        """Forget the eligible leaders of a topic, of every topic for the name ""; partitions that had some change."""
+        """Clear the eligible leader replicas of the record's topic, or of all topics if the name is empty."""
         topic = self.topics_by_name.get(record.topic_name)
         if record.topic_name and topic is None:
             raise ReplayError(f"offset {offset}: there is no topic {record.topic_name} to clear the ELR of")
@@ -341,7 +341,7 @@ class MetadataImage(PartitionTallies):
         return topic
 
     def set_partitions(self, topic: TopicImage, states: dict[int, PartitionRegistration]) -> None:
-        """Give partitions of a topic new states; there may be new ones."""
+        """Add or replace partitions of a topic, and update the delta and the partition counts."""
         before = dict(zip(states, map(topic.partitions.get, states), strict=True))
         delta = self._changed(topic).partitions
         delta.update({**before, **{number: delta[number] for number in delta.keys() & states.keys()}})
@@ -552,7 +552,7 @@ def _restore(mine: dict[Any, Any], before: Mapping[Any, Any]) -> None:
 
 
 _OF_PARTITIONS: Final = frozenset({PartitionChangeRecord, ProducerIdsRecord, NoOpRecord})
-"""The records that brokers cause all the time, and that most requests do not depend on."""
+"""The frequent record types that do not advance `structure_offset`, because most requests do not depend on them."""
 _HANDLERS: dict[type, Callable[[MetadataImage, Any, int], None]] = {
     RegisterBrokerRecord: MetadataImage._register_broker,
     RegisterControllerRecord: MetadataImage._register_controller,

@@ -75,10 +75,10 @@ class MetadataVersion(IntEnum):
 
     @property
     def default_features(self) -> dict[str, int]:
-        """The levels above 0 that the other features get in a cluster formatted at this level, by name.
+        """The default levels of the other features in a cluster formatted at this metadata.version, by feature name.
 
-        They are in the order of their records; kraft.version is not among them, as it has no record there.
-        Source: Feature.java.
+        They are in the order of the bootstrap records. Features at level 0 are omitted, and so is kraft.version, which
+        has no FeatureLevelRecord. Source: Feature.java.
         """
         return {name: level for name, first, level in _DEFAULT_FEATURES if self >= first}
 
@@ -151,7 +151,7 @@ class MetadataVersion(IntEnum):
 
     @property
     def is_cordoned_log_dirs_supported(self) -> bool:
-        """Whether a registration has the log directories that get no new replicas (KIP-1066)."""
+        """Whether broker registrations list cordoned log directories, which get no new replicas (KIP-1066)."""
         return self >= MetadataVersion.IBP_4_3_IV0
 
     @property
@@ -191,7 +191,7 @@ class UnknownMetadataVersionError(PykraftError, ValueError):
 
 
 def metadata_version_from_text(text: str) -> MetadataVersion:
-    """The level of `3.9-IV0`, or the highest level of a release, written `3.9` or with a patch, `3.9.1`.
+    """Parse a metadata.version such as `3.9-IV0`. A release such as `3.9` or `3.9.1` means its highest level.
 
     Raises UnknownMetadataVersionError.
     """

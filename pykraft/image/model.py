@@ -103,8 +103,11 @@ class BrokerRegistration(msgspec.Struct, frozen=True, gc=False):
         return not self.directories or not set(self.directories).issubset(self.cordoned_directories or ())
 
     def has_online_directory(self, directory: Uuid) -> bool:
-        """Whether a replica assigned to `directory` counts as online: LOST never does; all others do on a broker that
-        named no directories when it registered (before 3.7-IV2; KAFKA-16162)."""
+        """Return whether a replica assigned to `directory` is online.
+
+        LOST is never online. Every other directory is online if the broker registered without directories (before
+        3.7-IV2; KAFKA-16162).
+        """
         if directory == DIRECTORY_LOST:
             return False
         return not self.directories or directory in _ALWAYS_ONLINE or directory in self.directories
@@ -155,7 +158,10 @@ class PartitionRegistration(msgspec.Struct, frozen=True, gc=False, repr_omit_def
 
     @property
     def is_under_replicated(self) -> bool:
-        """As in Kafka's metric and in kafka-topics, replicas that are being added do not count."""
+        """Whether the ISR is smaller than the replica set.
+
+        As in Kafka's metric and in kafka-topics, replicas that are being added do not count.
+        """
         return len(self.isr) < len(self.replicas) - len(self.adding_replicas)
 
     def directory(self, broker_id: int) -> Uuid:
@@ -180,7 +186,7 @@ class TopicImage(msgspec.Struct, gc=False):
 
 
 class TopicPartition(NamedTuple):
-    """A partition by the id of its topic."""
+    """A partition, identified by topic id and partition number."""
 
     topic_id: Uuid
     partition: int

@@ -14,7 +14,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.partition_record import PartitionRecord
 
 SHARED_MAX: Final = 65_536
-"""How many lists of brokers, and of directories, are kept for partitions to share."""
+"""The maximum size of a cache of interned broker or directory lists, which partitions share to save memory."""
 
 T = TypeVar("T")
 
@@ -30,7 +30,10 @@ def shared(items: Iterable[T]) -> tuple[T, ...]:
 
 
 def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> PartitionRegistration:
-    """The partition of the record at `offset`. Raises ReplayError for replicas and directories that do not fit."""
+    """Build a partition's state from a PartitionRecord.
+
+    Raises ReplayError if it has no replicas, or if the numbers of replicas and directories differ.
+    """
     if not record.replicas or (record.directories and len(record.directories) != len(record.replicas)):
         raise ReplayError(
             f"offset {offset}: partition {record.partition_id} of topic {topic.name} has {len(record.replicas)}"
@@ -54,7 +57,7 @@ def new_partition(topic: TopicImage, record: PartitionRecord, offset: int) -> Pa
 def change_partition(
     topic: TopicImage, before: PartitionRegistration | None, record: PartitionChangeRecord, offset: int
 ) -> PartitionRegistration:
-    """The partition, which is `before`, after the record at `offset`. Raises ReplayError for one that does not fit."""
+    """Validate a PartitionChangeRecord against the state `before`, and return the new state. Raises ReplayError."""
     if before is None:
         raise ReplayError(f"offset {offset}: topic {topic.name} has no partition {record.partition_id}")
     replicas = before.replicas if record.replicas is None else record.replicas

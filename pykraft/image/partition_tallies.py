@@ -11,11 +11,14 @@ from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.uuids import Uuid
 
 PartitionKey: TypeAlias = tuple[Uuid, int]
-"""Equal to the TopicPartition, which takes much longer to make and which the garbage collector scans."""
+"""(topic id, partition) as a plain tuple.
+
+It compares equal to a TopicPartition, which is much slower to create and is tracked by the garbage collector.
+"""
 
 
 class PartitionTallies:
-    """Counts by broker id and small sets, so that operations need not scan all partitions."""
+    """Partition counts per broker, and sets such as the leaderless partitions, kept to avoid scanning all topics."""
 
     def __init__(self) -> None:
         self.partition_count = 0

@@ -16,7 +16,7 @@ from pykraft.protocol.uuids import Uuid
 
 
 def register_broker_record(broker: BrokerRegistration) -> RegisterBrokerRecord:
-    """The registration; its `registration_offset` becomes the offset of this record."""
+    """Build a broker's RegisterBrokerRecord. Replaying it sets `registration_offset` to the new record's offset."""
     return RegisterBrokerRecord(
         broker_id=broker.id,
         is_migrating_zk_broker=broker.is_migrating_zk_broker,
@@ -70,7 +70,7 @@ def delegation_token_record(token: DelegationToken) -> DelegationTokenRecord:
 def partition_record(
     topic_id: Uuid, number: int, state: PartitionRegistration, assigns_directories: bool
 ) -> PartitionRecord:
-    """The whole state of a partition; `assigns_directories` says whether the metadata.version has directories."""
+    """Build a partition's PartitionRecord. `assigns_directories` says whether the metadata.version has directories."""
     return PartitionRecord(
         partition_id=number,
         topic_id=topic_id,

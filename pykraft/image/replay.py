@@ -1,8 +1,9 @@
 """Replays the records of a batch into an image. Every start does this for the whole log.
 
-A log of many partitions is mostly PartitionRecords of a few shapes, which have everything in the same places. Those go
-from their bytes to their registration, many at a time and without messages in between; any other record is decoded and
-applied.
+The log of a large cluster consists mostly of PartitionRecords. Records whose arrays have the same lengths (the same
+*shape*) have every field at the same byte position. A regular expression finds consecutive records of one shape, and
+one `struct.Struct` unpacks them directly into PartitionRegistrations, without creating message objects. Every other
+record is decoded and applied normally.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pykraft.protocol.shapes import Shape, Shaped, pattern, shape_of
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 SHAPES_MAX: Final = 1024
-"""How many shapes have a reader."""
+"""The maximum number of cached bulk readers, one for each byte layout of PartitionRecords."""
 
 TOGETHER_MIN: Final = 8
 """The smallest number of a topic's partition records for which a bulk update is faster."""
@@ -51,10 +52,10 @@ READ: Final = (
 
 
 class _Reader(NamedTuple):
-    """Reads PartitionRecords of one shape."""
+    """Reads consecutive PartitionRecords that have the same byte layout, in bulk."""
 
-    find: Callable[[bytes, int], re.Match[bytes] | None]  # how many of them follow each other
-    rows: Callable[[bytes], Iterator[tuple[Any, ...]]]  # of each what `READ` names; lists as bytes
+    find: Callable[[bytes, int], re.Match[bytes] | None]  # matches consecutive records
+    rows: Callable[[bytes], Iterator[tuple[Any, ...]]]  # yields the `READ` fields of each record, arrays as bytes
 
 
 # By the size of a record.
@@ -107,7 +108,7 @@ def apply_messages(image: MetadataImage, messages: Iterable[Any], offset: int, e
 
 
 def _apply_each(image: MetadataImage, messages: list[Any], offset: int, epoch: int) -> int:
-    """Gives the offset after them."""
+    """Apply the records one by one, starting at `offset`, and return the next offset."""
     for message in messages:
         image.apply(message, offset, epoch)
         offset += 1
@@ -115,8 +116,10 @@ def _apply_each(image: MetadataImage, messages: list[Any], offset: int, epoch: i
 
 
 def _apply_partitions(image: MetadataImage, reader: _Reader, data: bytes, position: int) -> int:
-    """Apply the PartitionRecords of the reader's shape that follow each other from `position` on, up to the first of an
-    unknown topic; gives their number."""
+    """Apply the consecutive PartitionRecords that `reader` matches at `position`, and return their count.
+
+    Stops before the first record of an unknown topic.
+    """
     run = reader.find(data, position)
     if run is None:
         return 0
@@ -166,7 +169,7 @@ def _reader_of(version: int, shape: Shape, size: int) -> _Reader | None:
 
 
 def _share_ints(packed: bytes) -> tuple[int, ...]:
-    """The ids as one object: a cluster has few combinations of replicas, on many partitions."""
+    """Unpack broker ids and cache the tuple, so that partitions with the same replicas share one object."""
     if len(_ints) >= SHARED_MAX:
         _ints.clear()
     found = _ints[packed] = struct.unpack(f">{len(packed) // 4}i", packed)

@@ -51,7 +51,7 @@ class UnwritableMetadataError(PykraftError):
 
 
 def snapshot_records(image: MetadataImage) -> Iterator[ApiMessageAndVersion]:
-    """The records of an image that does not change meanwhile. Raises UnwritableMetadataError."""
+    """Yield the snapshot records of an image, which must not change meanwhile. Raises UnwritableMetadataError."""
     cursor = SnapshotCursor(image)
     while records := cursor.take(image, CHUNK_RECORDS):
         yield from records
@@ -86,14 +86,17 @@ class SnapshotCursor:
         self._changed.merge(replace(delta, topics=topics))
 
     def take(self, image: MetadataImage, records_max: int) -> list[ApiMessageAndVersion]:
-        """The next records, in order; none at the end. `image` is the current one; all its deltas must be added."""
+        """Return the next records of the snapshot, or an empty list at the end.
+
+        `image` is the current image, and all its deltas must have been passed to `add_delta`.
+        """
         if image.in_transaction:
             raise ValueError(f"a transaction is open since offset {image.transaction_start_offset}")
         self.image = image
         return list(islice(self._records, records_max))
 
     def close(self) -> None:
-        """Give no more records. An unfinished cursor is in a reference cycle, which keeps its image in memory."""
+        """End the iteration. An unfinished cursor is in a reference cycle, which keeps its image in memory."""
         self._records.close()
 
     def _all(self) -> Generator[ApiMessageAndVersion]:
