@@ -69,14 +69,14 @@ def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
             parts = [_copied(each, done) for each in value]
             result = getattr(value, "_make", tuple)(parts)
         case list() | dict() | MetadataImage() | SimpleNamespace() | msgspec.Struct():
-            return _filled(value, done)
+            return _copy_container(value, done)
         case _:
-            return _filled(value, done) if dataclasses.is_dataclass(type(value)) else value
+            return _copy_container(value, done) if dataclasses.is_dataclass(type(value)) else value
     done[id(value)] = value, result
     return result
 
 
-def _filled(value: Any, done: dict[int, tuple[object, object]]) -> Any:
+def _copy_container(value: Any, done: dict[int, tuple[object, object]]) -> Any:
     """Copy a container that can contain itself."""
     result = copy.copy(value)
     done[id(value)] = value, result

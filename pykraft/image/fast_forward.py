@@ -71,8 +71,8 @@ class FastForward:
         """Apply the encoded records of a batch. Raises ReplayError and ProtocolError as `apply_values` does."""
         image, count = self._image, len(values)
         rows = zip(offsets, range(count), values, strict=False)
-        while (left := self.change(rows)) is not None:
-            first = left[1]
+        while (unapplied := self.change(rows)) is not None:
+            first = unapplied[1]
             if first:
                 image.offset, image.epoch = offsets[first - 1], epoch
             end = next((at for at in range(first + 1, count) if values[at][:3] in CHANGE_FRAMES), count)

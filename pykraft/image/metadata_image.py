@@ -180,7 +180,7 @@ class MetadataImage(PartitionTallies):
             raise ReplayError(f"offset {offset}: no replay for {type(record).__name__}")
         handler(self, record, offset)
         self.offset, self.epoch = offset, epoch
-        if type(record) not in _OF_PARTITIONS:
+        if type(record) not in _NON_STRUCTURAL_RECORDS:
             self.structure_offset = offset
 
     # -- cluster -------------------------------------------------------------------------------------------------
@@ -371,7 +371,7 @@ class MetadataImage(PartitionTallies):
             configs.pop(record.name, None)
         else:
             configs[record.name] = record.value
-        _keep(self.configs, resource, configs)
+        _set_or_remove(self.configs, resource, configs)
 
     def _client_quota(self, record: ClientQuotaRecord, offset: int) -> None:
         entity = tuple(sorted((e.entity_type, e.entity_name) for e in record.entity))
@@ -382,7 +382,7 @@ class MetadataImage(PartitionTallies):
             quotas.pop(record.key, None)
         else:
             quotas[record.key] = record.value
-        _keep(self.client_quotas, entity, quotas)
+        _set_or_remove(self.client_quotas, entity, quotas)
 
     def _scram(self, record: UserScramCredentialRecord, offset: int) -> None:
         key = ScramKey(record.mechanism, record.name)
@@ -497,9 +497,9 @@ class MetadataImage(PartitionTallies):
         ):
             _restore(mine, before)
         for resource, configs in delta.configs.items():
-            _keep(self.configs, resource, configs)
+            _set_or_remove(self.configs, resource, configs)
         for entity, quotas in delta.client_quotas.items():
-            _keep(self.client_quotas, entity, quotas)
+            _set_or_remove(self.client_quotas, entity, quotas)
         if delta.zk_migration_state is not None:
             self.zk_migration_state = delta.zk_migration_state
         if delta.producer_ids is not None:
@@ -536,7 +536,7 @@ def _features(features: list[Any]) -> tuple[FeatureRange, ...]:
     return tuple(FeatureRange(f.name, f.min_supported_version, f.max_supported_version) for f in features)
 
 
-def _keep(into: dict[Any, Any], key: Any, values: dict[str, Any]) -> None:
+def _set_or_remove(into: dict[Any, Any], key: Any, values: dict[str, Any]) -> None:
     if values:
         into[key] = values
     else:
@@ -551,7 +551,7 @@ def _restore(mine: dict[Any, Any], before: Mapping[Any, Any]) -> None:
             mine[key] = value
 
 
-_OF_PARTITIONS: Final = frozenset({PartitionChangeRecord, ProducerIdsRecord, NoOpRecord})
+_NON_STRUCTURAL_RECORDS: Final = frozenset({PartitionChangeRecord, ProducerIdsRecord, NoOpRecord})
 """The frequent record types that do not advance `structure_offset`, because most requests do not depend on them."""
 _HANDLERS: dict[type, Callable[[MetadataImage, Any, int], None]] = {
     RegisterBrokerRecord: MetadataImage._register_broker,

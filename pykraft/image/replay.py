@@ -31,7 +31,7 @@ SHAPES_MAX: Final = 1024
 TOGETHER_MIN: Final = 8
 """The smallest number of a topic's partition records for which a bulk update is faster."""
 
-_TOGETHER: Final[dict[type, Callable[[MetadataImage, list[Any], int, int], None]]] = {
+_BULK_HANDLERS: Final[dict[type, Callable[[MetadataImage, list[Any], int, int], None]]] = {
     PartitionRecord: MetadataImage.add_partitions,
     PartitionChangeRecord: MetadataImage.change_partitions,
 }
@@ -97,12 +97,12 @@ def apply_messages(image: MetadataImage, messages: Iterable[Any], offset: int, e
     """Apply records that follow each other from `offset` on. Raises ReplayError as `MetadataImage.apply` does."""
     for kind, group in itertools.groupby(messages, type):
         of_kind = [*group]
-        if len(of_kind) < TOGETHER_MIN or kind not in _TOGETHER:
+        if len(of_kind) < TOGETHER_MIN or kind not in _BULK_HANDLERS:
             offset = _apply_each(image, of_kind, offset, epoch)
             continue
         for _, of_topic in itertools.groupby(of_kind, _TOPIC_ID):
             alike = [*of_topic]
-            apply = _apply_each if len(alike) < TOGETHER_MIN else _TOGETHER[kind]
+            apply = _apply_each if len(alike) < TOGETHER_MIN else _BULK_HANDLERS[kind]
             apply(image, alike, offset, epoch)
             offset += len(alike)
 
