@@ -1,4 +1,4 @@
-"""Accepts positional arguments in the field order of release f04b79b, for the classes whose order has changed since."""
+"""Keeps positional arguments working for generated classes whose constructors had another field order."""
 
 from __future__ import annotations
 

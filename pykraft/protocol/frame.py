@@ -1,4 +1,4 @@
-"""Request and response frames: header, then body. All but `decode_frame` take and give them without their length."""
+"""Encodes and decodes requests and responses with their headers. Only `decode_frame` accepts a size prefix."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _CLIENT_ID: Final = struct.Struct(">8xh")
 """The length field of the client id in a request header."""
 
 _LENGTH_LIKELY_MAX: Final = 1 << 16
-"""Numbers below it are hardly the first four bytes of a request without its length: their API would be Produce."""
+"""If a frame's first four bytes are below this number, they are probably a size prefix.
+
+Read as a request header, they would have the API key of Produce.
+"""
 
 Buffer = bytes | bytearray | memoryview
 RequestHead = tuple[RequestHeaderData, int, int]
@@ -40,7 +43,7 @@ class Frame(NamedTuple, Generic[H]):
 
 
 class _FrameWithTrailingBytes(Frame[H]):
-    """A subclass has a `__dict__`, so it can hold a value that is not part of the tuple."""
+    """A Frame that also stores the number of bytes after the body, in an attribute outside the tuple."""
 
     trailing_bytes: int = 0
 
@@ -52,7 +55,7 @@ def decode_frame(data: Buffer, *, response_to: RequestHeaderData) -> Frame[Respo
 def decode_frame(
     data: Buffer, *, response_to: RequestHeaderData | None = None
 ) -> Frame[RequestHeaderData] | Frame[ResponseHeaderData]:
-    """A whole frame, with or without the four bytes of its length in front: a request, or the response to one.
+    """Decode a request or, with `response_to`, a response. The four-byte size prefix is optional.
 
     A response does not say which API and version it has, so the header of its request is needed; of that, only
     `request_api_key` and `request_api_version` must be set. As in Kafka, bytes after the body are ignored;
@@ -108,10 +111,10 @@ def _with_or_without_length(data: bytes, decode: Callable[[bytes], Frame[H]]) ->
 
 
 def decode_request_header(frame: bytes) -> RequestHead:
-    """The header of a request, its version, and the position of the body.
+    """Decode a request header, and return (header, header version, position of the body).
 
-    DecodeError for bytes that are no header, UnsupportedVersionError for an API key that is not known; the
-    version of the API is not looked at, so that an ApiVersions request of any version can be answered.
+    Raises DecodeError for invalid bytes and UnsupportedVersionError for an unknown API key. The API version is not
+    validated, so that an ApiVersions request of any version can get a response.
     """
     if len(frame) < _KEY_AND_VERSION.size:
         raise DecodeError("requestApiKey", 0, f"needs {_KEY_AND_VERSION.size} bytes, {len(frame)} are left")
@@ -127,7 +130,7 @@ def decode_request_header(frame: bytes) -> RequestHead:
 
 
 def _with_readable_client_id(frame: bytes) -> bytes:
-    """Kafka accepts a client id that is no UTF-8: its name is of no importance. `?` stands for each such byte."""
+    """Replace each non-ASCII byte of the client id with `?`, because Kafka accepts ids that are not valid UTF-8."""
     if len(frame) < _CLIENT_ID.size:
         return frame
     start = _CLIENT_ID.size
@@ -147,20 +150,23 @@ def decode_request(frame: bytes, head: RequestHead | None = None) -> Frame[Reque
 
 
 def encode_request(header: RequestHeaderData, body: Message) -> bytes:
-    """The frame of a request of the API and version that its header names."""
+    """Encode a request header and body in the version that the header names, without a size prefix."""
     header_version = request_header_version(header.request_api_key, header.request_api_version)
     return header.encode(header_version) + body.encode(header.request_api_version)
 
 
 def decode_response(frame: bytes, api_key: int, api_version: int) -> Frame[ResponseHeaderData]:
-    """A response to a request of that API and version. DecodeError (offsets count from the frame's start), also for
-    bytes after the body, which the conformance suite must notice; UnsupportedVersionError."""
+    """Decode a response of the given API and version, without a size prefix.
+
+    Raises UnsupportedVersionError, or DecodeError with an offset relative to the frame. Trailing bytes are an error,
+    because the conformance suite must notice them.
+    """
     header_version = response_header_version(api_key, api_version)
     header, p = ResponseHeaderData.decode_prefix(frame, header_version)
     return Frame(header, header_version, response_class(api_key).decoder(api_version)(frame, p))
 
 
 def encode_response(api_key: int, api_version: int, correlation_id: int, body: Message) -> bytes:
-    """The frame of a response to a request of that API and version."""
+    """Encode a response header and body, without a size prefix."""
     header = ResponseHeaderData(correlation_id=correlation_id)
     return header.encode(response_header_version(api_key, api_version)) + body.encode(api_version)

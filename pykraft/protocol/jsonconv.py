@@ -34,18 +34,21 @@ _SHOWN_MAX: Final = 60
 
 
 def to_json(message: Message, version: int, *, records: bool = False) -> Json:
-    """The JSON of a message in one version; with `records`, fields of that type as base64 instead of empty.
+    """Convert a message to Kafka's JSON form. Fields of type `records` are empty, or base64 if `records` is true.
 
-    EncodeError when the version lacks a field that is not ignorable and not default, or holds null where it cannot;
-    UnsupportedVersionError for the version.
+    Raises EncodeError for an illegal null, or a non-default value in a non-ignorable field that the version lacks.
+    Raises UnsupportedVersionError for an unknown version.
     """
     check_version(type(message), version)
     return _struct_to_json(message, type(message), version, type(message).__name__, records)
 
 
 def from_json(cls: type[M], obj: object, version: int) -> M:
-    """The message that a JSON object describes: JsonError with the field's path for a field that is missing, unknown,
-    not in the version or of another type; UnsupportedVersionError for the version."""
+    """Build a message from Kafka's JSON form.
+
+    Raises JsonError with the path of a field that is missing, unknown, not in this version or of the wrong type. Raises
+    UnsupportedVersionError for an unknown version.
+    """
     check_version(cls, version)
     return _struct_from_json(cls, obj, version, cls.__name__)
 
@@ -135,7 +138,7 @@ def _from_json(obj: object, field: Field, version: int, path: str) -> Any:
 
 
 def scalar_from_json(obj: object, kind: str, path: str) -> Any:
-    """The value of a field that is no array and no struct; `kind` is its type in the schema. Raises JsonError."""
+    """Convert a JSON value to a scalar of the schema type `kind`. Raises JsonError."""
     return _SCALARS[kind](obj, kind, path)
 
 

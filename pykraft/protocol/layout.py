@@ -49,7 +49,7 @@ class Field(NamedTuple):
         return self.is_array or self.kind in ("string", "bytes", "records")
 
     def is_default(self, value: object) -> bool:
-        """Whether Kafka would call this the default, which tagged fields do not write."""
+        """Return whether `value` is this field's default. A tagged field with its default is not encoded."""
         if isinstance(self.default, list):
             return isinstance(value, list | tuple) and not value
         return value is None if self.default is None else value == self.default
@@ -118,7 +118,7 @@ def is_flexible(message: type[TopStruct], version: int) -> bool:
 
 
 def field_is_flexible(field: Field, flexible: bool, version: int) -> bool:
-    """Whether a field's length is compact: as the message, unless the field says otherwise."""
+    """Return whether a field has a compact length. The field's own `flexibleVersions` override the message's."""
     return flexible if field.flexible is None else version in field.flexible
 
 

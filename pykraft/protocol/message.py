@@ -16,8 +16,8 @@ class Message(TopStruct):
 
     @classmethod
     def decode(cls, data: bytes | bytearray | memoryview, version: int) -> Self:
-        """Read a whole message; DecodeError also for bytes left over, UnsupportedVersionError for the version."""
-        # No calls but that of the compiled code: they cost what a small message does.
+        """Decode a message. Raises DecodeError for invalid or trailing bytes, or UnsupportedVersionError."""
+        # The cache lookup is inlined, because an extra call costs as much as decoding a small message.
         try:
             message: Self = decoders[version][cls](data)
         except KeyError:
@@ -35,7 +35,10 @@ class Message(TopStruct):
         return cache.decode_prefix(cls, data, version, start)
 
     def encode(self, version: int) -> bytes:
-        """Write the message; EncodeError when the value does not fit, UnsupportedVersionError for the version."""
+        """Encode the message.
+
+        Raises EncodeError for a value that the version cannot hold, or UnsupportedVersionError.
+        """
         try:
             return encoders[version][type(self)](self)
         except KeyError:
@@ -52,7 +55,7 @@ if TYPE_CHECKING:
     _ResponseT_co = TypeVar("_ResponseT_co", covariant=True)
 
     class RequestMessage(Message, Generic[_RequestT_co, _ResponseT_co]):
-        """The base of a request class. It tells type checkers that class and the class of its response."""
+        """The base of request classes. Its parameters tell type checkers the request type and its response type."""
 
 else:
 

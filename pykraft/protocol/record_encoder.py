@@ -1,4 +1,4 @@
-"""Many metadata records encoded at once; apart from `record_frame`, which must not need any record's class."""
+"""Encodes metadata records in bulk. It is separate from `record_frame`, which must not import record classes."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import ZERO_UUID
 
 MODELS_MAX: Final = 256
-"""How many kinds of records of partitions are told apart in one call."""
+"""The maximum number of encoded partition records that one call of `encode_records` keeps as templates."""
 
 _OF_PARTITIONS: Final = (PartitionChangeRecord, PartitionRecord)
 _PARTITION: Final = struct.Struct(">" + "".join(FIXED[field.kind] for field in layout(PartitionRecord)[:2]))
-"""The number of the partition and the id of its topic, with which both records begin."""
+"""The partition id and topic id at the start of a PartitionRecord or PartitionChangeRecord."""
 
 
 def encode_records(records: Iterable[ApiMessageAndVersion]) -> list[bytes]:
-    """Records as they stand in a batch; errors as of `encode_record`.
+    """Encode metadata records as the values of a batch. Raises the same errors as `encode_record`.
 
-    Records of partitions begin with the partition and its topic. What follows is the same for many partitions that one
-    change touches, and is encoded once for those.
+    Partition records often differ only in their leading partition id and topic id, so the rest is encoded once and
+    reused.
     """
     values: list[bytes] = []
     models: dict[Hashable, tuple[PartitionRecord | PartitionChangeRecord, bytes, bytes]] = {}
@@ -33,7 +33,7 @@ def encode_records(records: Iterable[ApiMessageAndVersion]) -> list[bytes]:
         if not isinstance(message, _OF_PARTITIONS):
             values.append(encode_record(message, version))
             continue
-        # Not all that may differ, so that the key costs little; the comparison looks at everything.
+        # The key omits some fields to stay cheap. The comparison below checks all of them.
         key = type(message), version, message.leader, *(message.replicas or ()), *(message.isr or ())
         found = models.get(key)
         if found is not None and len(message.topic_id) == len(ZERO_UUID):

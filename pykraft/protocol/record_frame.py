@@ -29,7 +29,10 @@ _known: Final[dict[bytes, tuple[Decoder[Message], int]]] = {}
 
 
 def encode_record(message: Message, version: int) -> bytes:
-    """A record as it stands in a batch; EncodeError or UnsupportedVersionError."""
+    """Encode a metadata record with its frame version, type and version.
+
+    Raises EncodeError or UnsupportedVersionError.
+    """
     body = message.encode(version)
     return _frame(message.API_KEY, version) + body
 
@@ -40,9 +43,9 @@ def _frame(key: int, version: int) -> bytes:
 
 
 def decode_record(data: bytes | bytearray | memoryview) -> ApiMessageAndVersion:
-    """Read a record of a batch.
+    """Decode a metadata record from a record value of a batch.
 
-    DecodeError for bytes that are no record; UnsupportedVersionError for a record type or version not known here.
+    Raises DecodeError for invalid bytes, and UnsupportedVersionError for an unknown record type or version.
     """
     raw = bytes(data)
     known = _known.get(raw[:FRAME_BYTES])

@@ -1,7 +1,7 @@
-"""Structs of one shape, which is the lengths in a struct: they have the same bytes in the same places.
+"""Computes the byte layout of a struct from its *shape*: the lengths of its strings, bytes and arrays.
 
-So many of them can be read or written by one `struct.Struct`. The codec does that with the arrays of a message, others
-with records of the metadata log that follow each other.
+Structs of one shape have every field at the same position, so one `struct.Struct` can read or write many of them. The
+codec uses this for the arrays of a message, and log readers use it for consecutive metadata records.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ Shape: TypeAlias = tuple[int, ...]
 
 
 class Part(NamedTuple):
-    """A field in structs of one shape."""
+    """The byte layout of one field whose length is known."""
 
     field: Field
     prefix: bytes  # its length on the wire; nothing for a field of fixed width
     length: int  # -1 for null
-    fmt: str  # what stands behind the prefix, as `struct` calls it
+    fmt: str  # the `struct` format of the content
 
     @property
     def size(self) -> int:
-        """The bytes behind the prefix."""
+        """The size of the field in bytes, without its length prefix."""
         return struct.calcsize(">" + self.fmt)
 
 
 class Shaped:
-    """Structs of one class, version and shape, without tagged fields: where everything is in them."""
+    """The byte layout of structs that have the same class, version and field lengths, and no tagged fields."""
 
     def __init__(self, cls: type[AnyStruct], version: int, shape: Shape, *, flexible: bool) -> None:
         self.cls, self.version, self.shape, self.flexible = cls, version, shape, flexible
@@ -57,7 +57,7 @@ class Shaped:
                 yield Part(field, prefix, length, FIXED[field.kind] * length if field.is_array else f"{length}s")
 
     def marks(self) -> Iterator[tuple[int, int]]:
-        """The places of the bytes that all these structs have in common, and those bytes."""
+        """Yield (position, byte) for the constant bytes of this layout: the length prefixes and the zero tag count."""
         at = 0
         for part in self.parts:
             yield from enumerate(part.prefix, at)
@@ -67,8 +67,10 @@ class Shaped:
 
 
 def pattern(marks: Iterable[tuple[int, int]], size: int) -> bytes:
-    """The regular expression, where `.` is any byte, of as many things of that size with these marks as follow each
-    other."""
+    """Build a regular expression that matches consecutive items of `size` bytes with the given constant bytes.
+
+    `marks` has (position, byte) pairs. Compile the result with `re.DOTALL`.
+    """
     found, end = b"", 0
     for at, byte in marks:
         found += _gap(at - end) + re.escape(bytes((byte,)))
@@ -82,11 +84,11 @@ def _gap(size: int) -> bytes:
 
 
 def sized(cls: type[AnyStruct], version: int) -> list[Field]:
-    """The fields whose lengths make the shape."""
+    """Return the untagged fields that have a length prefix in this version."""
     return [field for field in untagged(cls, version) if field.is_sized]
 
 
 def shape_of(value: AnyStruct, version: int) -> Shape:
-    """The shape of a struct."""
+    """Return the lengths of a struct's untagged strings, bytes and arrays, with -1 for null."""
     items = (getattr(value, field.attr) for field in sized(type(value), version))
     return tuple(-1 if item is None else len(item.encode() if isinstance(item, str) else item) for item in items)

@@ -30,16 +30,19 @@ class AnyStruct:
 
 
 class Struct(AnyStruct, msgspec.Struct, gc=False):
-    """A struct of a message."""
+    """The base class of mutable generated structs."""
 
 
 class FrozenStruct(AnyStruct, msgspec.Struct, gc=False, frozen=True):
-    """A struct of a tagged field. Where the field is absent all messages share one default, so that it cannot be
-    changed: another struct takes its place."""
+    """The base class of structs in tagged fields.
+
+    They are immutable, because all messages that lack the field share one default instance. To change one, assign a new
+    struct.
+    """
 
 
 class TopStruct(Struct):
-    """The outermost struct of a message, with what the schema says of the whole.
+    """The outermost struct of a message, with its API key and version range.
 
     `FLEXIBLE_FROM` is the first version with compact lengths and tagged fields, None when there is none.
     """

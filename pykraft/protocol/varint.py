@@ -1,4 +1,4 @@
-"""Unsigned varints as Kafka's compact lengths, tags and sizes have them: at most 31 bits, the lowest seven first."""
+"""Unsigned varints for Kafka's compact lengths, tags and sizes: at most 31 bits, the lowest seven first."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pykraft.protocol.layout import LENGTH_MAX
 
 @functools.lru_cache(1024)
 def varint(value: int) -> bytes:
-    """The bytes of a number; ValueError when it has more than 31 bits."""
+    """Encode an unsigned varint. Raises ValueError if the value needs more than 31 bits."""
     if value < 128:
         return value.to_bytes()
     if value < 1 << 14:
@@ -25,8 +25,10 @@ def varint(value: int) -> bytes:
 
 
 def read_varint(data: bytes, p: int) -> tuple[int, int]:
-    """The number at p and the position after it; IndexError when the data ends before, ValueError for more than 31
-    bits."""
+    """Decode the unsigned varint at `p`, and return it with its end position.
+
+    Raises IndexError if the data is truncated, and ValueError for more than 31 bits.
+    """
     value = data[p]
     p += 1
     if value > 127:
@@ -35,7 +37,7 @@ def read_varint(data: bytes, p: int) -> tuple[int, int]:
 
 
 def long_varint(data: bytes, p: int, first: int) -> tuple[int, int]:
-    """As `read_varint`, for a number whose first byte, which had its high bit set, stands before p."""
+    """Finish decoding a multi-byte varint whose `first` byte came just before `p`. Return (value, end position)."""
     value = first & 127
     for shift in (7, 14, 21, 28):
         byte = data[p]

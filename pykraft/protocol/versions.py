@@ -29,7 +29,7 @@ class Versions(NamedTuple):
         return str(self.lowest) if self.lowest == self.highest else f"{self.lowest}-{self.highest}"
 
     def within(self, other: Versions) -> Versions:
-        """The versions both ranges hold."""
+        """Return the intersection of the two version ranges."""
         both = Versions(max(self.lowest, other.lowest), min(self.highest, other.highest))
         return both or NONE
 
@@ -38,7 +38,7 @@ NONE: Final = Versions(0, -1)
 
 
 def parse_versions(text: str) -> Versions:
-    """Read a range; ValueError on any other text."""
+    """Parse a version range such as `3`, `0-4`, `2+` or `none`. Raises ValueError for other text."""
     if text == "none":
         return NONE
     match = _TEXT.fullmatch(text)

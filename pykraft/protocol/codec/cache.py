@@ -16,16 +16,16 @@ M_contra = TypeVar("M_contra", bound=TopStruct, contravariant=True)
 
 
 class Decoder(Protocol[M_co]):
-    """Reads one version of a message, which takes all of the data from `start` (0 or more) on.
+    """Decodes one version of a message from `data[start:]`. `start` must not be negative.
 
-    DecodeError for bytes that are no such message and for bytes left over; its offset counts from the data's start.
+    Raises DecodeError for invalid or trailing bytes. The error's offset is relative to the start of `data`.
     """
 
     def __call__(self, data: bytes | bytearray | memoryview, start: int = 0, /) -> M_co: ...
 
 
 class Encoder(Protocol[M_contra]):
-    """Writes one version of a message; EncodeError when the value does not fit."""
+    """Encodes one version of a message. Raises EncodeError for a value that this version cannot represent."""
 
     def __call__(self, message: M_contra, /) -> bytes: ...
 
@@ -39,7 +39,7 @@ prefix_decoders: Final[dict[int, dict[type[Any], PrefixDecoder]]] = {}
 
 
 def decoder(cls: type[M], version: int) -> Decoder[M]:
-    """The compiled code that reads a message; UnsupportedVersionError for the version."""
+    """Return the decoder for a message version, compiling it on first use. Raises UnsupportedVersionError."""
     found: Decoder[M] | None = decoders.get(version, {}).get(cls)
     if found is None:
         check_version(cls, version)
@@ -49,7 +49,7 @@ def decoder(cls: type[M], version: int) -> Decoder[M]:
 
 
 def encoder(cls: type[M], version: int) -> Encoder[M]:
-    """The compiled code that writes a message; UnsupportedVersionError for the version."""
+    """Return the encoder for a message version, compiling it on first use. Raises UnsupportedVersionError."""
     found: Encoder[M] | None = encoders.get(version, {}).get(cls)
     if found is None:
         check_version(cls, version)
@@ -59,7 +59,7 @@ def encoder(cls: type[M], version: int) -> Encoder[M]:
 
 
 def decode_prefix(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[M, int]:
-    """Read a message that more may follow; gives also the position behind it."""
+    """Decode the message at `start`, and return it with its end position. Trailing bytes are allowed."""
     decode = prefix_decoders.get(version, {}).get(cls) or _prefix_decoder(cls, version)
     try:
         message, p = decode(data, start)

@@ -29,14 +29,13 @@ M = TypeVar("M", bound=TopStruct)
 _PACKERS: Final = {name: struct.Struct(">" + char) for name, char in FIXED.items()}
 _VARINT_BYTES_MAX: Final = 5
 FIELDS_MAX: Final = 5_000
-"""How many fields are read one by one before the search for the wrong one ends: each takes some 5 µs."""
+"""The maximum number of fields that the slow decoder reads to locate an error. Each takes about 5 µs."""
 
 
 def decode(cls: type[M], data: bytes, version: int, start: int = 0) -> M:
-    """Read a message that takes all of the data from `start` on; DecodeError with path and offset of what is wrong.
+    """Decode `data[start:]` field by field. Raises DecodeError with the path and offset of the invalid field.
 
-    After FIELDS_MAX fields it gives up, also if all of them are right: whoever sends bytes must not be able to keep a
-    server busy for seconds.
+    It also raises after FIELDS_MAX fields, even if all are valid, so that a peer cannot keep a server busy for seconds.
     """
     message, p = decode_prefix(cls, data, version, start)
     if p != len(data):
@@ -45,14 +44,14 @@ def decode(cls: type[M], data: bytes, version: int, start: int = 0) -> M:
 
 
 def decode_prefix(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[M, int]:
-    """Read a message that more may follow; gives also the position after it."""
+    """Decode the message at `start`, and return it with its end position. Trailing bytes are allowed."""
     reader = _Reader(data, version, is_flexible(cls, version), start)
     message = cls(**reader.struct(cls, cls.__name__))
     return message, reader.p
 
 
 class FieldBytes(NamedTuple):
-    """A field of some kind and where its bytes begin and end, its length or number of elements included."""
+    """A decoded field and its byte range, which includes any length prefix."""
 
     path: str
     kind: str
@@ -62,8 +61,10 @@ class FieldBytes(NamedTuple):
 
 
 def fields(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[list[FieldBytes], DecodeError | None]:
-    """Each field of a message with its bytes, one that has others inside before them, and what ended the reading early:
-    something wrong, or FIELDS_MAX."""
+    """Return the byte range of each field of a message, and the DecodeError that stopped decoding, if any.
+
+    A struct or array comes before its contents. Decoding stops at invalid bytes or after FIELDS_MAX fields.
+    """
     reader = _NotingReader(data, version, is_flexible(cls, version), start)
     try:
         reader.struct(cls, cls.__name__)
@@ -73,7 +74,7 @@ def fields(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[lis
 
 
 def encode(cls: type[M], message: M, version: int) -> bytes:
-    """Write a message; EncodeError with the path of the first value that does not fit."""
+    """Encode a message field by field. Raises EncodeError with the path of the first invalid value."""
     writer = _Writer(version, is_flexible(cls, version))
     return writer.struct(cls, message, cls.__name__)
 
@@ -83,10 +84,10 @@ def _inner(path: str, name: str, top: bool) -> str:
 
 
 class _Shape(NamedTuple):
-    """What one version has of a struct."""
+    """The fields and the minimum size of a struct in one version."""
 
     line: list[tuple[Field, bool]]
-    """The fields that stand in line, and whether their lengths are compact."""
+    """The untagged fields in wire order, each with a flag that says whether its length prefix is compact."""
     tagged: dict[int, Field]
     size_min: int
 
@@ -241,7 +242,7 @@ class _Reader:
 
 
 class _NotingReader(_Reader):
-    """Notes what it reads."""
+    """A reader that also records the byte range and the value of each field."""
 
     def __init__(self, data: bytes, version: int, flexible: bool, start: int) -> None:
         super().__init__(data, version, flexible, start)

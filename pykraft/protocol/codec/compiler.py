@@ -16,7 +16,7 @@ from pykraft.protocol.shapes import Shaped
 from pykraft.protocol.structs import AnyStruct, TopStruct
 
 RUNS = os.environ.get("PYKRAFT_CODEC_RUNS") != "0"
-"""Whether the code that is made from now on reads and writes arrays in runs; see `runs`."""
+"""Whether newly compiled codecs use the bulk fast path for arrays of structs; see the module `runs`."""
 
 _GIVEN: Final = {
     **wire.NAMES,
@@ -30,17 +30,17 @@ _GIVEN: Final = {
 
 
 def build(text: str, cls: type[TopStruct], name: str) -> Any:
-    """Run the source of a reader or writer; gives the function of that name."""
+    """Execute the generated source of a decoder or encoder, and return its function `name`."""
     return source.run(text, cls, name, _GIVEN)
 
 
 def decoder_source(cls: type[TopStruct], version: int) -> str:
-    """The source of `decode(data, start) -> message` for one version, which takes all of the data."""
+    """Generate the source of `decode(data, start) -> message` for one version. It rejects trailing bytes."""
     return _written(cls, version, lambda module: Reader(module).decode(cls))
 
 
 def prefix_decoder_source(cls: type[TopStruct], version: int) -> str:
-    """The source of `decode_prefix(data, p) -> message, position behind it`, for messages that more may follow."""
+    """Generate the source of `decode_prefix(data, p) -> (message, end position)`, which allows trailing bytes."""
     return _written(cls, version, lambda module: Reader(module).decode_prefix(cls))
 
 
@@ -50,7 +50,7 @@ def encoder_source(cls: type[TopStruct], version: int) -> str:
 
 
 def run_sources(cls: type[TopStruct], version: int) -> Iterator[str]:
-    """Examples of the code that `runs` makes: for each struct in an array, what reads and writes one shape."""
+    """Yield sample source of the bulk reader and writer for each struct array of a message that supports them."""
     for struct in dict.fromkeys(_in_runs(cls, version)):
         shape = run_source.example(struct, version)
         shaped = Shaped(struct, version, shape, flexible=is_flexible(cls, version))

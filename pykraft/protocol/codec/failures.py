@@ -1,4 +1,4 @@
-"""What compiled code raises when it gives up, and who takes over then."""
+"""The exceptions of compiled codecs, and the fallback to the field-by-field codec, which explains the error."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from pykraft.protocol.structs import TopStruct
 M = TypeVar("M", bound=TopStruct)
 
 
-class Misfit(ValueError):  # noqa: N818 - never leaves this package: it asks for the careful way
-    """Compiled code met something that it does not take."""
+class Misfit(ValueError):  # noqa: N818 - never leaves this package: it selects the slow codec
+    """A compiled codec cannot handle its input, so a slower and more general one must take over."""
 
 
-# What the straight-line code raises on bytes or values that it does not take.
+# The exceptions that compiled codecs raise for bytes or values that they cannot handle.
 READ_FAILURES: Final = (IndexError, ValueError, struct.error)
 WRITE_FAILURES: Final = (AttributeError, TypeError, ValueError, OverflowError, struct.error)
 
 
 def decode_carefully(cls: type[M], data: bytes, version: int, start: int) -> M:
-    """Read what compiled code gave up on: DecodeError says what is wrong and where."""
+    """Decode field by field after the compiled decoder has failed. Raises DecodeError with the field and offset."""
     return careful.decode(cls, data, version, start)
 
 
 def decode_prefix_carefully(cls: type[M], data: bytes, version: int, start: int) -> tuple[M, int]:
-    """As `decode_carefully`, for a message that more may follow; gives also the position behind it."""
+    """Decode field by field, allowing trailing bytes, and return the message with its end position."""
     return careful.decode_prefix(cls, data, version, start)
 
 
 def encode_carefully(cls: type[M], message: M, version: int) -> bytes:
-    """Write what compiled code gave up on: EncodeError says what is wrong."""
+    """Encode field by field after the compiled encoder has failed. Raises EncodeError with the invalid field."""
     return careful.encode(cls, message, version)

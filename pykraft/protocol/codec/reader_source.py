@@ -1,8 +1,8 @@
-"""The source of the functions that read one version of a message.
+"""Generates the Python source of the decoder for one version of a message.
 
-`python -m codegen show NAME VERSION` prints them. There is one for the message and one for each kind of struct that
-stands in an array. In all of them `data` is the bytes, `p` the position, `n` the length or count that was just read.
-Contents are sliced without a check for the end of the data: a position behind the end says that the data was cut.
+`python -m codegen show NAME VERSION` prints it. There is one function for the message and one for each struct type that
+occurs in an array. In all of them `data` is the bytes, `p` the position, and `n` the length or count that was just
+read. Slices have no bounds check: a final position past the end shows that the data was truncated.
 """
 
 from __future__ import annotations
@@ -20,21 +20,23 @@ from pykraft.protocol.structs import AnyStruct, TopStruct
 Item: TypeAlias = tuple[str, str]
 
 _COUNT: Final = "count"
-"""The variable for the count of an array that may be null."""
+"""The name of the generated variable that holds the length of a nullable array."""
 _UNKNOWN_TAGS_MAX: Final = 1_000
 
 
 class Reader(Function):
-    """Writes one of the functions. Values of fixed width wait in `pending` until something else comes, and are then
-    read in one call."""
+    """Generates one decoding function.
+
+    Consecutive fixed-width fields are collected in `pending`, so that the generated code unpacks them in one call.
+    """
 
     def __init__(self, module: Module) -> None:
         super().__init__(module)
         self.pending: list[Item] = []
-        self.optional: tuple[Field, str] | None = None  # an array whose count waits, and the variable for it
+        self.optional: tuple[Field, str] | None = None  # a nullable array with a pending count, and its variable
 
     def decode(self, cls: type[TopStruct]) -> None:
-        """Write `decode(data, start) -> message`, which takes all of the data."""
+        """Generate `decode(data, start) -> message`, which rejects trailing bytes."""
         self.fixed_message(cls)
         self.emit("if type(data) is not bytes:", "    data = bytes(data)")
         with self.block("try:"):
@@ -46,21 +48,24 @@ class Reader(Function):
         self.finish("decode", "data, start=0")
 
     def decode_prefix(self, cls: type[TopStruct]) -> None:
-        """Write `decode_prefix(data, p) -> message, position behind it`, for a message that more may follow."""
+        """Generate `decode_prefix(data, p) -> (message, end position)`, which allows trailing bytes."""
         message = self.struct(cls, 0)
         self.emit(f"return {message}, p")
         self.finish("decode_prefix", "data, p")
 
     @contextmanager
     def n_times(self, left: str) -> Iterator[None]:
-        """A loop that counts down: mostly there are one or two, and making a range takes as long as reading one."""
+        """Emit a loop that runs `n` times by counting down the variable named `left`.
+
+        Most such loops run once or twice, and creating a `range` costs as much as one iteration.
+        """
         self.emit(f"{left} = n")
         with self.block(f"while {left} > 0:"):
             self.emit(f"{left} -= 1")
             yield
 
     def array(self, cls: type[AnyStruct]) -> str:
-        """Write `array_of_…(data, p, n) -> structs, position behind them`, once; gives its name."""
+        """Generate `array_of_…(data, p, n) -> (structs, end position)` unless it exists, and return its name."""
         name = f"array_of_{cls.__name__}"
         if self.module.lacks(name):
             function = Reader(self.module)
@@ -73,7 +78,10 @@ class Reader(Function):
         return name
 
     def fixed_message(self, cls: type[TopStruct]) -> None:
-        """Read a message of nothing but values of fixed width in one call, if it has no tagged fields."""
+        """Emit a fast path that unpacks the whole message in one call, if all its untagged fields have a fixed width.
+
+        The fast path is taken only for data without tagged fields.
+        """
         fields = untagged(cls, self.version)
         if fields != positional(cls)[: len(fields)] or any(
             field.is_array or field.kind not in FIXED for field in fields
@@ -86,7 +94,7 @@ class Reader(Function):
         self.emit("except Exception:", "    pass")
 
     def flush(self) -> None:
-        """Read what waits."""
+        """Emit code that unpacks the pending fixed-width values in one call."""
         if not self.pending:
             return
         pending, self.pending = self.pending, []
@@ -110,7 +118,7 @@ class Reader(Function):
         self.emit("else:", f"    {optional[1]} = None", f"    p += {_size(pending)}")
 
     def struct(self, cls: type[AnyStruct], depth: int) -> str:
-        """Read the fields of a struct that stands in `depth` others; gives the expression that makes it."""
+        """Emit code that reads a struct's fields at nesting level `depth`, and return the constructor expression."""
         present, known = untagged(cls, self.version), tagged(cls, self.version)
         for field in present:
             compact = field_is_flexible(field, self.flexible, self.version)
@@ -127,7 +135,7 @@ class Reader(Function):
         return f"{cls.__name__}({', '.join(arguments)})"
 
     def field(self, field: Field, target: str, depth: int, compact: bool) -> None:
-        """Read a field into the variable `target`."""
+        """Emit code that reads a field into the variable `target`."""
         nullable = self.version in field.nullable
         if field.is_sized:
             self.sized(field, target, compact, nullable)
@@ -150,7 +158,10 @@ class Reader(Function):
             self.assign_struct(cls, target, depth)
 
     def sized(self, field: Field, target: str, compact: bool, nullable: bool) -> None:
-        """Read an array, text or content behind its length; the length says -1 for null, one more in compact form."""
+        """Emit code that reads a length-prefixed array, string or bytes field.
+
+        The length of null is -1, and the compact form stores the length plus one.
+        """
         if nullable and compact and field.is_array and field.struct is not None and self.optional is None:
             # Mostly null: then what follows is read together with its count.
             self.pending.append(("B", _COUNT))
@@ -169,7 +180,7 @@ class Reader(Function):
             self.present(field, target, compact)
 
     def present(self, field: Field, target: str, compact: bool) -> None:
-        """Read what stands behind a length that does not say null."""
+        """Emit code that reads the content of a non-null field whose length prefix is already in `n`."""
         if not compact:
             self.emit("if n < 0:", "    raise Misfit")
         elif field.is_array or field.kind == "string":
@@ -177,7 +188,7 @@ class Reader(Function):
                 "if n > 127:", f"    n, p = {'long_length' if field.is_array else 'long_text_length'}(data, p, n)"
             )
         else:
-            with self.block("if n > 127:"):  # as most contents have: no call where two bytes are enough
+            with self.block("if n > 127:"):  # Two-byte lengths are common here, so they are read inline.
                 self.emit("q = data[p]", "if 0 < q < 128:", "    n += 128 * q - 128", "    p += 1")
                 self.emit("else:", "    n, p = long_length(data, p, n)")
         length = "n - 1" if compact else "n"
@@ -205,7 +216,7 @@ class Reader(Function):
             self.emit(f"    p += n * {struct.calcsize('>' + char)}", "else:", f"    {target} = []")
 
     def tags(self, known: list[Field], depth: int) -> None:
-        """Read the tagged fields that end a struct. Almost always there are none."""
+        """Emit code that reads the tagged fields at the end of a struct. Almost always there are none."""
         self.pending.append(("B", "n"))
         self.flush()
         tags, tag, last, stop = (_variable(name, depth) for name in ("tags", "tag", "last", "stop"))
@@ -224,13 +235,16 @@ class Reader(Function):
                     with self.block(f"{'elif' if number else 'if'} {tag} == {field.tag}:"):
                         self.tagged_field(field, _variable(field.attr, depth), depth)
                 with self.block("else:"):
-                    # More would take ever longer: each copies those before it.
+                    # Appending to a tuple takes quadratic time, so the number of unknown tags is limited.
                     self.emit(f"if len({tags}) == {_UNKNOWN_TAGS_MAX}:", "    raise Misfit")
                     self.emit(f"{tags} += (({tag}, data[p:{stop}]),)", f"p = {stop}")
                 self.emit(f"if p != {stop}:", "    raise Misfit")
 
     def tagged_field(self, field: Field, target: str, depth: int) -> None:
-        """Read the content of a tagged field, where a struct that may be null is told by a varint."""
+        """Emit code that reads the value of a tagged field.
+
+        There, a varint says whether a nullable struct is present.
+        """
         if field.struct is not None and not field.is_array and self.version in field.nullable:
             self.emit("n, p = read_varint(data, p)")
             self.nullable_struct("not n", field.struct, target, depth)
@@ -240,10 +254,10 @@ class Reader(Function):
 
 
 def _variable(name: str, depth: int) -> str:
-    """A variable that no other variable of the functions and no class is called like."""
+    """Return a variable name for generated code that cannot clash with another variable or a class."""
     return f"{name}_{depth or ''}"
 
 
 def _size(items: list[Item]) -> int:
-    """The bytes that values take."""
+    """Return the total size in bytes of the fixed-width items."""
     return struct.calcsize(">" + "".join(char for char, _ in items))

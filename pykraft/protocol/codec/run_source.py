@@ -1,4 +1,4 @@
-"""The source of the code that `runs` makes for structs of one shape."""
+"""Generates the bulk readers and writers that `runs` uses for structs with the same byte layout."""
 
 from __future__ import annotations
 
@@ -11,12 +11,14 @@ from pykraft.protocol.shapes import Part, Shape, Shaped, sized
 from pykraft.protocol.structs import AnyStruct
 
 ITEMS_MAX: Final = 32
-"""Each number of an array becomes a variable: structs with longer arrays do not come in runs."""
+"""The maximum length of a numeric array in a struct that is coded in bulk. Each element needs its own variable."""
 
 
 def suits(cls: type[AnyStruct], version: int) -> bool:
-    """Whether structs of this class can come in runs: they have no structs inside, and no arrays but of numbers,
-    unless those may be null and mostly are."""
+    """Return whether arrays of this struct can be read and written in bulk.
+
+    The struct must have no nested struct, and each of its arrays must be numeric or nullable (those are usually null).
+    """
     return all(
         (field.struct is None and (_is_number(field) or not field.is_array))
         or (field.is_array and version in field.nullable)
@@ -25,7 +27,7 @@ def suits(cls: type[AnyStruct], version: int) -> bool:
 
 
 def fits(cls: type[AnyStruct], version: int, shape: Shape) -> bool:
-    """Whether structs of this shape can come in runs."""
+    """Return whether a struct's arrays, with the lengths in `shape`, are short enough for the bulk codec."""
     return all(
         not field.is_array or length <= (ITEMS_MAX if _is_number(field) else 0)
         for field, length in zip(sized(cls, version), shape, strict=True)
@@ -33,7 +35,9 @@ def fits(cls: type[AnyStruct], version: int, shape: Shape) -> bool:
 
 
 def example(cls: type[AnyStruct], version: int) -> Shape:
-    """A shape to show the code of: arrays of three numbers, null where structs could be, texts of eight bytes."""
+    """Return sample field lengths for displaying generated code: 3 for numeric arrays, null for other arrays, and 8 for
+    strings and bytes.
+    """
     return tuple(8 if not field.is_array else 3 if _is_number(field) else -1 for field in sized(cls, version))
 
 
@@ -42,19 +46,24 @@ def _is_number(field: Field) -> bool:
 
 
 def shape_of(cls: type[AnyStruct], version: int) -> str:
-    """The source of `shape_of(struct)`. A text counts by its characters: one that is not ASCII is in no run."""
+    """Generate `shape_of(struct)`, which returns the lengths of a struct's variable-length fields.
+
+    It counts the characters of a string, so structs with non-ASCII strings do not match their bulk codec.
+    """
     return f"def shape_of(e):\n    return {_shape(cls, version)}\n"
 
 
 def writer_of_known(cls: type[AnyStruct], version: int) -> str:
-    """The source of `write(structs, out)` for structs of any shape that `write_one` has a writer for; it raises at
-    another."""
+    """Generate `write(structs, out)`, which looks up each struct's writer in `write_one` by its field lengths.
+
+    The generated function raises KeyError at the first struct that has no writer.
+    """
     shape = _shape(cls, version)
     return f"def write(structs, out):\n    for e in structs:\n        out.append(write_one[{shape}](e))\n"
 
 
 def _shape(cls: type[AnyStruct], version: int) -> str:
-    """The expression for the shape of `e`."""
+    """Return the source of a tuple with the lengths of the variable-length fields of the struct `e`."""
     lengths = ""
     for field in sized(cls, version):
         null = f"-1 if e.{field.attr} is None else " if version in field.nullable else ""
@@ -63,8 +72,11 @@ def _shape(cls: type[AnyStruct], version: int) -> str:
 
 
 def reader(shaped: Shaped) -> str:
-    """The source of `read(data, p, n) -> structs, position behind them`, which gives None unless all n structs have
-    this shape, and of `read_run(run) -> structs`, for bytes that are nothing but such structs; `both` is both."""
+    """Generate the two bulk readers for structs with one byte layout, as the pair `both`.
+
+    `read(data, p, n)` returns (structs, end position), or None unless all n structs have this layout. `read_run(run)`
+    decodes bytes that are known to contain only such structs.
+    """
     fmt = "".join("x" * len(part.prefix) + part.fmt for part in shaped.parts) + "x" * shaped.flexible
     variables = "".join(f"{name}, " for part in shaped.parts for name in _variables(part))
     columns: dict[int, list[str]] = {}
@@ -101,8 +113,10 @@ both = read, read_run
 
 
 def writer(shaped: Shaped) -> str:
-    """The source of `write(structs, out)` and of `write_one(struct) -> bytes`, which raise at a struct of another
-    shape; `both` is both."""
+    """Generate the two writers for structs with one byte layout, as the pair `both`.
+
+    They are `write(structs, out)` and `write_one(struct) -> bytes`, and raise for a struct with another layout.
+    """
     lines, fmt, values = list[str](), "", list[str]()
     for part in shaped.parts:
         checks, items = _written(part)
@@ -136,12 +150,12 @@ def writer(shaped: Shaped) -> str:
 
 
 def _with_counts(fmt: str) -> str:
-    """`3i` for `iii`: `struct` is a twentieth faster with it."""
+    """Shorten a `struct` format with repeat counts, such as `3i` for `iii`, which is 5% faster."""
     return re.sub(r"([a-zA-Z])\1+", lambda same: f"{len(same[0])}{same[1]}", fmt)
 
 
 def _variables(part: Part) -> list[str]:
-    """What the content of a field is read into: a variable for each number of an array."""
+    """Return the names of the generated variables that hold a field. An array has one for each element."""
     name = f"{part.field.attr}_"
     if part.field.is_array:
         return [f"{name}{number}" for number in range(part.length)]
@@ -149,7 +163,7 @@ def _variables(part: Part) -> list[str]:
 
 
 def _read(part: Part) -> str:
-    """The expression for the value of a field."""
+    """Return the expression that builds a field's value from its unpacked variables."""
     if part.length < 0:
         return "None"
     variables = ", ".join(_variables(part))
@@ -159,7 +173,7 @@ def _read(part: Part) -> str:
 
 
 def _written(part: Part) -> tuple[list[str], list[str]]:
-    """The lines that check a field of `e`, and the values to pack."""
+    """Return the source lines that validate a field of the struct `e`, and the expressions to pack for it."""
     value, variables = f"e.{part.field.attr}", _variables(part)
     if part.length < 0:
         return [f"if {value} is not None:", "    raise Misfit"], []

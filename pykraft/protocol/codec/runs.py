@@ -1,12 +1,12 @@
-"""Reads and writes arrays of structs a run at a time: some structs in a row that have the same lengths in them.
+"""A fast path that reads and writes arrays of structs in bulk.
 
-Such structs take the same number of bytes and have the same bytes in the same places, so that one `struct.Struct` reads
-or writes a whole one, and a regular expression finds how many follow each other. Arrays of partitions are read and
-written twice to three times as fast. Nothing else changes: with `compiler.RUNS` off the codec does without.
+The *shape* of a struct is the tuple of the lengths of its strings, bytes and arrays. Structs of one shape have the same
+size, and every field at the same position. A *run* is a sequence of consecutive structs of one shape. A regular
+expression over the length prefixes finds the end of a run, and one `struct.Struct` unpacks or packs each whole struct.
+This makes arrays of partitions two to three times as fast. The results are the same with `compiler.RUNS` off.
 
-What is decorated here reads or writes any array. It still takes all structs that have no known shape, the shape being
-the lengths in a struct; a shape gets code of its own when it was met often. It also is the one that fails: nothing here
-says what is wrong with bytes or values.
+The decorators here wrap the general function for an array. A shape gets its own compiled code once it has been seen
+often. The general function handles all other structs, and detects all invalid bytes and values.
 """
 
 from __future__ import annotations
@@ -26,34 +26,37 @@ from pykraft.protocol.structs import AnyStruct
 RUN_MIN: Final = 3
 """Arrays of fewer structs are read one by one."""
 RUN_MAX: Final = 5_000
-"""How many structs are read by one call, which lets no other thread run."""
+"""The maximum number of structs decoded in one bulk call, during which no other thread can run."""
 SAMPLE: Final = 16
-"""Where no run begins, the shapes of so many structs are counted before a run is looked for again."""
+"""How many structs are handled one by one, and their layouts counted, before the bulk path is tried again."""
 MET_MIN: Final = 64
-"""How many structs of a shape are counted before it gets code, which takes as long to make as reading a thousand."""
+"""How often a struct layout must be seen before code is compiled for it. Compiling costs as much as 1,000 reads."""
 PAUSE_MAX: Final = 4096
-"""When `MET_MIN` structs were counted without use, twice as many as the last time, up to this, are not looked at."""
+"""The limit of the bulk path's backoff, in structs.
+
+The backoff doubles whenever `MET_MIN` structs were sampled without benefit.
+"""
 SHAPES_MAX: Final = 32
-"""How many shapes of a struct get code, ever: a peer could send new ones all the time."""
+"""The maximum number of compiled byte layouts per struct type, because a peer could keep sending new ones."""
 COUNTED_MAX: Final = 256
-"""How many shapes of a struct are counted at a time."""
+"""The number of distinct layouts of a struct type at which their frequency counts are reset."""
 
 ReadArray: TypeAlias = Callable[[bytes, int, int], tuple[list[Any], int]]
 WriteArray: TypeAlias = Callable[[Sequence[Any], list[bytes]], None]
 
 
 def read_in_runs(cls: type[AnyStruct], version: int, flexible: bool) -> Callable[[ReadArray], ReadArray]:
-    """Decorates the function that reads arrays of a struct: `(data, position, count) -> structs, position behind`."""
+    """Return a decorator that adds the bulk path to an array reader `(data, position, count) -> (structs, end)`."""
     return lambda one_by_one: ReadRuns(cls, version, flexible, one_by_one).read
 
 
 def write_in_runs(cls: type[AnyStruct], version: int, flexible: bool) -> Callable[[WriteArray], WriteArray]:
-    """Decorates the function that writes arrays of a struct: `(structs, parts of the message)`."""
+    """Return a decorator that adds the bulk path to an array writer `(structs, output parts)`."""
     return lambda one_by_one: WriteRuns(cls, version, flexible, one_by_one).write
 
 
 class Shapes(ABC):
-    """The shapes of a struct that were met; threads share it."""
+    """Counts the byte layouts (shapes) of one struct type and compiles the frequent ones. Threads share it."""
 
     def __init__(self, cls: type[AnyStruct], version: int, flexible: bool) -> None:
         self.cls, self.version, self.flexible = cls, version, flexible
@@ -67,11 +70,11 @@ class Shapes(ABC):
         self.next_pause = MET_MIN
 
     def run(self, text: str, name: str, **given: object) -> Any:
-        """Run source; gives what it calls `name`."""
+        """Execute generated source with the globals `given`, and return the object that it defines as `name`."""
         return source.run(text, self.cls, name, given)
 
     def learn(self, structs: Sequence[Any]) -> None:
-        """Count the shapes of structs where no run begins; give code to those that are met often."""
+        """Count the layouts of structs that missed the bulk path, and compile code for the frequent layouts."""
         self.useless += len(structs)
         with self.lock:
             if len(self.met) >= COUNTED_MAX:
@@ -88,30 +91,30 @@ class Shapes(ABC):
             self.next_pause = min(2 * self.next_pause, PAUSE_MAX)
 
     def was_useful(self) -> None:
-        """Looking for runs has paid."""
+        """Reset the backoff, because the bulk path was used or has gained a new layout."""
         self.useless, self.next_pause = 0, MET_MIN
 
     @abstractmethod
     def add_code(self, shaped: Shaped) -> None:
-        """Make the code for structs of one shape."""
+        """Compile and register the bulk code for structs with one byte layout."""
 
 
 class ReadRuns(Shapes):
-    """Reads the arrays of a struct."""
+    """Reads arrays of one struct type, in bulk where consecutive structs have the same byte layout."""
 
     def __init__(self, cls: type[AnyStruct], version: int, flexible: bool, one_by_one: ReadArray) -> None:
         super().__init__(cls, version, flexible)
         self.one_by_one = one_by_one
         # Reads an array whose structs have the shape met last, and gives None for others.
         self.read_last: Callable[[bytes, int, int], tuple[list[Any], int] | None] = _no_shape
-        # Finds how many structs of one shape follow each other. Its group says which of the known shapes that is: what
-        # reads an array of such structs, what reads bytes that are nothing but them, the size of one.
+        # Matches a run. The number of the matching group selects the entry of `known`, which is
+        # (array reader, run reader, struct size).
         self.find: Callable[[bytes, int], re.Match[bytes] | None] = _no_run
         self.known: list[tuple[Any, Callable[[bytes], list[Any]], int]] = []
         self.patterns: list[bytes] = []
 
     def read(self, data: bytes, p: int, n: int) -> tuple[list[Any], int]:
-        """Read `n` structs at `p`; gives also the position behind them."""
+        """Read `n` structs at position `p`, and return them with the end position."""
         if n < RUN_MIN:
             return self.one_by_one(data, p, n)
         pause = self.pause
@@ -121,7 +124,7 @@ class ReadRuns(Shapes):
         return (self.read_last(data, p, n) if n <= RUN_MAX else None) or self.read_mixed(data, p, n)
 
     def read_mixed(self, data: bytes, p: int, n: int) -> tuple[list[Any], int]:
-        """As `read`, for an array whose structs do not all have the shape met last."""
+        """Read `n` structs whose byte layouts may differ, and return them with the end position."""
         found: list[Any] = []
         while n:
             pause = self.pause
@@ -163,7 +166,7 @@ class ReadRuns(Shapes):
 
 
 class WriteRuns(Shapes):
-    """Writes the arrays of a struct."""
+    """Writes arrays of one struct type, using specialised code for the frequent byte layouts."""
 
     def __init__(self, cls: type[AnyStruct], version: int, flexible: bool, one_by_one: WriteArray) -> None:
         super().__init__(cls, version, flexible)
@@ -176,7 +179,7 @@ class WriteRuns(Shapes):
         )
 
     def write(self, structs: Sequence[Any], out: list[bytes]) -> None:
-        """Append the parts of a message that the structs are."""
+        """Encode the structs and append their bytes to `out`."""
         pause = self.pause - len(structs)
         if pause >= 0:
             self.pause = pause
@@ -189,7 +192,7 @@ class WriteRuns(Shapes):
             self.write_mixed(structs, len(out) - first, out)
 
     def write_mixed(self, structs: Sequence[Any], i: int, out: list[bytes]) -> None:
-        """As `write`, from the struct `i` on, for an array whose structs do not all have the shape of the first."""
+        """Encode `structs[i:]`, whose byte layouts may differ, and append their bytes to `out`."""
         while i < len(structs):
             pause = self.pause
             if not pause:

@@ -1,4 +1,4 @@
-"""Python source that is written line by line, and run: what `reader_source` and `writer_source` are built on."""
+"""Helpers that build Python source line by line and execute it, for `reader_source` and `writer_source`."""
 
 from __future__ import annotations
 
@@ -17,31 +17,30 @@ _DEFAULT: Final = "DEFAULT_"
 
 
 class Module:
-    """The source of what reads, or writes, one version of a message: constants, then functions."""
+    """The generated source of the decoder or encoder for one message version: constants, then functions."""
 
     def __init__(self, version: int, *, flexible: bool, runs: Callable[[type[AnyStruct], int], bool]) -> None:
         self.version = version
         self.flexible = flexible
         self.runs = runs  # whether arrays of a struct in a version are read and written in runs
-        self.constants: dict[str, str] = {}  # what they are made of, and their names
+        self.constants: dict[str, str] = {}  # maps each expression to the name of its constant
         self.functions: dict[str, str] = {}  # names and sources
 
     def lacks(self, name: str) -> bool:
-        """Whether there is no function of that name yet; from then on it has its place."""
+        """Reserve a function name, and return whether that function still has to be generated."""
         return name not in self.functions and not self.functions.setdefault(name, "")
 
     def in_runs(self, decorator: str, cls: type[AnyStruct]) -> str:
-        """The line that has arrays of a struct read or written in runs (see `runs`); none if they are not."""
+        """Return the decorator line that enables the bulk path for arrays of `cls`, or "" if it does not apply."""
         return f"@{decorator}({cls.__name__}, {self.version}, {self.flexible})" if self.runs(cls, self.version) else ""
 
     def text(self) -> str:
-        """The whole source."""
         constants = "".join(f"{name} = {value}\n" for value, name in self.constants.items())
         return "\n\n".join([constants, *self.functions.values()])
 
 
 class Function:
-    """A function that is being written."""
+    """Builds the source of one generated function."""
 
     def __init__(self, module: Module) -> None:
         self.module = module
@@ -51,28 +50,28 @@ class Function:
         self.indent = 1
 
     def emit(self, *lines: str) -> None:
-        """Add lines at the present depth."""
+        """Add source lines at the current indentation."""
         self.lines += ["    " * self.indent + line for line in lines]
 
     @contextmanager
     def block(self, head: str) -> Iterator[None]:
-        """Add a line that ends with a colon; what is added inside the `with` stands below it."""
+        """Emit the header line of a block, and indent the lines emitted inside the `with` statement."""
         self.emit(head)
         self.indent += 1
         yield
         self.indent -= 1
 
     def finish(self, name: str, parameters: str, decorator: str = "") -> None:
-        """Put the function into the module."""
+        """Add the completed function's source to the generated module."""
         head = [decorator] if decorator else []
         self.module.functions[name] = "\n".join([*head, f"def {name}({parameters}):", *self.lines, ""])
 
     def packer(self, fmt: str, method: str) -> str:
-        """The name of a method of the `struct.Struct` with this format."""
+        """Define a constant for a method of the `struct.Struct` with this format, and return the constant's name."""
         return self._constant("s", f'Packer(">{fmt}").{method}')
 
     def any_count(self, before: str, char: str, method: str) -> str:
-        """The name of the methods that pack, or unpack, n numbers, by n; see `wire.AnyCount`."""
+        """Define a constant for a `wire.AnyCount` table of array packers or unpackers, and return its name."""
         return self._constant("numbers", f'AnyCount("{before}", "{char}", "{method}")')
 
     def _constant(self, prefix: str, value: str) -> str:
@@ -81,14 +80,14 @@ class Function:
 
 
 def default_source(field: Field) -> str:
-    """The default of a field, as source: a new one if it can be changed."""
+    """Return the source expression for a field's default. A mutable default is created anew each time."""
     if isinstance(field.default, FrozenStruct):
         return f"{_DEFAULT}{type(field.default).__name__}"
     return f"{type(field.default).__name__}()" if isinstance(field.default, AnyStruct) else repr(field.default)
 
 
 def not_default(field: Field, value: str) -> str:
-    """The condition that a value is not the field's default."""
+    """Return the source of a condition that is true if `value` differs from the field's default."""
     if field.default is None:
         return f"{value} is not None"
     if field.default is False:
@@ -96,7 +95,7 @@ def not_default(field: Field, value: str) -> str:
     if field.default is True:
         return f"not {value}"
     if field.default == [] and not field.nullable:
-        return f"len({value})"  # which a null fails at
+        return f"len({value})"  # raises TypeError for None
     if isinstance(field.default, AnyStruct):
         default = f"{_DEFAULT}{type(field.default).__name__}"
         return f"({value} is not {default} and {value} != {default})"
@@ -104,15 +103,17 @@ def not_default(field: Field, value: str) -> str:
 
 
 def beside_the_line(cls: type[AnyStruct], version: int, value: str) -> list[str]:
-    """The conditions that a struct has something that does not stand in line in a version: a value for a field which
-    the version lacks, or a tagged field. Hardly any has."""
+    """Return source conditions that detect values outside a version's untagged fields, which are rare.
+
+    These are tagged fields that are set, and non-default values of non-ignorable fields that the version lacks.
+    """
     missing = [field for field in layout(cls) if version not in field.versions and not field.ignorable]
     found = [not_default(field, f"{value}.{field.attr}") for field in (*missing, *tagged(cls, version))]
     return [*found, f"{value}.unknown_tagged_fields"] if has_tagged_fields(cls) else found
 
 
 def run(source: str, cls: type[AnyStruct], name: str, given: dict[str, Any]) -> Any:
-    """Run the source beside the classes of a message's module and what is given; gives the function of that name."""
+    """Execute generated source with the globals of the module of `cls` plus `given`, and return its object `name`."""
     module = vars(sys.modules[cls.__module__])
     structs = [found for found in module.values() if isinstance(found, type) and issubclass(found, AnyStruct)]
     defaults = {

@@ -18,7 +18,7 @@ STRUCTS_AT_ONCE: Final = 5_000
 
 
 class AnyCount(dict[int, Callable[..., Any]]):
-    """What packs, or unpacks, n numbers of one type with the values before them, by n."""
+    """Maps a count n to the `struct` method that packs or unpacks the format `before` followed by n numbers."""
 
     def __init__(self, before: str, char: str, method: str) -> None:
         super().__init__()
@@ -38,14 +38,17 @@ any_count: Final = functools.cache(AnyCount)
 
 
 def text_length(value: int) -> bytes:
-    """As `varint`, for the length + 1 of a text; Misfit for one that is too long."""
+    """Encode a compact string's length prefix (length + 1). Raises Misfit if the string is too long."""
     if value > STRING_BYTES_MAX + 1:
         raise Misfit
     return varint(value)
 
 
 def long_length(data: bytes, p: int, first: int) -> tuple[int, int]:
-    """As `long_varint`, for a length + 1; Misfit for null, which should have been one byte."""
+    """Finish reading a multi-byte compact length, and return (length + 1, end position).
+
+    Raises Misfit for null, which should take only one byte.
+    """
     value, p = long_varint(data, p, first)
     if not value:
         raise Misfit
@@ -53,7 +56,7 @@ def long_length(data: bytes, p: int, first: int) -> tuple[int, int]:
 
 
 def long_text_length(data: bytes, p: int, first: int) -> tuple[int, int]:
-    """As `long_length`, for a text; Misfit for one that is too long."""
+    """Finish reading a string's multi-byte compact length, like `long_length`. Raises Misfit if it is too long."""
     value, p = long_length(data, p, first)
     if value > STRING_BYTES_MAX + 1:
         raise Misfit
@@ -61,14 +64,17 @@ def long_text_length(data: bytes, p: int, first: int) -> tuple[int, int]:
 
 
 def long_tag(data: bytes, p: int) -> tuple[int, int, int]:
-    """A tag and the size of its field, of which one takes more than a byte, and the position behind them."""
+    """Read the two varints that start a tagged field, and return (tag, size, end position)."""
     tag, p = read_varint(data, p)
     size, p = read_varint(data, p)
     return tag, size, p
 
 
 def read_tags(data: bytes, p: int, count: int) -> tuple[tuple[tuple[int, bytes], ...], int]:
-    """Tagged fields of a struct that knows none; `count` is the first byte of their number."""
+    """Read tagged fields as (tag, bytes) pairs for a struct whose schema has none, and return the end position too.
+
+    `count` is the first byte of the varint that counts them.
+    """
     if count > 127:
         count, p = long_varint(data, p, count)
     found = []
@@ -87,7 +93,10 @@ def read_tags(data: bytes, p: int, count: int) -> tuple[tuple[tuple[int, bytes],
 def write_in_pieces(
     write: Callable[[Sequence[Any], list[bytes]], None], structs: Sequence[Any], out: list[bytes]
 ) -> None:
-    """Write a long array, one part for STRUCTS_AT_ONCE structs: many small parts take several times their size."""
+    """Encode a long array, joining the output after every STRUCTS_AT_ONCE structs.
+
+    Many small bytes objects would take several times their size in memory.
+    """
     for start in range(0, len(structs), STRUCTS_AT_ONCE):
         parts: list[bytes] = []
         write(structs[start : start + STRUCTS_AT_ONCE], parts)
@@ -95,19 +104,21 @@ def write_in_pieces(
 
 
 def framed(tag: int, content: bytes) -> bytes:
-    """A tagged field: its tag, its size, its content."""
+    """Encode a tagged field as its tag, size and content."""
     return varint(tag) + varint(len(content)) + content
 
 
 def framed_numbers(tag: int, items: Sequence[int], char: str) -> bytes:
-    """A tagged array of numbers."""
+    """Encode an array of numbers as a tagged field. `char` is the `struct` format of an element."""
     count = len(items)
     return framed(tag, varint(count + 1) + _NUMBERS[char][count](*items))
 
 
 def add_unknown_tags(out: list[bytes], first: int, unknown: Sequence[tuple[int, bytes]]) -> None:
-    """End a struct whose known tagged fields, with tags of one byte, are the parts from `first` on: put the unknown
-    ones between them, in the order of the tags, and the number of all before them."""
+    """Merge unknown tagged fields into the encoded known ones in `out[first:]`, in tag order, and prepend the count.
+
+    The known fields must have one-byte tags.
+    """
     known = out[first:]
     fields = {field[0]: field for field in known} | {tag: framed(tag, content) for tag, content in unknown}
     if len(fields) < len(known) + len(unknown):
@@ -131,4 +142,4 @@ _CALLED: Final = (
     write_in_pieces,
 )
 NAMES: Final[dict[str, object]] = {"AnyCount": any_count, **{function.__name__: function for function in _CALLED}}
-"""What compiled code may call, by the names it uses."""
+"""The helper functions that generated code may call, by name."""

@@ -1,8 +1,8 @@
-"""The source of the functions that write one version of a message.
+"""Generates the Python source of the encoder for one version of a message.
 
-`python -m codegen show NAME VERSION` prints them. There is one for the message and one for each kind of struct that
-stands in an array. In all of them `w` appends a part to `out`; the parts are joined in the end. `x` is what is written
-next and `n` its length or count, in compact form one more.
+`python -m codegen show NAME VERSION` prints it. There is one function for the message and one for each struct type that
+occurs in an array. In all of them `w` appends bytes to the list `out`, which is joined at the end. `x` is the next
+value to write, and `n` is its length (plus one in compact form).
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ _NO_TAGS: Final[Item] = ("x", "")
 
 
 class Writer(Function):
-    """Writes one of the functions. Values of fixed width wait in `pending` until something else comes, and are then
-    packed in one call."""
+    """Generates one encoding function.
+
+    Consecutive fixed-width fields are collected in `pending`, so that the generated code packs them in one call.
+    """
 
     def __init__(self, module: Module) -> None:
         super().__init__(module)
@@ -33,7 +35,7 @@ class Writer(Function):
         self.repeated: list[str] | None = None
 
     def encode(self, cls: type[TopStruct]) -> None:
-        """Write `encode(message) -> bytes`."""
+        """Generate `encode(message) -> bytes`."""
         with self.block("try:"):
             if self.is_fixed(cls):
                 others = " or ".join(beside_the_line(cls, self.version, "m"))
@@ -46,7 +48,7 @@ class Writer(Function):
         self.finish("encode", "m")
 
     def array(self, cls: type[AnyStruct]) -> str:
-        """Write `array_of_…(structs, out)`, once; gives its name."""
+        """Generate `array_of_…(structs, out)` unless it exists, and return its name."""
         name = f"array_of_{cls.__name__}"
         if self.module.lacks(name):
             function = Writer(self.module)
@@ -58,28 +60,28 @@ class Writer(Function):
         return name
 
     def is_fixed(self, cls: type[AnyStruct]) -> bool:
-        """Whether a struct has nothing but numbers, and tagged fields."""
+        """Return whether the version is flexible and all untagged fields of the struct are numbers or booleans."""
         return self.flexible and all(
             field.kind in FIXED and field.kind != "uuid" and not field.is_array for field in untagged(cls, self.version)
         )
 
     def items(self, cls: type[AnyStruct], value: str) -> list[Item]:
-        """All of a struct of nothing but numbers."""
+        """Return the (format, expression) pairs that pack an all-numeric struct without tagged fields."""
         return [*((FIXED[field.kind], f"{value}.{field.attr}") for field in untagged(cls, self.version)), _NO_TAGS]
 
     def packed(self, *items: Item) -> str:
-        """The expression for values packed in one call."""
+        """Return the source expression that packs the items in one call."""
         fmt = "".join(char for char, _ in items)
         return f"{self.packer(fmt, 'pack')}({', '.join(value for _, value in items if value)})"
 
     def flush(self) -> None:
-        """Write what waits."""
+        """Emit code that writes the pending values in one call."""
         if self.pending:
             self.emit(f"w({self.packed(*self.pending)})")
             self.pending.clear()
 
     def struct(self, cls: type[AnyStruct], value: str, depth: int) -> None:
-        """Write a struct that stands in `depth` others."""
+        """Emit code that writes a struct at nesting level `depth`."""
         for field in layout(cls):
             if self.version not in field.versions:
                 if not field.ignorable:
@@ -94,7 +96,7 @@ class Writer(Function):
         self.flush()
 
     def field(self, field: Field, value: str, depth: int, compact: bool) -> None:
-        """Write a field; `value` is the expression for it."""
+        """Emit code that writes a field, whose source expression is `value`."""
         nullable = self.version in field.nullable
         if field.is_sized:
             self.sized(field, value, compact, nullable)
@@ -116,7 +118,10 @@ class Writer(Function):
             self.struct(cls, inner, depth + 1)
 
     def sized(self, field: Field, value: str, compact: bool, nullable: bool) -> None:
-        """Write an array, text or content behind its length, which says -1 for null, one more in compact form."""
+        """Emit code that writes a length-prefixed array, string or bytes field.
+
+        The length of null is -1, and the compact form stores the length plus one.
+        """
         text = field.kind == "string" and not field.is_array
         length = "B" if compact else "h" if text else "i"
         if nullable:
@@ -131,7 +136,7 @@ class Writer(Function):
             self.present(field, compact, length)
 
     def present(self, field: Field, compact: bool, length: str) -> None:
-        """Write `x`, which is not null, behind its length."""
+        """Emit code that writes the length and content of the non-null value in the generated variable `x`."""
         waiting, self.pending = self.pending, []
         if field.is_array and field.kind in FIXED and field.kind != "uuid":
             self.numbers(waiting, FIXED[field.kind], compact)
@@ -156,8 +161,11 @@ class Writer(Function):
                 self.emit("if {*map(len, x)} != {16}:", "    raise Misfit", 'w(b"".join(x))')
 
     def struct_array(self, field: Field, cls: type[AnyStruct]) -> None:
-        """Write the structs `x`. Answers that say the same of many things, such as the configs of new topics, share a
-        list: the very list that the struct before had gives the same parts."""
+        """Emit code that writes the array of structs in the generated variable `x`.
+
+        If the previous parent struct had the same list object, its bytes are reused. Responses often share a list, for
+        example the configs of new topics.
+        """
         write = self.array(cls)
         any_length = (
             f"if n > {STRUCTS_AT_ONCE}:",
@@ -176,7 +184,10 @@ class Writer(Function):
             self.emit(f"{first} = len(out)", *any_length, f'{last}, {end}, {part} = x, len(out), b""')
 
     def numbers(self, waiting: list[Item], char: str, compact: bool) -> None:
-        """Write the numbers `x`, their count and what waits, in one call when the count takes one byte."""
+        """Emit code that writes the pending values `waiting`, then the numeric array `x` with its length.
+
+        They are packed in one call unless the length is a multi-byte varint.
+        """
         before = "".join(char for char, _ in waiting)
         values = "".join(f"{value}, " for _, value in waiting if value)
         self.emit("n = len(x)")
@@ -189,7 +200,7 @@ class Writer(Function):
         self.emit("else:", f"    w({first}varint(n + 1) + {self.any_count('', char, 'pack')}[n](*x))")
 
     def tags(self, cls: type[AnyStruct], value: str, depth: int) -> None:
-        """Write the tagged fields that end a struct: those that are not at their default, and unknown ones."""
+        """Emit code that writes a struct's non-default and unknown tagged fields."""
         known, unknown, first = tagged(cls, self.version), f"{value}.unknown_tagged_fields", f"first_{depth}"
         waiting = [*self.pending]
         present = [*(not_default(field, f"{value}.{field.attr}") for field in known), unknown]
@@ -208,7 +219,9 @@ class Writer(Function):
         self.pending.clear()
 
     def tagged_field(self, field: Field, value: str, depth: int) -> None:
-        """Write a tagged field, unless it is at its default, as one part: its tag, its size, its content."""
+        """Emit code that writes a tagged field's tag, size and content as one bytes object, unless
+        it has its default.
+        """
         tagged_value = f"y_{depth}"
         self.emit(f"{tagged_value} = {value}")
         with self.block(f"if {not_default(field, tagged_value)}:"):
@@ -231,13 +244,13 @@ class Writer(Function):
                 self.emit("else:", f"    w({self.framed(field.tag, self.items(field.struct, tagged_value))})")
 
     def framed(self, tag: int, items: list[Item]) -> str:
-        """The expression for a tagged field of fixed width."""
+        """Return the source expression that packs a fixed-width tagged field with its tag and size."""
         size = struct.calcsize(">" + "".join(char for char, _ in items))
         return self.packed(("B", str(tag)), ("B", str(size)), *items)
 
     def framed_parts(self, field: Field, value: str, depth: int) -> None:
-        """Write a tagged field as any other, and make one part of what that gives."""
-        repeated, self.repeated = self.repeated, None  # the parts of what is in here do not stay
+        """Emit code that writes a tagged field's value, then joins the output and prepends the tag and size."""
+        repeated, self.repeated = self.repeated, None  # These parts are joined below, so they cannot be reused.
         self.emit(f"parts_{depth} = len(out)")
         if field.struct is not None and not field.is_array and self.version in field.nullable:
             self.nullable_struct(field.struct, value, depth, absent=_ZERO)
