@@ -91,9 +91,9 @@ def _with_body(header: H, header_version: int, body: Message, trailing_bytes: in
 
 
 def _with_or_without_length(data: bytes, decode: Callable[[bytes], Frame[H]]) -> Frame[H]:
-    length, found = int.from_bytes(data[:_LENGTH_BYTES], "big"), len(data) - _LENGTH_BYTES
+    length, remaining = int.from_bytes(data[:_LENGTH_BYTES], "big"), len(data) - _LENGTH_BYTES
     # An API key and version, or a correlation id, can equal the length by chance: then only the whole can be decoded.
-    candidates = [data[_LENGTH_BYTES:], data] if length == found else [data]
+    candidates = [data[_LENGTH_BYTES:], data] if length == remaining else [data]
     decoded, errors = [], []
     for frame in candidates:
         try:
@@ -105,8 +105,8 @@ def _with_or_without_length(data: bytes, decode: Callable[[bytes], Frame[H]]) ->
                 return decoded[-1]
     if decoded:
         return decoded[0]
-    if length != found and 0 < length < _LENGTH_LIKELY_MAX:
-        errors[0].add_note(f"If the first four bytes are a length: {length} bytes must follow them, not {found}.")
+    if length != remaining and 0 < length < _LENGTH_LIKELY_MAX:
+        errors[0].add_note(f"If the first four bytes are a length: {length} bytes must follow them, not {remaining}.")
     raise errors[0]
 
 

@@ -53,7 +53,7 @@ def from_json(cls: type[M], obj: object, version: int) -> M:
     return _struct_from_json(cls, obj, version, cls.__name__)
 
 
-def _inner(path: str, name: str, cls: type[AnyStruct]) -> str:
+def _field_path(path: str, name: str, cls: type[AnyStruct]) -> str:
     return name if issubclass(cls, Message) else f"{path}.{name}"
 
 
@@ -64,10 +64,11 @@ def _struct_to_json(value: AnyStruct, cls: type[AnyStruct], version: int, path: 
         if version not in field.versions:
             if not field.ignorable and not field.is_default(item):
                 raise EncodeError(
-                    _inner(path, field.name, cls), f"version {version} has no such field, its value is not the default"
+                    _field_path(path, field.name, cls),
+                    f"version {version} has no such field, its value is not the default",
                 )
         elif version not in field.tagged or not field.is_default(item):
-            found[field.name] = _to_json(item, field, version, _inner(path, field.name, cls), records)
+            found[field.name] = _to_json(item, field, version, _field_path(path, field.name, cls), records)
     return found
 
 
@@ -112,7 +113,7 @@ def _struct_from_json(cls: type[S], obj: object, version: int, path: str) -> S:
     values = {}
     for name, item in obj.items():
         field = fields.get(name)
-        inner = _inner(path, str(name), cls)
+        inner = _field_path(path, str(name), cls)
         if field is None:
             raise JsonError(inner, "there is no such field")
         if version not in field.versions:
@@ -120,7 +121,7 @@ def _struct_from_json(cls: type[S], obj: object, version: int, path: str) -> S:
         values[field.attr] = _from_json(item, field, version, inner)
     for field in fields.values():
         if field.name not in obj and version in field.versions and version not in field.tagged:
-            raise JsonError(_inner(path, field.name, cls), f"missing, and version {version} needs it")
+            raise JsonError(_field_path(path, field.name, cls), f"missing, and version {version} needs it")
     return cls(**values)
 
 

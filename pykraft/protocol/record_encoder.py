@@ -28,18 +28,18 @@ def encode_records(records: Iterable[ApiMessageAndVersion]) -> list[bytes]:
     reused.
     """
     values: list[bytes] = []
-    models: dict[Hashable, tuple[PartitionRecord | PartitionChangeRecord, bytes, bytes]] = {}
+    templates: dict[Hashable, tuple[PartitionRecord | PartitionChangeRecord, bytes, bytes]] = {}
     for message, version in records:
         if not isinstance(message, _OF_PARTITIONS):
             values.append(encode_record(message, version))
             continue
         # The key omits some fields to stay cheap. The comparison below checks all of them.
         key = type(message), version, message.leader, *(message.replicas or ()), *(message.isr or ())
-        found = models.get(key)
-        if found is not None and len(message.topic_id) == len(ZERO_UUID):
-            model, head, rest = found
-            model.partition_id, model.topic_id = message.partition_id, message.topic_id
-            if model == message:
+        cached = templates.get(key)
+        if cached is not None and len(message.topic_id) == len(ZERO_UUID):
+            template, head, rest = cached
+            template.partition_id, template.topic_id = message.partition_id, message.topic_id
+            if template == message:
                 try:
                     values.append(head + _PARTITION.pack(message.partition_id, message.topic_id) + rest)
                     continue
@@ -47,6 +47,6 @@ def encode_records(records: Iterable[ApiMessageAndVersion]) -> list[bytes]:
                     pass  # Encoding it by itself says what is wrong.
         value = encode_record(message, version)
         values.append(value)
-        if found is None and len(models) < MODELS_MAX:
-            models[key] = copy(message), value[:FRAME_BYTES], value[FRAME_BYTES + _PARTITION.size :]
+        if cached is None and len(templates) < MODELS_MAX:
+            templates[key] = copy(message), value[:FRAME_BYTES], value[FRAME_BYTES + _PARTITION.size :]
     return values

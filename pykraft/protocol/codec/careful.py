@@ -65,7 +65,7 @@ def fields(cls: type[M], data: bytes, version: int, start: int = 0) -> tuple[lis
 
     A struct or array comes before its contents. Decoding stops at invalid bytes or after FIELDS_MAX fields.
     """
-    reader = _NotingReader(data, version, is_flexible(cls, version), start)
+    reader = _RecordingReader(data, version, is_flexible(cls, version), start)
     try:
         reader.struct(cls, cls.__name__)
     except DecodeError as error:
@@ -79,11 +79,11 @@ def encode(cls: type[M], message: M, version: int) -> bytes:
     return writer.struct(cls, message, cls.__name__)
 
 
-def _inner(path: str, name: str, top: bool) -> str:
+def _field_path(path: str, name: str, top: bool) -> str:
     return name if top else f"{path}.{name}"
 
 
-class _Shape(NamedTuple):
+class _StructLayout(NamedTuple):
     """The fields and the minimum size of a struct in one version."""
 
     line: list[tuple[Field, bool]]
@@ -99,13 +99,13 @@ class _Reader:
         self.flexible = flexible
         self.p = start
         self.fields = 0
-        self.shapes: dict[type[AnyStruct], _Shape] = {}
+        self.shapes: dict[type[AnyStruct], _StructLayout] = {}
 
-    def shape(self, cls: type[AnyStruct]) -> _Shape:
+    def shape(self, cls: type[AnyStruct]) -> _StructLayout:
         found = self.shapes.get(cls)
         if found is None:
             version, flexible = self.version, self.flexible
-            found = self.shapes[cls] = _Shape(
+            found = self.shapes[cls] = _StructLayout(
                 [(field, field_is_flexible(field, flexible, version)) for field in untagged(cls, version)],
                 {field.tag: field for field in tagged(cls, version)},
                 max(1, size_min(cls, version, flexible)),
@@ -116,7 +116,7 @@ class _Reader:
         top = issubclass(cls, TopStruct)
         values = {}
         for field, compact in self.shape(cls).line:
-            values[field.attr] = self.field(field, _inner(path, field.name, top), compact)
+            values[field.attr] = self.field(field, _field_path(path, field.name, top), compact)
         if self.flexible:
             values.update(self.tags(cls, path, top))
         return values
@@ -125,7 +125,7 @@ class _Reader:
         known = self.shape(cls).tagged
         values: dict[str, Any] = {}
         unknown = []
-        where = _inner(path, "taggedFields", top)
+        where = _field_path(path, "taggedFields", top)
         last = -1
         for _ in range(self.varint(where, "the number of tagged fields")):
             self.count(where)
@@ -136,7 +136,7 @@ class _Reader:
                 raise DecodeError(where, at, f"tag {tag} comes after tag {last}")
             last = tag
             field = known.get(tag)
-            path_of = where if field is None else _inner(path, field.name, top)
+            path_of = where if field is None else _field_path(path, field.name, top)
             if size > len(self.data) - self.p:
                 raise DecodeError(path_of, at, f"tag {tag} says {size} bytes, {len(self.data) - self.p} are left")
             stop = self.p + size
@@ -199,25 +199,25 @@ class _Reader:
     def length(self, path: str, compact: bool, short: bool, nullable: bool) -> int:
         at = self.p
         if compact:
-            found = self.varint(path, "a length") - 1
+            size = self.varint(path, "a length") - 1
         else:
-            found = self.fixed("int16" if short else "int32", path)
-        if found < -1:
-            raise DecodeError(path, at, f"length {found} is negative")
-        if found == -1 and not nullable:
+            size = self.fixed("int16" if short else "int32", path)
+        if size < -1:
+            raise DecodeError(path, at, f"length {size} is negative")
+        if size == -1 and not nullable:
             raise DecodeError(path, at, "null where a value is needed")
-        return found
+        return size
 
     def sized(self, kind: str, path: str, compact: bool, nullable: bool) -> str | bytes | None:
         at = self.p
-        found = self.length(path, compact, kind == "string", nullable)
-        if found < 0:
+        size = self.length(path, compact, kind == "string", nullable)
+        if size < 0:
             return None
         if kind != "string":
-            return self.take(found, path, at)
-        if found > STRING_BYTES_MAX:
-            raise DecodeError(path, at, f"a string of {found} bytes, above {STRING_BYTES_MAX}")
-        raw = self.take(found, path, at)
+            return self.take(size, path, at)
+        if size > STRING_BYTES_MAX:
+            raise DecodeError(path, at, f"a string of {size} bytes, above {STRING_BYTES_MAX}")
+        raw = self.take(size, path, at)
         try:
             return raw.decode()
         except UnicodeDecodeError as error:
@@ -241,7 +241,7 @@ class _Reader:
         return [self.field(one, f"{path}[{number}]", compact) for number in range(count)]
 
 
-class _NotingReader(_Reader):
+class _RecordingReader(_Reader):
     """A reader that also records the byte range and the value of each field."""
 
     def __init__(self, data: bytes, version: int, flexible: bool, start: int) -> None:
@@ -277,17 +277,17 @@ class _Writer:
         out = bytearray()
         known = []
         for field in layout(cls):
-            found = getattr(value, field.attr)
-            inner = _inner(path, field.name, top)
+            field_value = getattr(value, field.attr)
+            inner = _field_path(path, field.name, top)
             if self.version not in field.versions:
-                if not field.ignorable and not field.is_default(found):
+                if not field.ignorable and not field.is_default(field_value):
                     raise EncodeError(inner, f"version {self.version} has no such field, its value is not the default")
             elif self.version not in field.tagged:
-                out += self.field(field, found, inner, field_is_flexible(field, self.flexible, self.version))
-            elif not field.is_default(found):
-                known.append((field.tag, self.tagged_field(field, found, inner)))
+                out += self.field(field, field_value, inner, field_is_flexible(field, self.flexible, self.version))
+            elif not field.is_default(field_value):
+                known.append((field.tag, self.tagged_field(field, field_value, inner)))
         unknown = getattr(value, "unknown_tagged_fields", ())
-        where = _inner(path, "taggedFields", top)
+        where = _field_path(path, "taggedFields", top)
         if self.flexible:
             out += self.tags(known, unknown, where)
         elif unknown:

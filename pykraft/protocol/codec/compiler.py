@@ -18,7 +18,7 @@ from pykraft.protocol.structs import AnyStruct, TopStruct
 RUNS = os.environ.get("PYKRAFT_CODEC_RUNS") != "0"
 """Whether newly compiled codecs use the bulk fast path for arrays of structs; see the module `runs`."""
 
-_GIVEN: Final = {
+_GLOBALS: Final = {
     **wire.NAMES,
     "read_in_runs": read_in_runs,
     "write_in_runs": write_in_runs,
@@ -31,7 +31,7 @@ _GIVEN: Final = {
 
 def build(text: str, cls: type[TopStruct], name: str) -> Any:
     """Execute the generated source of a decoder or encoder, and return its function `name`."""
-    return source.run(text, cls, name, _GIVEN)
+    return source.run(text, cls, name, _GLOBALS)
 
 
 def decoder_source(cls: type[TopStruct], version: int) -> str:

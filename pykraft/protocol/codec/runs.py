@@ -125,7 +125,7 @@ class ReadRuns(Shapes):
 
     def read_mixed(self, data: bytes, p: int, n: int) -> tuple[list[Any], int]:
         """Read `n` structs whose byte layouts may differ, and return them with the end position."""
-        found: list[Any] = []
+        structs: list[Any] = []
         while n:
             pause = self.pause
             while not pause and (run := self.find(data, p)):
@@ -133,7 +133,7 @@ class ReadRuns(Shapes):
                 end = run.end()
                 count = (end - p) // size
                 if count < SAMPLE < n:  # Where shapes change often, what follows takes as long as the reading.
-                    found += read_run(run[0])
+                    structs += read_run(run[0])
                     p, n = end, n - count
                     continue
                 if count >= SAMPLE:
@@ -141,22 +141,22 @@ class ReadRuns(Shapes):
                     self.was_useful()
                 end = p + min(n, count) * size
                 while end - p > RUN_MAX * size:
-                    found += read_run(data[p : p + RUN_MAX * size])
+                    structs += read_run(data[p : p + RUN_MAX * size])
                     p += RUN_MAX * size
-                found += read_run(data[p:end])
+                structs += read_run(data[p:end])
                 p = end
                 if count >= n:
-                    return found, p
+                    return structs, p
                 n -= count
             count = min(n, pause or SAMPLE)
-            some, p = self.one_by_one(data, p, count)
+            sample, p = self.one_by_one(data, p, count)
             if pause:
                 self.pause = pause - count
             else:
-                self.learn(some)
-            found += some
+                self.learn(sample)
+            structs += sample
             n -= count
-        return found, p
+        return structs, p
 
     def add_code(self, shaped: Shaped) -> None:
         self.read_last, read_run = self.run(run_source.reader(shaped), "both")
@@ -204,13 +204,13 @@ class WriteRuns(Shapes):
                     i += len(out) - first
                 if len(out) - first >= SAMPLE:
                     self.was_useful()
-            some = structs[i : i + (pause or SAMPLE)]
-            self.one_by_one(some, out)
+            sample = structs[i : i + (pause or SAMPLE)]
+            self.one_by_one(sample, out)
             if pause:
-                self.pause = pause - len(some)
+                self.pause = pause - len(sample)
             else:
-                self.learn(some)
-            i += len(some)
+                self.learn(sample)
+            i += len(sample)
 
     def add_code(self, shaped: Shaped) -> None:
         self.write_run[shaped.shape], self.write_one[shaped.shape] = self.run(run_source.writer(shaped), "both")

@@ -115,13 +115,13 @@ def beside_the_line(cls: type[AnyStruct], version: int, value: str) -> list[str]
 def run(source: str, cls: type[AnyStruct], name: str, given: dict[str, Any]) -> Any:
     """Execute generated source with the globals of the module of `cls` plus `given`, and return its object `name`."""
     module = vars(sys.modules[cls.__module__])
-    structs = [found for found in module.values() if isinstance(found, type) and issubclass(found, AnyStruct)]
+    structs = [member for member in module.values() if isinstance(member, type) and issubclass(member, AnyStruct)]
     defaults = {
         f"{_DEFAULT}{type(field.default).__name__}": field.default
-        for found in structs
-        for field in layout(found)
+        for member in structs
+        for field in layout(member)
         if isinstance(field.default, AnyStruct)
     }
-    space: dict[str, Any] = {**module, **defaults, "Packer": struct.Struct, "Misfit": Misfit, **given}
-    exec(compile(source, f"<{name} {cls.__name__}>", "exec"), space)
-    return space[name]
+    namespace: dict[str, Any] = {**module, **defaults, "Packer": struct.Struct, "Misfit": Misfit, **given}
+    exec(compile(source, f"<{name} {cls.__name__}>", "exec"), namespace)
+    return namespace[name]
