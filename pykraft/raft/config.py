@@ -44,7 +44,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
 
     @property
     def configured(self) -> VoterSet:
-        """The voters at kraft.version 0, with their configured addresses. Without one, this node has its endpoints."""
+        """The static voter set (kraft.version 0). If this node has no configured voter address, `endpoints` is used."""
         as_configured = self.other_endpoints.get(self.node_id, {})
         has_address = any(port for _, port in as_configured.values())
         endpoints = {**self.other_endpoints, self.node_id: as_configured if has_address else self.endpoints}
@@ -52,7 +52,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
 
     @property
     def listener(self) -> str:
-        """The listener at which this node connects to other controllers: the first of its own."""
+        """The name of this node's first controller listener, which it uses to connect to other controllers."""
         return next(iter(self.endpoints), "")
 
     def address_among(self, endpoints: Mapping[str, Endpoint]) -> Endpoint | None:
@@ -61,7 +61,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
 
     @property
     def check_quorum_timeout_ms(self) -> int:
-        """How long a leader stays without fetches from a majority."""
+        """How long a leader waits for fetches from a majority before it resigns."""
         return self.fetch_timeout_ms * 3 // 2
 
     def successor_backoff_ms(self, successors: list[int]) -> int:

@@ -38,7 +38,7 @@ class LogFacts(Protocol):
         """The newest snapshot kept."""
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """Where the largest epoch <= `epoch` ends, and that epoch."""
+        """Return (end offset, epoch) of the largest epoch in the log that is at most `epoch`."""
 
 
 class Valid(NamedTuple):
@@ -46,7 +46,7 @@ class Valid(NamedTuple):
 
 
 class Diverging(NamedTuple):
-    """The replica has to cut its log to at most `offset`, and to records of at most `epoch`."""
+    """The replica must truncate its log to at most `offset`, and remove records of epochs after `epoch`."""
 
     offset: int
     epoch: int
@@ -64,7 +64,7 @@ BOOTSTRAP_SNAPSHOT = (0, 0)
 
 
 def validate_offset_and_epoch(log: LogFacts, offset: int, epoch: int) -> Verdict:
-    """Whether a log that ends at `offset` with a record of `epoch` is a prefix of `log`."""
+    """Decide whether a replica whose log ends at `offset` and `epoch` matches `log`, diverges or needs a snapshot."""
     if offset == 0 and log.start_offset == 0:
         return Valid()
     earliest, latest = log.earliest_snapshot, log.latest_snapshot
@@ -79,7 +79,7 @@ def validate_offset_and_epoch(log: LogFacts, offset: int, epoch: int) -> Verdict
 
 
 def fetch_verdict(log: LogFacts, offset: int, epoch: int) -> Verdict:
-    """The verdict on a Fetch from `offset`; an empty replica has to load the latest snapshot if there is one."""
+    """Validate the offset and epoch of a Fetch. An empty replica must load the latest snapshot, if there is one."""
     latest = log.latest_snapshot
     if offset == 0 and latest is not None and latest != BOOTSTRAP_SNAPSHOT:
         return SnapshotNeeded(*latest)

@@ -53,7 +53,7 @@ class Started(msgspec.Struct, frozen=True):
 
 
 class Tick(msgspec.Struct, frozen=True):
-    """Time has passed; due at `RaftNode.deadline_ms` at the latest."""
+    """A timer event, which the caller must deliver by `RaftNode.deadline_ms`."""
 
 
 class LogFlushed(msgspec.Struct, frozen=True):

@@ -79,7 +79,7 @@ FOREIGN_EPOCH_MAX: Final = 2**30
 """The highest epoch accepted from another node. No quorum gets there by elections, and the epochs above it are left
 for this node: without a free epoch it could never lead again."""
 FIRST_BOOTSTRAP_ID: Final = -2
-"""Bootstrap servers have ids from here on down, since their node ids are not known."""
+"""The first pseudo node id for bootstrap servers, whose real ids are unknown. Further ids count down from it."""
 REMOVED_LEADER_GRACE_MS: Final = 20
 """How long a leader stays after its own removal is committed, so that it can still respond to RemoveRaftVoter."""
 LEADER_SEARCH_BACKOFF_MS: Final = 50
@@ -99,7 +99,7 @@ class RaftNode:
     """
 
     def __init__(self, config: QuorumConfig, log: LogFacts, stored: QuorumStateData | None, rng: random.Random) -> None:
-        """`stored` is the content of the quorum-state file. Raises `VoterSetError`."""
+        """Create the node. `stored` is the content of the quorum-state file. Raises `VoterSetError`."""
         history = VoterHistory(config.recorded)
         if history.latest is None:
             _check_static_voters(config, stored)
@@ -118,7 +118,7 @@ class RaftNode:
         self._committed: int | None = None
         self._elections_lost = 0
         self._snapshot: tuple[int, int] | None = None
-        """(end offset, epoch) of the leader's snapshot while it is downloaded, as far as `_snapshot_position`."""
+        """(end offset, epoch) of the snapshot being downloaded. `_snapshot_position` counts the bytes received."""
         self._snapshot_position = 0
         self._fetch_offset = -1
         """The log end offset in the latest Fetch request."""
@@ -298,8 +298,11 @@ class RaftNode:
 
     @property
     def _can_be_candidate(self) -> bool:
-        """Whether this node is a voter, or was one before a removal that may not be committed. If no other node has
-        that record, this node votes for none of them, and has to win in order to replicate it."""
+        """Whether this node may stand for election: it is a voter, or its removal is not known to be committed.
+
+        If only this node has the removal record, it rejects all other candidates, and must win to replicate that
+        record.
+        """
         recorded = self._history.latest
         if self.is_voter or recorded is None or self._is_removed:
             return self.is_voter
@@ -344,7 +347,7 @@ class RaftNode:
         return VotedState(epoch, self._election_deadline(), voted_key)
 
     def _transition(self, state: EpochState, *, persist: bool = True) -> None:
-        """Replace the state if the table allows it. Raises `IllegalTransitionError`."""
+        """Move to a new role state. Raises `IllegalTransitionError` unless `roles.TRANSITIONS` allows the change."""
         previous = self._state
         check_transition(previous.role, state.role, state.epoch)
         self._state = state
@@ -367,7 +370,10 @@ class RaftNode:
         self._effects.append(events.PersistQuorumState(data))
 
     def _become_unattached(self, epoch: int) -> None:
-        """Keep a running election timeout, so that candidates that cannot win do not put this node's election off."""
+        """Become Unattached in `epoch`.
+
+        A running election timeout is kept, so that candidates that cannot win do not delay this node's election.
+        """
         is_electing = self.role in (Role.UNATTACHED, Role.VOTED, Role.PROSPECTIVE, Role.CANDIDATE)
         deadline_ms = self._state.deadline_ms if is_electing else None
         self._transition(UnattachedState(epoch, self._election_deadline() if deadline_ms is None else deadline_ms))
@@ -383,7 +389,10 @@ class RaftNode:
         self._effects.append(events.LeaderChanged(leader_id, epoch))
 
     def _become_prospective(self) -> None:
-        """Keep the epoch and persist nothing, so that a partitioned node disturbs no leader when it comes back."""
+        """Start a pre-vote.
+
+        The epoch stays and nothing is persisted, so a partitioned node does not disturb the leader when it reconnects.
+        """
         previous = self._state
         follower = previous if isinstance(previous, FollowerState) else None
         state = ProspectiveState(self.epoch, self._election_deadline(), self._own_vote(), previous.voted_key, follower)
@@ -422,7 +431,7 @@ class RaftNode:
         self._effects.append(events.AppendControlRecords(self.epoch, [record, *missing]))
 
     def _become_resigned(self, leader: LeaderState) -> None:
-        """Persist nothing: a leader that restarts begins as resigned anyway."""
+        """Resign as leader. Nothing is persisted, because a leader that restarts begins as Resigned anyway."""
         deadline_ms = self._election_deadline()
         state = ResignedState(self.epoch, deadline_ms, leader.leader_id, leader.leader_endpoints, leader.successors())
         self._transition(state, persist=False)
@@ -515,7 +524,7 @@ class RaftNode:
             leader.deadline_ms = min(leader.deadline_ms or resign_ms, resign_ms)
 
     def _commit(self, follower: FollowerState) -> None:
-        """Advance the high watermark to the leader's, as far as this log reaches, and over a stored snapshot."""
+        """Advance a follower's high watermark to the leader's, clamped to the local log's start and end offsets."""
         high_watermark = min(follower.leader_high_watermark, self._log.end_offset)
         if self._log.start_offset > 0:  # A snapshot has only committed records.
             high_watermark = max(high_watermark, self._log.start_offset)
@@ -524,7 +533,10 @@ class RaftNode:
             self._effects.append(events.HighWatermarkAdvanced(high_watermark))
 
     def _truncate(self, end_offset: int, epoch: int) -> None:
-        """Remove the records that the leader lacks: its log ends `epoch`, the largest up to ours, at `end_offset`."""
+        """Truncate the log where it diverges from the leader's, given the diverging epoch of a Fetch response.
+
+        A truncation below the high watermark is refused with a warning.
+        """
         own_end_offset, own_epoch = self._log.end_offset_for_epoch(epoch)
         end_offset = min(own_end_offset, end_offset) if own_epoch == epoch else own_end_offset
         if end_offset < (self._committed or 0):
@@ -974,7 +986,7 @@ class RaftNode:
 
 
 def _persist_once(effects: list[Effect]) -> list[Effect]:
-    """Keep only the last state to persist and put it first: no other effect may be visible before it."""
+    """Keep only the last `PersistQuorumState` and move it first: no other effect may be visible before it."""
     states = [effect for effect in effects if isinstance(effect, events.PersistQuorumState)]
     if not states:
         return effects

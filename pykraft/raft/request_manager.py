@@ -12,7 +12,7 @@ import msgspec
 
 
 class _Connection(msgspec.Struct):
-    """`ready_ms` is when the request in flight times out or, without one, when the backoff ends."""
+    """The request state for one node. `ready_ms` is when the request in flight times out, or else the backoff ends."""
 
     request_id: int | None = None
     ready_ms: int = 0

@@ -43,7 +43,7 @@ class Leader(msgspec.Struct, frozen=True):
 
 
 def node_endpoints(leader: Leader, node_endpoint: Callable[..., T]) -> list[T]:
-    """The endpoints of a response, in the response's own type: the leader's, or none."""
+    """Build the `NodeEndpoints` of a response: the leader's endpoint, or an empty list if that is unknown."""
     if leader.endpoint is None:
         return []
     host, port = leader.endpoint
@@ -162,7 +162,7 @@ def describe_quorum_error(
 def describe_quorum(
     leader: LeaderState, voters: VoterSet, version: int, now_ms: int
 ) -> describe_quorum_response.DescribeQuorumResponseData:
-    """The leader's view of the replicas; it always reports itself as caught up now."""
+    """Build the leader's DescribeQuorum response. The leader always reports itself as caught up at `now_ms`."""
     m = describe_quorum_response
 
     def state(replica: ReplicaProgress) -> describe_quorum_response.ReplicaState:

@@ -1,6 +1,6 @@
-"""Decides the response to a FetchSnapshot: `admit` whether a chunk is sent, and `add_chunk` which bytes.
+"""Builds FetchSnapshot responses: `admit` validates the request, and `add_chunk` adds the snapshot bytes.
 
-The caller reads the file between the two.
+The caller reads the file between the two steps.
 
 Source: raft/src/main/java/org/apache/kafka/raft/KafkaRaftClient.java (`handleFetchSnapshotRequest`).
 """
@@ -24,7 +24,7 @@ def admit(
     leader_only_error: Callable[[int], ErrorCode],
     snapshots: Collection[tuple[int, int]],
 ) -> m.FetchSnapshotResponseData:
-    """Return a response with an error, or one that lacks only its chunk (see `admitted`).
+    """Validate a FetchSnapshot request. Return an error response, or one that `add_chunk` must complete.
 
     `leader_only_error` gives the error for the leader epoch of a request. `snapshots` are (end offset, epoch).
     """
@@ -54,14 +54,14 @@ def admit(
 
 
 def admitted(response: m.FetchSnapshotResponseData) -> m.PartitionSnapshot | None:
-    """Return the partition of a response of `admit`, which names the snapshot and the position; None for an error."""
+    """Return the partition of a FetchSnapshot response, with its snapshot id and position, or None for an error."""
     if response.error_code or response.topics[0].partitions[0].error_code:
         return None
     return response.topics[0].partitions[0]
 
 
 def add_chunk(partition: m.PartitionSnapshot, size: int, chunk: bytes) -> None:
-    """Complete an admitted partition with the snapshot's size in bytes, and the bytes from the requested position."""
+    """Add the snapshot's size and the requested bytes to a FetchSnapshot response, or set POSITION_OUT_OF_RANGE."""
     partition.size = size
     if 0 <= partition.position < size:
         partition.unaligned_records = chunk

@@ -145,9 +145,9 @@ class ReplicaProgress(msgspec.Struct):
     last_snapshot_fetch_ms: int = -1
 
     def fetched(self, offset: int, leader_end_offset: int, now_ms: int) -> None:
-        """The replica fetched from `offset`, so it holds everything before.
+        """Record a Fetch from `offset`, which shows that the replica has all earlier records.
 
-        If it now holds what the leader had at the previous fetch, it was caught up at the previous fetch.
+        If it has reached the leader's end offset as of its previous fetch, it counts as caught up at that fetch's time.
         """
         if offset >= leader_end_offset:
             self.last_caught_up_ms = max(self.last_caught_up_ms, now_ms)
@@ -223,7 +223,9 @@ class LeaderState:
         return list(self._observers.values())
 
     def flushed(self, end_offset: int) -> bool:
-        """The leader's own log is on disk up to `end_offset`; returns whether the high watermark advanced."""
+        """Record that the leader's log is flushed up to `end_offset`, and return whether the high
+        watermark advanced.
+        """
         self._flushed_end = end_offset
         if self.leader_id in self._voters:
             self._voters[self.leader_id].end_offset = end_offset
@@ -250,12 +252,12 @@ class LeaderState:
         return False
 
     def fetched_snapshot(self, key: ReplicaKey, now_ms: int) -> None:
-        """Another replica sent a valid FetchSnapshot."""
+        """Record the time of a voter's valid FetchSnapshot, which counts for check-quorum."""
         if (voter := self._voter(key)) is not None:
             voter.last_snapshot_fetch_ms = now_ms
 
     def replica(self, key: ReplicaKey) -> ReplicaProgress | None:
-        """The progress of a replica that has fetched; None for an anonymous one."""
+        """Return the fetch progress of a voter or observer, or None if the replica is not tracked."""
         return self._voter(key) or self._observers.get(key)
 
     def _voter(self, key: ReplicaKey) -> ReplicaProgress | None:
@@ -266,7 +268,10 @@ class LeaderState:
         return voter
 
     def _advance(self) -> bool:
-        """Raises the high watermark to what a majority holds, once that includes the epoch's first record."""
+        """Advance the high watermark to the offset that a majority has, and return whether it moved.
+
+        It moves only once the majority has the first record of this epoch.
+        """
         ends = sorted((voter.end_offset for voter in self._voters.values()), reverse=True)
         # A record can change the voter set, so nothing is committed before the leader has processed its own flush.
         replicated = min(ends[len(ends) // 2], self._flushed_end)

@@ -16,7 +16,7 @@ from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RECORDED, ReplicaKey, VoterNode, VoterSet
 
 LAST_FETCH_AGE_MS_MAX: Final = 3_600_000
-"""How long ago a replica that has caught up may have fetched last, to be added as a voter."""
+"""The maximum age of a caught-up replica's last Fetch for it to be added as a voter."""
 
 
 class VoterChangeError(PykraftError):
@@ -35,7 +35,7 @@ def check_leads(quorum: RaftNode) -> None:
 
 
 def check_can_change(quorum: RaftNode) -> None:
-    """Raises VoterChangeError unless this node leads and its last change is committed."""
+    """Raise VoterChangeError unless this node leads at kraft.version 1 and the last voter change is committed."""
     check_leads(quorum)
     if quorum.high_watermark is None:
         raise VoterChangeError(
@@ -56,13 +56,13 @@ def check_can_change(quorum: RaftNode) -> None:
 
 
 def check_key(key: ReplicaKey) -> None:
-    """Raises VoterChangeError for a voter that is not named completely."""
+    """Raise VoterChangeError if the key lacks a node id or a directory id."""
     if key.id < 0 or key.directory_id == ZERO_UUID:
         raise VoterChangeError(ErrorCode.INVALID_REQUEST, f"Voter {key} needs a node id and a directory id.")
 
 
 def check_node(node: VoterNode, listener: str) -> None:
-    """Raises VoterChangeError for a voter that the others could not reach or understand."""
+    """Raise VoterChangeError unless the voter has both ids, an endpoint for `listener` and kraft.version 1 support."""
     check_key(node.key)
     if listener not in node.endpoints:
         raise VoterChangeError(ErrorCode.INVALID_REQUEST, f"Voter {node.key} has no address for listener {listener}.")
