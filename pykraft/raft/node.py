@@ -478,7 +478,7 @@ class RaftNode:
         return {self._me.id: True} if self.is_voter else {}
 
     def _count_votes(self, state: ProspectiveState | CandidateState) -> None:
-        voters, granting = len(self.voters), [each for each, is_granted in state.votes.items() if is_granted]
+        voters, granting = len(self.voters), [voter_id for voter_id, is_granted in state.votes.items() if is_granted]
         is_won = len(granting) > voters // 2
         is_lost = len(state.votes) - len(granting) >= voters - voters // 2
         if isinstance(state, ProspectiveState):
