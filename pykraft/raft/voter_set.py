@@ -17,9 +17,9 @@ from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_to_text
 
 KRAFT_VERSION: Final = 5
 KRAFT_VOTERS: Final = 6
-"""The types of the two control records."""
+"""The control record type of VotersRecord. `KRAFT_VERSION` is that of KRaftVersionRecord."""
 RECORDED: Final = 1
-"""The kraft.version whose voters are in the log; with 0 they are configured."""
+"""kraft.version 1, at which the voter set is recorded in the log. At version 0 it is configured statically."""
 _RECORD_VERSION: Final = 0
 
 Endpoint: TypeAlias = tuple[str, int]
@@ -27,7 +27,7 @@ Endpoint: TypeAlias = tuple[str, int]
 
 
 class ReplicaKey(NamedTuple):
-    """A replica: node id, and the id of its metadata log directory where it gave one."""
+    """Identifies a replica by its node id and its metadata log's directory id, which is zero if unknown."""
 
     id: int
     directory_id: Uuid = ZERO_UUID
@@ -72,7 +72,7 @@ class VoterSet:
         return self._nodes.get(node_id)
 
     def has(self, key: ReplicaKey) -> bool:
-        """Whether a replica votes; a configured voter has no directory, and only its node id counts."""
+        """Return whether a replica is a voter. A static voter has no directory id, and matches by node id alone."""
         voter = self._nodes.get(key.id)
         return voter is not None and voter.key.directory_id in (ZERO_UUID, key.directory_id)
 
@@ -146,11 +146,11 @@ class VoterHistory:
         return current.control_records()[1:] if is_outdated else ()
 
     def names_others(self, node_id: int) -> bool:
-        """Whether any of the sets has a voter other than this node."""
+        """Return whether any voter set in the log's history has a voter other than `node_id`."""
         return any(each.voters.ids != (node_id,) for each in self._entries)
 
     def before(self, offset: int) -> VoterSet | None:
-        """The voters as of a snapshot of everything before `offset`."""
+        """Return the last voter set recorded before `offset`, or None."""
         return next((each.voters for each in reversed(self._entries) if each.offset < offset), None)
 
     def written(self, end_offset: int, added: Sequence[RecordedVoters]) -> bool:
