@@ -15,7 +15,7 @@ from pykraft.image.model import Acl
 from pykraft.protocol.uuids import Uuid
 
 ANY: Final = 1
-"""The code for "any" in each of the enums; only filters may have it."""
+"""The wire code of ANY in all ACL enums. It is valid only in filters."""
 MATCHES_MAX: Final = 100_000
 """How many ACLs the filters of a request may match together, as each takes 200 bytes of the response. Kafka has no such
 limit."""
@@ -39,7 +39,7 @@ class AclFilter(NamedTuple):
     permission_type: int
 
     def problem(self, operation_max: AclOperation) -> str | None:
-        """Why no ACL can match, or None."""
+        """Return the error message if the filter has an unknown enum code, or None."""
         if self.resource_type not in _RESOURCE_TYPES or self.pattern_type not in _PATTERN_TYPES:
             return "Unknown patternFilter."
         if not ANY <= self.operation <= operation_max or not ANY <= self.permission_type <= _PERMISSION_MAX:
@@ -72,8 +72,10 @@ class AclFilter(NamedTuple):
         return acl.resource_name == WILDCARD
 
     def spelled_out(self, prefix_lengths: Iterable[int]) -> Iterator[AclFilter]:
-        """Filters without MATCH that together match the same, each ACL once; `prefix_lengths` are those of the names of
-        prefixed patterns."""
+        """Expand a MATCH filter into non-overlapping filters that compare names exactly.
+
+        Other filters stay unchanged. `prefix_lengths` are the name lengths of the existing PREFIXED ACLs.
+        """
         name = self.resource_name
         if self.pattern_type != PatternType.MATCH:
             yield self
@@ -88,11 +90,14 @@ class AclFilter(NamedTuple):
 
 
 class AclMatches:
-    """What many filters match. The ACLs are compared with all of them at once: with each combination of fields that
-    filters name, of which there are few, and not with each filter."""
+    """Collects the ACLs that match each of many filters, in one pass over the ACLs.
+
+    Filters are grouped by the fields that they restrict, so an ACL needs one dict lookup per group instead of one
+    comparison per filter.
+    """
 
     def __init__(self, acls: Iterable[Acl]) -> None:
-        """`acls`: all that there are."""
+        """Start without filters. `acls` must be all existing ACLs, whose prefix lengths are needed for MATCH."""
         self._prefix_lengths = {len(acl.resource_name) for acl in acls if acl.pattern_type == PatternType.PREFIXED}
         self._kinds: dict[tuple[str, ...], tuple[Callable[[object], Any], dict[Any, list[KeyedAcl]]]] = {}
         self._found: dict[AclFilter, list[list[KeyedAcl]]] = {}
@@ -116,7 +121,7 @@ class AclMatches:
             found.append(by_key.setdefault(key_of(each), []))
 
     def compare(self, keyed: KeyedAcl) -> None:
-        """Look at an ACL. Raises TooManyRecordsError for more than MATCHES_MAX matches."""
+        """Add an ACL to the results of each filter that it matches. Raises TooManyRecordsError above MATCHES_MAX."""
         for key_of, by_key in self._kinds.values():
             found = by_key.get(key_of(keyed[1]))
             if found is not None:
@@ -131,7 +136,7 @@ class AclMatches:
             raise TooManyRecordsError
 
     def ids(self) -> list[Uuid]:
-        """All ACLs that some filter matches."""
+        """Return the ids of the ACLs that match at least one filter."""
         return [*dict.fromkeys(acl_id for lists in self._found.values() for found in lists for acl_id, _ in found)]
 
     def of(self, acl_filter: AclFilter) -> list[KeyedAcl]:

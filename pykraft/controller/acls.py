@@ -45,7 +45,7 @@ from pykraft.protocol.records.remove_access_control_entry_record import RemoveAc
 from pykraft.protocol.uuids import random_uuid
 
 UNKNOWN: Final = 0
-"""The code for "unknown" in each of the enums below."""
+"""The wire code of UNKNOWN in all ACL enums."""
 
 
 _PERMISSION_MAX: Final = max(AclPermission)
@@ -70,7 +70,10 @@ def check_delete_acls_body(request: DeleteAclsRequestData, api_version: int) -> 
 
 
 def check_describe_acls_body(request: DescribeAclsRequestData, api_version: int) -> None:
-    """Raises DecodeError for what Kafka refuses to parse; see `check_delete_acls_body`."""
+    """Raise DecodeError, as Kafka does, for an UNKNOWN code or a non-literal pattern in v0.
+
+    In v0, the pattern type ANY is changed to LITERAL.
+    """
     request.pattern_type_filter = _pattern_type("patternTypeFilter", request.pattern_type_filter, api_version)
     if UNKNOWN in (request.resource_type_filter, request.operation, request.permission_type):
         raise DecodeError("", 0, "a resource, permission or operation is UNKNOWN")
@@ -140,10 +143,10 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
 
 
 def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> ControllerResult[DeleteAclsResponseData]:
-    """Delete the ACLs that the filters match (v0 to v3); one that two filters match is in both results.
+    """Delete the ACLs that the filters match (v0 to v3). An ACL that two filters match is in both results.
 
-    What is created while the filters of a large request are compared stays. Raises ApiError SECURITY_DISABLED without
-    an authorizer, POLICY_VIOLATION for too many records or more than MATCHES_MAX matches.
+    ACLs that are created while a large request is being matched are kept. Raises ApiError: SECURITY_DISABLED without an
+    authorizer, POLICY_VIOLATION for too many records or more than MATCHES_MAX matches.
     """
     _check_authorizer(ctx.config)
     operation_max = _operation_max(ctx)
@@ -226,7 +229,7 @@ def _check_authorizer(config: ControllerConfig, where: str = "") -> None:
 
 
 def _check_definite(creation: AclCreation) -> None:
-    """Refuse codes that match more than one thing, which only filters may have. Raises ApiError."""
+    """Raise ApiError if a new ACL uses ANY or MATCH, which are valid only in filters."""
     if ANY in (
         creation.resource_type,
         creation.operation,
@@ -267,7 +270,7 @@ def _problem(acl: Acl, operation_max: AclOperation) -> str | None:
 
 
 def _check_host(version: MetadataVersion, host: str) -> None:
-    """Raises ApiError INVALID_REQUEST, UNSUPPORTED_VERSION."""
+    """Validate an ACL's host, which may be a CIDR range. Raises ApiError INVALID_REQUEST or UNSUPPORTED_VERSION."""
     if not host:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Host pattern cannot be null or empty")
     if "/" not in host:

@@ -29,7 +29,7 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 BOOTSTRAP_TRANSACTION: Final = "Bootstrap records"
 ABORT_REASON: Final = "Controller failover"
 FINALIZE_FORCE: Final = "pykraft.migration.finalize.force"
-"""`true` finalizes a migration although brokers are registered in ZooKeeper mode, which are cut off then."""
+"""The setting that finalizes a migration even with registered ZooKeeper-mode brokers, which then get no metadata."""
 
 
 class ActivationError(PykraftError):
@@ -43,12 +43,13 @@ class EarlyFinalizationError(ActivationError):
 def activation_records(
     ctx: OperationContext, bootstrap: Sequence[ApiMessageAndVersion] | None = None
 ) -> ControllerResult[None]:
-    """The records that a new leader has to write before it serves requests, possibly none.
+    """Return the records that a new leader must write before it serves requests, possibly none.
 
-    An empty log gets the metadata.version of the configuration, the levels of other features that go with it (or what
-    `bootstrap` holds instead) and the migration state; a transaction that another leader left open is aborted; what 3.4
-    copied wrongly is repaired; a migration that the configuration no longer enables is finalized, unless a
-    broker is still registered in ZooKeeper mode.
+    - An empty log gets the configured metadata.version, its default feature levels (or the records in `bootstrap`) and
+      the migration state.
+    - A transaction that an earlier leader left open is aborted.
+    - Metadata that Kafka 3.4 or 3.5 copied wrongly from ZooKeeper is repaired.
+    - A migration that is no longer enabled is finalized, unless a broker is still registered in ZooKeeper mode.
 
     Raises ActivationError.
     """
@@ -108,10 +109,10 @@ def _level(name: str, level: int) -> ApiMessageAndVersion:
 
 
 def _check_can_migrate(ctx: OperationContext, version: MetadataVersion) -> None:
-    """Reject a metadata.version that the release does not migrate.
+    """Raise ActivationError if the metadata.version is too old for this Kafka release to begin a migration.
 
-    What 3.4 itself writes, no state until the copy begins and then a number that others read as another state, is not
-    followed: 3.4 migrates as 3.5 does.
+    Release 3.4 is emulated as 3.5 here. The real 3.4 writes no migration state until the copy begins, and then writes a
+    value that later releases read as a different state.
     """
     needed = ctx.config.release.migration_version_min
     if version < needed:
@@ -142,10 +143,10 @@ def _check_release(ctx: OperationContext) -> None:
 
 
 def _state_3_4_left_out(image: MetadataImage) -> ZkMigrationState:
-    """The migration state, also where it only shows in the brokers that are registered in ZooKeeper mode.
+    """Return the log's migration state, inferring it for a log that Kafka 3.4 wrote.
 
-    3.4 records no state before its copy begins, and none in snapshots, so that such a log reads NONE. In all other logs
-    a broker in ZooKeeper mode excludes NONE. The driver compares later what /migration says of the copy.
+    3.4 records no state before its copy begins, and none in snapshots, so the state reads NONE. Only such a log has
+    both NONE and a registered ZooKeeper-mode broker. The migration driver later checks the result against /migration.
     """
     state = image.stable_zk_migration_state
     if state is not ZkMigrationState.NONE or not any(each.is_migrating_zk_broker for each in image.brokers.values()):
@@ -174,7 +175,10 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
 
 
 def _require_no_zk_broker(image: MetadataImage) -> None:
-    """Kafka finalizes without this check; it cannot be undone, and such a broker would get no metadata any more."""
+    """Raise EarlyFinalizationError if a broker is still registered in ZooKeeper mode.
+
+    Kafka lacks this check, but finalizing cannot be undone, and such a broker would get no more metadata.
+    """
     zk_brokers = [str(id_) for id_, broker in sorted(image.brokers.items()) if broker.is_migrating_zk_broker]
     if zk_brokers:
         raise EarlyFinalizationError(

@@ -67,9 +67,9 @@ class _Resource(Protocol):
 _ResourceT = TypeVar("_ResourceT", bound=_Resource)
 _AnswerT = TypeVar("_AnswerT")
 _Answer: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
-"""Makes the response for a resource, of error code, message, type and name."""
+"""A constructor of one resource's response, from error code, message, resource type and resource name."""
 VALUE_LENGTH_MAX: Final = 32_767
-"""The longest text that a record can hold."""
+"""The maximum length of a config value, which is the longest string that a ConfigRecord can hold."""
 _ALTERABLE_TYPES: Final = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS})
 
 
@@ -149,7 +149,10 @@ def _alter_all(
     *,
     validate_only: bool,
 ) -> Parts[list[_AnswerT]]:
-    """Alter each resource that is named once; gives the responses. Raises TooManyRecordsError."""
+    """Alter the resources' configs and return their responses.
+
+    A duplicate resource gets an error. Raises TooManyRecordsError.
+    """
     answers: list[_AnswerT] = []
     accepted = yield from _accepted(turn, entries, answer, answers)
     refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
@@ -222,7 +225,7 @@ def _accepted(
 
 
 def _check_allowed(resource: ConfigResource, authorize: Authorize) -> None:
-    """Raises ApiError for a resource that this requester, or nobody, may alter through the controller."""
+    """Raise ApiError if the requester may not alter the resource's configs, or its type cannot be altered."""
     if resource.type == ResourceType.GROUP:
         if not authorize(AclOperation.ALTER_CONFIGS, AclResourceType.GROUP, resource.name):
             raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
@@ -271,7 +274,10 @@ def incremental_changes(
 
 
 def _is_written(resource: ConfigResource, before: str | None, after: str | None) -> bool:
-    """Whether a value gets a record. Those of brokers always do, so that they reload files (KAFKA-14136)."""
+    """Return whether a config update needs a record: if the value changes, and always for a broker config.
+
+    Brokers reload files such as keystores on that record (KAFKA-14136).
+    """
     return before != after or resource.type == ResourceType.BROKER
 
 
@@ -307,7 +313,7 @@ def _altered_list(parts: list[str], given: Iterable[str], operation: OpType) -> 
 def _altered(
     ctx: OperationContext, resource: ConfigResource, changes: Mapping[str, str | None], *, forwarded: bool
 ) -> list[ApiMessageAndVersion]:
-    """The records of `changes`, in which None deletes. Raises ApiError when the configs would become invalid."""
+    """Validate config changes and return their ConfigRecords. A value of None deletes a config. Raises ApiError."""
     release = ctx.config.release
     check_min_insync_replicas(ctx.image, resource, changes)
     if release.has_cordoned_log_dirs:
@@ -335,7 +341,7 @@ def _check(
 ) -> None:
     """Check first the new configs, then whether the resource exists. Raises ApiError."""
     if resource.type == ResourceType.CLIENT_METRICS:
-        # Each is checked by itself, so an invalid one that an earlier release has accepted stops no other change.
+        # Only changed values are validated, so an invalid value that is already in the log blocks no other change.
         changed = {name: value for name, value in configs.items() if value != existing.get(name)}
         check_client_metrics_configs(ctx.config.release, resource.name, changed)
     elif resource.type == ResourceType.GROUP:
@@ -349,7 +355,10 @@ def _check(
 
 
 def _check_broker(ctx: OperationContext, name: str) -> None:
-    """Check the id only: the broker that forwards the request has checked the values."""
+    """Check that a BROKER resource names a known node or the cluster default.
+
+    Raises ApiError. The config values are validated by the broker that forwards the request.
+    """
     if not name:
         return
     try:
@@ -367,7 +376,7 @@ def _check_broker(ctx: OperationContext, name: str) -> None:
 def altered_loggers(
     config: ControllerConfig, name: str, configs: Iterable[AlterableConfig], *, is_allowed: bool
 ) -> AlterConfigsResourceResponse:
-    """The response for log levels of this process: it has no log4j loggers, so each that is named does not exist."""
+    """Build the response for a BROKER_LOGGER resource. pykraft has no log4j loggers, so every change is rejected."""
     answer = partial(AlterConfigsResourceResponse, resource_type=ResourceType.BROKER_LOGGER, resource_name=name)
     if not is_allowed:
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED

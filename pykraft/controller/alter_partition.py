@@ -93,7 +93,7 @@ def _check(
     isr: list[BrokerState],
     api_version: int,
 ) -> ErrorCode:
-    """The first check that the change fails, NONE when it passes all."""
+    """Validate one partition's ISR change, and return the error code of the first failed check, or NONE."""
     code = ErrorCode.NONE
     if partition is None:
         code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -62,7 +62,7 @@ class _Part:
     """Assigns a broker's replicas to directories, for one time slice of a request."""
 
     def __init__(self, ctx: OperationContext, request: AssignReplicasToDirsRequestData) -> None:
-        """Raises ApiError STALE_BROKER_EPOCH."""
+        """Look up the requesting broker. Raises ApiError STALE_BROKER_EPOCH if its epoch is not the registered one."""
         self._ctx = ctx
         self._broker = broker_with_epoch(ctx.image, request.broker_id, request.broker_epoch)
         self._builder = PartitionChangeBuilder(ctx)
@@ -70,7 +70,7 @@ class _Part:
         self._offline: dict[tuple[Uuid, int], tuple[TopicImage, int, PartitionRegistration]] = {}
 
     def assign(self, directory: Uuid, topic_id: Uuid, number: int) -> ErrorCode:
-        """Put a replica into a directory; gives the response."""
+        """Assign the broker's replica of a partition to a directory, and return the partition's error code."""
         found = _replica(self._ctx.image, self._broker.id, topic_id, number)
         if isinstance(found, ErrorCode):
             return found

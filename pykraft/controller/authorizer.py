@@ -85,14 +85,14 @@ IMPLIED_BY: Final[Mapping[AclOperation, frozenset[int]]] = {
     ),
     AclOperation.DESCRIBE_CONFIGS: frozenset({AclOperation.ALTER_CONFIGS}),
 }
-"""Permission for one of these operations includes the one it implies; denying it denies nothing else."""
+"""Maps an ACL operation to the operations whose ALLOW implies it. A DENY implies nothing."""
 
 Authorize: TypeAlias = Callable[[AclOperation, AclResourceType, str], bool]
 """Whether the sender of the request may do the operation on the resource of that type and name."""
 
 
 def allow_all(operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
-    """The Authorize of operations that need no permission."""
+    """Allow every operation. This is the `Authorize` function for callers that need no permission check."""
     return True
 
 
@@ -127,13 +127,13 @@ class Authorizer:
         self._prefix_lengths: dict[int, Counter[int]] = {}
 
     def load(self, image: MetadataImage) -> None:
-        """Replace all entries by those of an image."""
+        """Replace the authorizer's ACLs with those of an image."""
         self._acls, self._prefix_lengths = {}, {}
         for acl_id, acl in image.acls.items():
             self._add(acl_id, acl)
 
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Apply what a commit changed (a publisher of the writer)."""
+        """Apply the ACL changes of a committed metadata delta."""
         for acl_id, before in delta.acls.items():
             if before is not None:
                 self._remove(acl_id, before)
@@ -161,7 +161,7 @@ class Authorizer:
         return permissions == {AclPermission.ALLOW}
 
     def _on(self, resource_type: int, name: str) -> Iterator[Acl]:
-        """The entries of every pattern that matches a resource."""
+        """Yield the ACLs whose literal, wildcard or prefixed pattern matches a resource."""
         keys = [(resource_type, int(PatternType.LITERAL), each) for each in {name, WILDCARD}]
         keys += [
             (resource_type, int(PatternType.PREFIXED), name[:length])
@@ -203,7 +203,7 @@ def _covers(acl: Acl, operation: AclOperation) -> bool:
 
 @lru_cache(CACHED_RANGES_MAX)
 def address_range(text: str) -> IPv4Network | IPv6Network:
-    """The range that `10.0.0.0/8` stands for, given by any address in it. Raises ValueError."""
+    """Parse a CIDR range such as `10.0.0.0/8`. Host bits may be set. Raises ValueError."""
     address, _, length = text.partition("/")
     if not length.isdecimal():
         raise ValueError(f"{text} has no prefix length")
@@ -211,7 +211,7 @@ def address_range(text: str) -> IPv4Network | IPv6Network:
 
 
 def is_in_range(host: str, text: str) -> bool:
-    """Whether an address is in the range `text`; in none if that is something else."""
+    """Return whether the IP address `host` is in the CIDR range `text`. False if either cannot be parsed."""
     if "/" not in text:
         return False
     try:
@@ -221,7 +221,7 @@ def is_in_range(host: str, text: str) -> bool:
 
 
 def host_text(host: str) -> str:
-    """An address as entries hold it, which is as Java prints it: all eight groups of IPv6, and mapped IPv4 as IPv4."""
+    """Format an IP address as Java does, for comparison with ACLs: IPv6 with eight groups, and IPv4-mapped as IPv4."""
     if ":" not in host:
         return host
     text, scope_separator, scope = host.partition("%")

@@ -88,7 +88,7 @@ def unregister_controller(
 def own_registration(
     ctx: OperationContext, incarnation_id: Uuid, listeners: Sequence[Endpoint]
 ) -> ControllerResult[None]:
-    """Register this controller; no record where that is not supported or the log has it already."""
+    """Return this controller's RegisterControllerRecord, unless the log has it or the metadata.version lacks it."""
     registration = missing_registration(ctx.image, ctx.config, incarnation_id, listeners)
     if registration is None:
         return ControllerResult(None)
@@ -103,7 +103,7 @@ def missing_registration(
     *,
     is_voter: bool = True,
 ) -> ControllerRegistration | None:
-    """The registration of this controller; None where that is not supported or the log has it already.
+    """Return the registration that this controller still needs, or None if it is in the log or unsupported.
 
     An observer never leads, and supports every level: Kafka checks each registered controller before an upgrade,
     even if it is long gone, and removes none before 4.4.

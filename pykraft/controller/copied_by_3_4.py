@@ -30,10 +30,10 @@ def repair_records(image: MetadataImage, release: Release) -> list[ApiMessageAnd
 
 
 def _producer_ids(image: MetadataImage) -> list[ApiMessageAndVersion]:
-    """Skip a block if the log shows none that was allocated since the copy.
+    """Return a record that skips one producer id block, unless a block was allocated since the migration.
 
-    Snapshots do not show it, so that a block may be skipped again after a restart. That is harmless, while ids that are
-    used twice lose messages.
+    Snapshots do not show such an allocation, so another block may be skipped after a restart. That is harmless, whereas
+    reusing producer ids loses messages.
     """
     held = image.producer_ids
     if held.broker_epoch != -1 or not 0 <= held.next_producer_id < _NEXT_MAX:
@@ -44,7 +44,10 @@ def _producer_ids(image: MetadataImage) -> list[ApiMessageAndVersion]:
 
 
 def _quotas(image: MetadataImage) -> list[ApiMessageAndVersion]:
-    """The records that move the quotas to their entities; a quota that the entity got since then stays as it is."""
+    """Return records that move the quotas that Kafka 3.4 migrated under znode names to the correct entities.
+
+    A quota that the correct entity already has is kept.
+    """
     records: list[ApiMessageAndVersion] = []
     for entity, quotas in image.client_quotas.items():
         if not any(kind in _TYPES for kind, _ in entity):

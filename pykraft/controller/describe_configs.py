@@ -96,7 +96,10 @@ def describe_configs(
 
 
 def _check_allowed(resource: DescribeConfigsResource, authorize: Authorize) -> None:
-    """Raises ApiError TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED."""
+    """Require DESCRIBE_CONFIGS on the topic, group or cluster.
+
+    Raises ApiError with the matching authorization error.
+    """
     if resource.resource_type == ResourceType.TOPIC:
         if not authorize(AclOperation.DESCRIBE_CONFIGS, AclResourceType.TOPIC, resource.resource_name):
             raise default_error(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
@@ -241,7 +244,7 @@ def _client_metrics_entries(
 
 
 def _check_own_id(config: ControllerConfig, name: str, *, may_be_empty: bool) -> None:
-    """A node describes only itself. Raises ApiError INVALID_REQUEST."""
+    """Raise ApiError INVALID_REQUEST unless `name` is this node's id: a node describes only its own configs."""
     if not name:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Broker id must not be empty")
     try:
@@ -258,9 +261,9 @@ def _check_own_id(config: ControllerConfig, name: str, *, may_be_empty: bool) ->
 def _synonyms(
     release: Release, name: str, value_type: ConfigType, layers: BrokerConfigs, default: str | None = None
 ) -> list[DescribeConfigsSynonym]:
-    """Every value that a broker config has, by precedence, beginning with the first under its own name.
+    """List a broker config's synonyms with their values, by precedence, starting at the first entry named `name`.
 
-    `default` replaces that of the broker config.
+    If `default` is given, it replaces the config's built-in default.
     """
     names, definitions = broker_config_synonyms(name), broker_definitions(release)
     defaults = {
@@ -293,7 +296,7 @@ def _from_own_name(synonyms: Iterable[DescribeConfigsSynonym], name: str) -> lis
 
 
 def _normalized(name: str, text: str, value_type: ConfigType) -> str:
-    """A value in Kafka's own notation; one that is invalid as it was given."""
+    """Format a config value as Kafka prints it. An invalid value is returned unchanged."""
     try:
         return value_text(parse_value(name, text, value_type))
     except ConfigValueError:

@@ -24,7 +24,10 @@ from pykraft.protocol.messages.elect_leaders_response import (
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 
 ELECTIONS_PER_RUN_MAX: Final = 1_000
-"""ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE: a run that reaches it is repeated at once."""
+"""The maximum number of elections in one periodic run.
+
+A run that reaches it is repeated at once. Source: ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE.
+"""
 
 
 class ElectionType(IntEnum):
@@ -111,7 +114,7 @@ def _elect(
 
 
 def balance_partition_leaders(ctx: OperationContext) -> ControllerResult[bool]:
-    """Make preferred replicas leaders again where they can lead. True: there may be more, run again at once."""
+    """Elect preferred leaders where possible. The response is True if the limit was reached and another run is due."""
     builder = PartitionChangeBuilder(ctx)
     records: list[ApiMessageAndVersion] = []
     for topic_id, number in sorted(ctx.image.not_preferred):
@@ -125,8 +128,10 @@ def balance_partition_leaders(ctx: OperationContext) -> ControllerResult[bool]:
 
 
 def elect_unclean_leaders(ctx: OperationContext) -> ControllerResult[bool]:
-    """Elect leaders of leaderless partitions whose topics allow unclean elections. True: there may be more, run again
-    at once."""
+    """Elect leaders for leaderless partitions whose topics allow unclean elections.
+
+    The response is True if the limit was reached and another run is due.
+    """
     builder = PartitionChangeBuilder(ctx)
     records: list[ApiMessageAndVersion] = []
     for topic, number, partition in leaderless_partitions(ctx.image):

@@ -63,7 +63,7 @@ def default_message(code: ErrorCode, addition: str = "") -> str:
 
 
 def default_error(code: ErrorCode, addition: str = "") -> ApiError:
-    """The error with `default_message`."""
+    """Build an ApiError with Kafka's default message for the code, followed by `addition`."""
     return ApiError(code, default_message(code, addition))
 
 

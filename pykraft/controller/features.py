@@ -89,7 +89,7 @@ def update_features(
         if not request.validate_only:
             turn.write(records)
         response = UpdateFeaturesResponseData(error_message=None)
-        updates.clear()  # Answers take much memory themselves.
+        updates.clear()  # Frees memory for the response, which can be large.
         if api_version <= RESULTS_UNTIL_VERSION:
             for number, name in enumerate(names):
                 if turn.is_over(ANSWERED_US):
@@ -103,7 +103,7 @@ def update_features(
 
 
 def _check(ctx: OperationContext, name: str, level: int, upgrade_type: int) -> None:
-    """Raises ApiError INVALID_UPDATE_VERSION."""
+    """Validate the update of one feature to `level`. Raises ApiError INVALID_UPDATE_VERSION."""
     if upgrade_type not in _UPGRADE_TYPES:
         raise _refusal(name, level, "The controller does not support the given upgrade type.")
     if level < 0:

@@ -65,7 +65,7 @@ class Guard(Enum):
 
 
 class Transition(NamedTuple):
-    """A row of the table: from `state`, when a heartbeat has one of `wishes` and `guard` holds, to `next_state`."""
+    """A broker state transition, taken when a heartbeat requests one of `wishes` and the condition `guard` holds."""
 
     state: BrokerControlState
     wishes: frozenset[Wish]
@@ -101,7 +101,7 @@ EXPIRY_MOVES: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
 
 
 class IllegalBrokerMoveError(Exception):
-    """A move that the table of broker states does not have; nothing was changed."""
+    """The broker state machine has no transition for this event. Nothing was changed."""
 
     def __init__(self, broker_id: int, state: BrokerControlState, cause: str) -> None:
         super().__init__(f"broker {broker_id} in state {state.name} cannot follow {cause}")
@@ -120,9 +120,9 @@ class SessionStarted(NamedTuple):
 
 
 class SessionRenewed(NamedTuple):
-    """A registered broker was heard of and has read up to `metadata_offset`; `fenced` is its state from now on.
+    """A broker sent a heartbeat and has read the log up to `metadata_offset`. `fenced` is its new state.
 
-    With `shutdown_offset` its controlled shutdown is under way: the others have to read up to there before it may stop.
+    `shutdown_offset` is set during a controlled shutdown: the other brokers must reach it before this one may stop.
     """
 
     broker_id: int
@@ -132,7 +132,7 @@ class SessionRenewed(NamedTuple):
 
 
 class SessionExpired(NamedTuple):
-    """A broker was not heard of in time: it is fenced."""
+    """A broker sent no heartbeat within the session timeout, and is fenced."""
 
     broker_id: int
 
@@ -165,7 +165,7 @@ class BrokerHeartbeatManager:
         self._tracked: OrderedDict[int, BrokerSession] = OrderedDict()
 
     def activate(self, image: MetadataImage, monotonic_ms: int) -> None:
-        """Start afresh: a new active controller does not know the last heartbeats, so no broker is overdue."""
+        """Start a new session for every broker, because a newly active controller does not know the last heartbeats."""
         self._sessions.clear()
         self._tracked.clear()
         for broker in image.brokers.values():
@@ -197,7 +197,7 @@ class BrokerHeartbeatManager:
             session.controlled_shutdown_offset = heard.shutdown_offset
 
     def _fence(self, broker_id: int) -> None:
-        """A fenced broker's session does not expire; a shutdown that was under way is over."""
+        """Stop tracking the session expiry of a fenced broker, and end its controlled shutdown, if any."""
         session = self._tracked.pop(broker_id, None)
         if session is not None:
             session.controlled_shutdown_offset = None
@@ -220,7 +220,9 @@ class BrokerHeartbeatManager:
         return session is not None and session.last_contact_ms + self._session_timeout_ms >= monotonic_ms
 
     def is_silent(self, broker_id: int, monotonic_ms: int) -> bool:
-        """Whether a registered broker, fenced or not, has not been heard of for the length of a session."""
+        """Return whether a registered broker, fenced or not, has sent no heartbeat for longer than
+        the session timeout.
+        """
         return self._sessions[broker_id].last_contact_ms + self._session_timeout_ms < monotonic_ms
 
     def next_expiry_ms(self) -> int | None:

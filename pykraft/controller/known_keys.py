@@ -19,10 +19,9 @@ KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS,
 
 
 def check_keys(keys: Iterable[str], *, others: Collection[str] = (), separator: str = ".") -> None:
-    """Refuse keys that no controller or broker of Kafka has.
+    """Raise UnknownSettingError for a key that no Kafka controller or broker has, and suggest the closest one.
 
-    `separator` stands for the dots of Kafka's keys; `others` are words that could have been meant too. Raises
-    UnknownSettingError, which names the key that was probably meant.
+    `separator` is the character that the keys use in place of dots. `others` are further names to suggest.
     """
     for key in keys:
         dotted = key.replace(separator, ".")

@@ -27,11 +27,14 @@ KAFKA_LOGGERS: Final = {
     "pykraft.server.writer": _CONTROLLER,
     "pykraft.zookeeper": "kafka.zookeeper.ZooKeeperClient",
 }
-"""Kafka's logger for the lines of a logger of pykraft's and of its descendants. The longest name decides."""
+"""Maps pykraft's logger names to the corresponding Kafka loggers. The longest matching prefix applies."""
 
 
 class LogLine(Enum):
-    """A line with Kafka's `words`, which Kafka's `logger` writes at the same `moment`. More text may surround them."""
+    """A log message that pykraft shares with Kafka: its text (`words`), Kafka's `logger` and when it is logged.
+
+    The actual line may have more text around it.
+    """
 
     STARTED = (
         "[KafkaRaftServer nodeId={node_id}] Kafka Server started",
@@ -81,7 +84,7 @@ class LogLine(Enum):
         self.moment = moment
 
     def text(self, **values: object) -> str:
-        """Return Kafka's words with `values` in their placeholders."""
+        """Return the log message with `values` filled into its placeholders."""
         return self.words.format(**values)
 
 

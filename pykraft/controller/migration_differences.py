@@ -15,10 +15,11 @@ from pykraft.errors import PykraftError
 
 
 class Entry(NamedTuple):
-    """What each controller does. An entry with a `consequence` is a problem, which pykraft reports when it avoids it.
+    """Describes how Kafka's controller and pykraft each behave in one situation of a migration.
 
-    `not_reproduced` is the reason why `like_kafka` leaves the difference as it is; such a problem is reported in both
-    modes. An entry that `is_guard` protects against a mistake in the migration's procedure.
+    `consequence` is the harm of Kafka's behaviour, if any; pykraft reports when it avoids it. `not_reproduced` says why
+    `like_kafka` does not reproduce that behaviour, in which case it is reported in both modes. `is_guard` marks a
+    protection against an operator's mistake.
     """
 
     kafka: str
@@ -35,7 +36,7 @@ _RACE: Final = "It depends on a race inside Kafka."
 
 
 class Difference(Enum):
-    """One difference. Its `label` is the name in events and in the manual."""
+    """A difference between pykraft's and Kafka's migration. Its `label` names it in events and in the manual."""
 
     RECREATED_TOPIC = Entry(
         "A broker that is away when a topic is deleted keeps its replica, and rejects a new topic of that name.",
@@ -328,22 +329,29 @@ class ReproducedError(PykraftError):
 
 @dataclass(frozen=True, slots=True)
 class DifferencePolicy:
-    """Which way a controller takes. `on_avoided` gets each problem that the cluster is spared, and its subject."""
+    """Chooses between Kafka's and pykraft's behaviour where their migrations differ.
+
+    `on_avoided` is called with each Kafka problem that was avoided, and with the entity that it would have affected.
+    """
 
     like_kafka: bool = False
     on_avoided: Callable[[Difference, str], None] = lambda difference, subject: None
 
     def as_kafka(self, difference: Difference, subject: str | None = None) -> bool:
-        """Return whether to take Kafka's way. A `subject`, such as `topic orders`, has a problem that way now."""
+        """Return whether to reproduce Kafka's behaviour.
+
+        If Kafka's problem would occur now, pass the affected entity as `subject`, such as `topic orders`. Without
+        `like_kafka`, it is reported to `on_avoided`.
+        """
         if subject is not None and not self.like_kafka:
             self.on_avoided(difference, subject)
         return self.like_kafka and not difference.value.not_reproduced
 
     def fail_as_kafka(self, difference: Difference, subject: str) -> None:
-        """Raise ReproducedError where Kafka's way is to fail."""
+        """Raise ReproducedError if this failure of Kafka's controller is to be reproduced."""
         if self.as_kafka(difference, subject):
             raise ReproducedError(difference, subject)
 
 
 OWN_WAY: Final = DifferencePolicy()
-"""pykraft's way, without reports."""
+"""The default policy: use pykraft's migration behaviour, and do not report the Kafka problems that it avoids."""

@@ -42,11 +42,14 @@ _WITHOUT_EPOCHS = attrgetter(*(name for name in PartitionRegistration.__struct_f
 
 
 class Election(Enum):
-    """Whom a partition change may make leader."""
+    """The kind of leader election, which decides the replicas that may become leader."""
 
     ONLINE = auto()
-    """The leader while it can lead, else the first in-sync replica that can; with eligible leader replicas on, and
-    nobody in sync, the first eligible one, and when there is none left either the last leader, uncleanly."""
+    """Keep the leader if it is available, else elect the first available ISR member.
+
+    With ELR enabled and an empty ISR, elect the first available ELR member. If the ELR is empty too, elect the last
+    known leader uncleanly.
+    """
     PREFERRED = auto()
     """The first replica when it is in sync and can lead, else as ONLINE."""
     UNCLEAN = auto()
@@ -94,8 +97,10 @@ def has_brokers_that_ignore_equal_epochs(ctx: OperationContext) -> bool:
 def completed_reassignment(
     replicas: tuple[int, ...], removing: tuple[int, ...], isr: tuple[int, ...], needed: tuple[int, ...] | None = None
 ) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
-    """The replicas and ISR that a reassignment ends with, or None while one of `needed`, which without it are all that
-    stay, is not in sync."""
+    """Return the final (replicas, ISR) of a reassignment, or None if it cannot complete yet.
+
+    It completes when the `needed` replicas are in sync. By default these are all target replicas.
+    """
     new_isr = tuple(replica for replica in isr if replica not in removing)
     new_replicas = tuple(replica for replica in replicas if replica not in removing)
     if not new_replicas or not new_isr or not set(new_replicas if needed is None else needed) <= set(new_isr):
@@ -104,10 +109,10 @@ def completed_reassignment(
 
 
 class PartitionChangeBuilder:
-    """Builds the changes of one operation; what is the same for all its partitions is computed once."""
+    """Builds the PartitionChangeRecords of one operation, computing the inputs common to all partitions only once."""
 
     def __init__(self, ctx: OperationContext, can_lead: AbstractSet[int] | None = None) -> None:
-        """`can_lead`: the brokers that may be made leaders, the active ones when not given."""
+        """Create a builder that elects leaders among the brokers `can_lead`, by default all active brokers."""
         version = ctx.image.metadata_version
         self._ctx = ctx
         self._image = ctx.image
@@ -126,9 +131,9 @@ class PartitionChangeBuilder:
         self._default_election = self._election_of(NO_TOPIC)
 
     def election(self, topic: str) -> Election:
-        """UNCLEAN for a topic whose effective unclean.leader.election.enable says so, else ONLINE.
+        """Return UNCLEAN if the topic's effective unclean.leader.election.enable is true, else ONLINE.
 
-        Always ONLINE as a release that does not obey that config.
+        The result is always ONLINE for Kafka releases that ignore this config.
         """
         if UNCLEAN_ELECTION_CONFIG not in self._image.topic_configs(topic):
             return self._default_election
@@ -156,11 +161,11 @@ class PartitionChangeBuilder:
         unclean_shutdown: int | None = None,
         min_isr: int | None = None,
     ) -> ApiMessageAndVersion | None:
-        """The record that takes a partition to the given targets (what is not given stays), None for no change.
+        """Build the PartitionChangeRecord for the given target values, or return None if nothing changes.
 
-        A reassignment that can be completed is; the leader is chosen by `election` among the target ISR.
-        `directories` gives replicas their directories; `unclean_shutdown` is a broker that may have lost records and
-        so is no eligible leader; `min_isr` is the topic's effective min.insync.replicas when not given.
+        Omitted targets keep their values. A reassignment is completed if possible, and `election` chooses the leader
+        from the target ISR. `directories` maps replicas to log directories. `unclean_shutdown` is a broker that may
+        have lost records and is excluded from the ELR. `min_isr` defaults to the topic's effective min.insync.replicas.
         """
         isr = partition.isr if isr is None else isr
         replicas = partition.replicas if replicas is None else replicas
@@ -188,7 +193,7 @@ class PartitionChangeBuilder:
     def _completed_reassignment(
         self, replicas: tuple[int, ...], removing: tuple[int, ...], adding: tuple[int, ...], isr: tuple[int, ...]
     ) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
-        """Apply `completed_reassignment` with the replicas that this release needs in sync."""
+        """Return the final (replicas, ISR) if this Kafka release would complete the reassignment now, else None."""
         needed: tuple[int, ...] | None = adding
         if self._release.completes_reassignment_with_all_in_sync:
             needed = None
@@ -205,7 +210,10 @@ class PartitionChangeBuilder:
         unclean_shutdown: int | None,
         min_isr: int | None,
     ) -> tuple[int, ...]:
-        """While the ISR is too small, its former members and those of the ELR that lost nothing are eligible."""
+        """Return the new eligible leader replicas, which are empty unless the ISR is below min.insync.replicas.
+
+        They are the previous ISR and ELR members outside the new ISR, except a broker that shut down uncleanly.
+        """
         if len(isr) >= (self.min_isr(topic_id) if min_isr is None else min_isr):
             return ()
         return tuple(sorted({*partition.elr, *partition.isr}.difference(isr, (unclean_shutdown,))))
@@ -217,7 +225,10 @@ class PartitionChangeBuilder:
         isr: tuple[int, ...],
         elr: tuple[int, ...],
     ) -> None:
-        """Write what has changed. An unclean election has set the ISR already, and leaves no replica eligible."""
+        """Set the record's ISR and ELR if they changed.
+
+        An unclean election has already set the ISR, and clears the ELR.
+        """
         is_unclean = record.isr is not None
         if is_unclean or not self._elr_enabled:
             elr = ()
@@ -236,8 +247,10 @@ class PartitionChangeBuilder:
         elr: tuple[int, ...],
         election: Election,
     ) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        """Choose the leader; gives the ISR and ELR as an eligible leader's election leaves them. The ISR that an
-        unclean election makes is written to the record."""
+        """Elect a leader, set it in `record` if it changes, and return the resulting (ISR, ELR).
+
+        A leader from the ELR moves to the ISR. An unclean election writes its ISR directly to the record.
+        """
         leader, is_unclean = partition.leader, False
         candidates = isr or elr
         if election is Election.PREFERRED and self._is_valid_leader(partition, candidates, replicas[0]):
@@ -299,13 +312,14 @@ class PartitionChangeBuilder:
         replicas: tuple[int, ...],
         isr: tuple[int, ...],
     ) -> None:
-        """Start a new leader epoch under the same leader where followers or brokers need to notice the change.
+        """Bump the leader epoch without changing the leader, if brokers need that to notice the change.
 
-        That is always so when a replica leaves the replica list; when one leaves the ISR, below 3.6-IV0 (KAFKA-15021)
-        and while LeaderAndIsr may be sent to brokers in ZooKeeper mode (KAFKA-15109). The record must
-        have its ISR and replicas. With brokers that ignore LeaderAndIsr of an equal leader epoch it is so for every
-        change of the ISR, of the replicas and of a reassignment; Kafka leaves that out, and an ISR that such a broker
-        does not learn of is never restored.
+        Call this after the record's ISR and replicas are set. The epoch is bumped:
+
+        - when a replica is removed;
+        - when the ISR shrinks, below 3.6-IV0 (KAFKA-15021) or while ZooKeeper-mode brokers may register (KAFKA-15109);
+        - on any change of the ISR, the replicas or a reassignment, if a broker ignores LeaderAndIsr with an unchanged
+          epoch. Kafka omits this case, so an ISR whose change such a broker misses is never restored.
         """
         if record.leader != NO_LEADER_CHANGE:
             return
@@ -366,7 +380,7 @@ def _set_assignment(
 
 
 def _keep_last_leader(record: PartitionChangeRecord, partition: PartitionRegistration) -> None:
-    """Note who led last when the partition loses its leader, and forget it when it gets one."""
+    """Store the last leader in `last_known_elr` when a partition loses its leader, and clear it when it gets one."""
     if record.leader == NO_LEADER and not partition.last_known_elr:
         record.last_known_elr = [partition.leader]
     elif record.leader >= 0 and partition.last_known_elr:
@@ -376,7 +390,7 @@ def _keep_last_leader(record: PartitionChangeRecord, partition: PartitionRegistr
 def partitions_with_isr_member(
     image: MetadataImage, broker_id: int
 ) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
-    """The partitions in whose ISR a broker is: one pass over the image, none when the counts say there are none."""
+    """Yield the partitions whose ISR contains a broker. The scan stops once the broker's ISR count is reached."""
     left = image.isr_counts.get(broker_id, 0)
     if not left:
         return
@@ -414,11 +428,11 @@ def leader_and_isr_updates(
     add: int | None = None,
     unclean_shutdown: int | None = None,
 ) -> list[ApiMessageAndVersion]:
-    """The changes that follow when one broker can no longer lead or be in sync (`remove`), can again (`add`), or may
-    have lost records (`unclean_shutdown`), so that it is no eligible leader either.
+    """Build the leader and ISR changes for a broker that becomes unavailable (`remove`) or available (`add`).
 
-    The image still shows the broker as it was. The last member of an ISR stays in it, without being leader, unless
-    there are eligible leader replicas.
+    A broker given as `unclean_shutdown` may have lost records, and leaves both the ISR and the ELR. The image must
+    still have the broker's previous state. Unless ELR is enabled, the last ISR member stays in the ISR, but not as
+    leader.
     """
     can_lead = active_brokers(ctx.image)
     gone = {remove, unclean_shutdown} - {None}

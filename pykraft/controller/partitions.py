@@ -51,7 +51,7 @@ class NewPartitions:
     def record(
         self, topic_id: Uuid, number: int, replicas: tuple[int, ...], no_active_replica: ErrorCode
     ) -> ApiMessageAndVersion:
-        """A partition whose ISR is its active replicas and whose leader is the first of them.
+        """Build a new partition's record. Its active replicas are the ISR, and the first of them is the leader.
 
         The records of partitions with the same replicas share their lists. Raises ApiError with the code
         `no_active_replica` when every replica is fenced or shutting down.
@@ -62,8 +62,10 @@ class NewPartitions:
         return ApiMessageAndVersion(replace(model, partition_id=number, topic_id=topic_id), self._record_version)
 
     def in_sync(self, number: int, replicas: Sequence[int], no_active_replica: ErrorCode) -> list[int]:
-        """The replicas that a new partition begins with in sync. Raises ApiError with the code `no_active_replica` when
-        every replica is fenced or shutting down."""
+        """Return a new partition's initial ISR.
+
+        Raises ApiError with the code `no_active_replica` if every replica is fenced or shutting down.
+        """
         isr = [replica for replica in replicas if replica in self._active]
         if not isr:
             if no_active_replica is ErrorCode.INVALID_REPLICA_ASSIGNMENT:
@@ -92,10 +94,10 @@ def create_partitions(
     authorize: Authorize = allow_all,
     quota: MutationQuota = UNBOUNDED,
 ) -> ControllerResult[CreatePartitionsResponseData]:
-    """Add partitions to topics; one topic's refusal leaves the others alone. Raises TooManyRecordsError.
+    """Handle CreatePartitions. Each topic succeeds or fails independently. Raises TooManyRecordsError.
 
-    Needs ALTER on each topic. Each partition is drawn from `quota`, with validateOnly too; without it a topic is
-    refused with THROTTLING_QUOTA_EXCEEDED.
+    Needs ALTER on each topic. Each partition is charged to `quota`, even with validateOnly. If the quota is exceeded,
+    the topic gets THROTTLING_QUOTA_EXCEEDED.
     """
 
     def validator(ctx: OperationContext) -> Callable[[CreatePartitionsTopic], Records]:
@@ -135,7 +137,7 @@ def create_partitions(
 
 
 def _check_total(image: MetadataImage, topics: Iterable[CreatePartitionsTopic]) -> None:
-    """Raises TooManyRecordsError when the topics that exist are to get too many partitions together."""
+    """Raise TooManyRecordsError if the request adds too many partitions in total to existing topics."""
     known = image.topics_by_name
     total = sum(max(0, each.count - len(known[each.name].partitions)) for each in topics if each.name in known)
     if total > RECORDS_PER_USER_OPERATION_MAX:
@@ -185,10 +187,11 @@ _FIBONACCI_HASH = 0x9E3779B97F4A7C15
 
 
 def _replication_factor(topic: TopicImage) -> int:
-    """Kafka takes the first partition that its hash table yields, which is the last one in the table's first slot.
+    """Return the replication factor for a topic's new partitions, from the same partition that Kafka would look at.
 
-    Partitions differ in their number of replicas during a reassignment. Kafka's table grows before a put, also before
-    one that replaces a partition, so this is its size once any partition has changed. Source: BaseHashTable.java.
+    The choice matters during a reassignment. Kafka takes the first partition that its hash table yields, which is the
+    last one in the first slot. The table grows before every put, even a replacing one, so the size computed here is its
+    size once any partition has changed. Source: BaseHashTable.java.
     """
     slots = 2
     while (len(topic.partitions) + 1) * _LOAD_FACTOR > slots:

@@ -65,7 +65,7 @@ def _assignment_problem(image: MetadataImage, replicas: Sequence[int], replicati
 
 
 class _BrokerRing:
-    """Brokers of one rack that are all fenced or all unfenced, in rounds (epochs) that each start one further on."""
+    """Iterates round-robin over one rack's fenced or unfenced brokers. Each round (epoch) starts one broker later."""
 
     __slots__ = ("_epoch", "_index", "_offset", "brokers")
 
@@ -113,7 +113,7 @@ class _Rack:
 
 
 class StripedReplicaPlacer:
-    """Places the partitions of one request: racks before balance, unfenced before fenced within a rack."""
+    """Places replicas as Kafka does. Rack diversity outranks balance, and each rack's unfenced brokers come first."""
 
     def __init__(self, rng: Random, brokers: Iterable[UsableBroker]) -> None:
         self._rng = rng
@@ -130,7 +130,7 @@ class StripedReplicaPlacer:
         self._epoch = self._offset = 0
 
     def _start(self) -> None:
-        """Each topic begins anywhere, whatever was placed before."""
+        """Pick random starting racks and brokers for a new topic, independently of earlier placements."""
         rng = self._rng
         self._racks = self._by_name.copy()
         for rack in self._racks:

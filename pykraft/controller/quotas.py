@@ -27,11 +27,11 @@ IP: Final = "ip"
 
 _INT32_MAX: Final = float((1 << 31) - 1)
 _INT64_MAX: Final = float((1 << 63) - 1)
-"""Rounded up to 2^63, as Java compares it: Long.MAX_VALUE, which clients give for no limit, is sent as that."""
+"""Long.MAX_VALUE as a double, which rounds up to 2^63 as in Java. Clients send it to mean "no limit"."""
 _FRACTION_MAX: Final = 1e-6
 """How far a value of a whole-number quota may be from a whole number."""
 _Limits = Mapping[str, float | None]
-"""The greatest value of each key, None for those that may be fractions."""
+"""Maps each quota key to its maximum value, or to None if the quota may be fractional."""
 _USER_LIMITS: Final[_Limits] = {
     "producer_byte_rate": _INT64_MAX,
     "consumer_byte_rate": _INT64_MAX,
@@ -42,7 +42,7 @@ _IP_LIMITS: Final[_Limits] = {"connection_creation_rate": _INT32_MAX}
 
 
 def host_names(request: AlterClientQuotasRequestData) -> set[str]:
-    """Return the names of ip entities that are not plainly addresses. The server resolves them before the operation."""
+    """Return the names of `ip` entities that need resolving. The server resolves them before the operation runs."""
     names = {entity.entity_name for entry in request.entries for entity in entry.entity if entity.entity_type == IP}
     return {name for name in names if name and not _is_address(name)}
 
@@ -50,11 +50,11 @@ def host_names(request: AlterClientQuotasRequestData) -> set[str]:
 def alter_client_quotas(
     ctx: OperationContext, request: AlterClientQuotasRequestData, unresolvable_hosts: Collection[str] = ()
 ) -> ControllerResult[answer.AlterClientQuotasResponseData]:
-    """Set and remove quotas (v0 to v1); an entity with one bad change keeps all its quotas.
+    """Set and remove client quotas (v0 to v1). If one change of an entity is invalid, none of its quotas change.
 
-    `unresolvable_hosts`: those of `host_names(request)` that do not resolve. Unlike in Kafka, their quotas can still be
-    removed. An entity that comes twice is refused the second time, which also is its response; what the first entry
-    set stays, as in Kafka. Raises ApiError POLICY_VIOLATION for too many records.
+    `unresolvable_hosts` are the `host_names(request)` that did not resolve. Unlike in Kafka, their quotas can still be
+    removed. A duplicate entity gets an error, but its first entry is still applied, as in Kafka. Raises ApiError
+    POLICY_VIOLATION for too many records.
     """
 
     def alter(ctx: OperationContext, entry: tuple[QuotaEntity, EntryData]) -> Records:
@@ -88,7 +88,7 @@ def alter_client_quotas(
 
 
 def _entity(entry: EntryData) -> QuotaEntity:
-    """The entity as the image keys it; of a type that comes twice the last name counts."""
+    """Convert a request entry's entity to its key in the image. If an entity type is repeated, the last name wins."""
     return tuple(sorted({part.entity_type: part.entity_name for part in entry.entity}.items()))
 
 
@@ -125,7 +125,7 @@ def _alter(
 
 
 def _limits(entity: QuotaEntity, unresolvable_hosts: Collection[str]) -> _Limits:
-    """The keys that an entity may have. Raises ApiError INVALID_REQUEST for an entity that cannot be."""
+    """Return an entity's valid quota keys with their maxima. Raises ApiError INVALID_REQUEST for an invalid entity."""
     if not entity:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Invalid empty client quota entity")
     for entity_type, name in entity:
@@ -174,7 +174,7 @@ def _record(entity: QuotaEntity, key: str, value: float, *, remove: bool) -> Api
 
 
 def _is_address(name: str) -> bool:
-    """Return whether a name is an address on every host."""
+    """Return whether a name is an IP literal whose validity does not depend on this host's network interfaces."""
     try:
         literal = parse_address(name)
     except ValueError:

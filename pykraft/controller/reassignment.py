@@ -108,7 +108,7 @@ def _alter(
         )
     removing = tuple(sorted(set(partition.replicas) - set(target)))
     adding = tuple(sorted(set(target) - set(partition.replicas)))
-    # As in Kafka what an unfinished reassignment adds and removes stays where the new one has nothing to put there.
+    # As in Kafka, an empty adding or removing list leaves that of an unfinished reassignment in place.
     return builder.build(
         topic.id,
         number,
@@ -123,7 +123,10 @@ def _alter(
 def _cancel(
     builder: PartitionChangeBuilder, topic: TopicImage, number: int, partition: PartitionRegistration
 ) -> ApiMessageAndVersion | None:
-    """Return to the replicas from before, if need be to one that is not in sync."""
+    """Build the record that cancels a reassignment and restores the original replicas.
+
+    Raises ApiError. If none of them is in sync, the topic must allow unclean elections.
+    """
     if not partition.is_reassigning:
         raise default_error(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
     replicas = tuple(replica for replica in partition.replicas if replica not in partition.adding_replicas)

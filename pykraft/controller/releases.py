@@ -43,9 +43,9 @@ class Release(NamedTuple):
 
     @classmethod
     def from_text(cls, text: str) -> Release:
-        """The release of `3.9`, of a patch such as `3.9.1`, or of a metadata.version such as `3.9-IV0`.
+        """Parse a release from `3.9`, a patch version such as `3.9.1`, or a metadata.version such as `3.9-IV0`.
 
-        Raises UnknownMetadataVersionError, also for a release before the first of RELEASES.
+        Raises UnknownMetadataVersionError for unknown text, or a release older than all in RELEASES.
         """
         choices = f"use one of {RELEASES[0]} … {RELEASES[-1]}"
         try:
@@ -130,7 +130,7 @@ class Release(NamedTuple):
 
     @property
     def has_pre_votes(self) -> bool:
-        """Whether a voter asks if it would be elected before it begins an epoch (KIP-996). Source: QuorumState.java."""
+        """Whether a voter holds a pre-vote before it starts a new epoch (KIP-996). Source: QuorumState.java."""
         return self >= (4, 0)
 
     @property
@@ -268,7 +268,7 @@ class Release(NamedTuple):
 
     @property
     def keeps_epoch_when_last_isr_member_stays(self) -> bool:
-        """Whether the leader epoch stays as it is when the last member is to leave the ISR, and so remains in it.
+        """Whether an attempt to remove the last ISR member, which stays in the ISR, leaves the leader epoch unchanged.
 
         Earlier releases start a new epoch, as for every ISR that shrinks. Source: PartitionChangeBuilder.java,
         triggerLeaderEpochBumpForIsrShrinkIfNeeded.
@@ -338,7 +338,7 @@ class Release(NamedTuple):
 
     @property
     def shows_synonyms_of_group_configs(self) -> bool:
-        """Whether DescribeConfigs lists the broker configs that stand in for those of a group.
+        """Whether DescribeConfigs lists broker configs as the synonyms of group configs.
 
         Source: GroupConfig.brokerSynonym, ConfigHelper.scala.
         """
@@ -469,7 +469,7 @@ class Release(NamedTuple):
 
     @property
     def fences_before_every_verification(self) -> bool:
-        """Whether a leader rejects an old producer epoch before the verification, and not only in version 2.
+        """Whether a leader rejects an old producer epoch before verifying a transaction, even below transaction v2.
 
         Source: UnifiedLog.maybeStartTransactionVerification.
         """
@@ -500,8 +500,10 @@ class Release(NamedTuple):
 
     @property
     def commits_only_with_min_isr(self) -> bool:
-        """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
-        replication factor (KIP-966). Source: Partition.scala."""
+        """Whether the high watermark stops advancing while the ISR is below min.insync.replicas (KIP-966).
+
+        That minimum is then capped at the replication factor. Source: Partition.scala.
+        """
         return self >= (3, 7)
 
     def effective_min_isr(self, configured: int, replicas: int) -> int:
@@ -517,12 +519,12 @@ class Release(NamedTuple):
 
     @property
     def reassigns_after_a_dropped_pattern(self) -> bool:
-        """Whether a group gets a new epoch when a member gives up its regular expression."""
+        """Whether a consumer group's epoch is bumped when a member drops its regex subscription."""
         return self >= (4, 1)
 
     @property
     def counts_revocations_in_member_epochs(self) -> bool:
-        """Whether a member's epoch grows by one when it has given up partitions, and has to give up more."""
+        """Whether a consumer's member epoch is incremented when it has revoked partitions and must revoke more."""
         return self < (4, 2)
 
     @property
@@ -557,7 +559,7 @@ class Release(NamedTuple):
 
     @property
     def describes_partitions_being_revoked(self) -> bool:
-        """Whether a member's described assignment has the partitions that it has yet to give up."""
+        """Whether ConsumerGroupDescribe includes the partitions pending revocation in a member's assignment."""
         return self >= (4, 3)
 
     # -- the migration from ZooKeeper ----------------------------------------------------------------------------
@@ -681,7 +683,7 @@ EVERY_FEATURE: Final = tuple(
     FeatureRange(name, 0, 2**15 - 1)
     for name in sorted({each.name for features in _FEATURES.values() for each in features})
 )
-"""Every level of every feature, also of those to come."""
+"""The widest level range for each known feature, so that future levels are included."""
 
 
 @cache

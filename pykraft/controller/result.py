@@ -20,16 +20,15 @@ from pykraft.security.settings import ANONYMOUS
 ResponseT_co = TypeVar("ResponseT_co", covariant=True)
 
 ControlRecord: TypeAlias = tuple[int, bytes]
-"""Type (pykraft.log.batch.ControlRecordType) and value of a record of the quorum's own, which no image holds."""
+"""A Raft control record as (`pykraft.log.batch.ControlRecordType`, encoded value). It does not affect the image."""
 
 
 class ControllerResult(msgspec.Struct, Generic[ResponseT_co], frozen=True):
-    """Records to append (`atomic`: all in one batch) and the reply to give once they are committed.
+    """The result of a controller operation: records to append, and the response to send once they are committed.
 
-    `session` is what the operation does to the session of a broker: that is liveness, not metadata, and holds from now
-    on. `control_records` are appended before the others, in a batch of their own.
-    `rest` is what is left to do of long work: it is run once operations that wait meanwhile are answered. The reply is
-    that of the last part.
+    With `atomic`, the records go into one batch. `session` is a change of a broker's heartbeat session, which is not
+    metadata and applies at once. `control_records` are appended first, in their own batch. `rest` continues a long
+    operation after the waiting operations were served; only the response of its last step is sent.
     """
 
     response: ResponseT_co

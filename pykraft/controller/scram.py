@@ -83,7 +83,7 @@ def alter_user_scram_credentials(
 
 
 def _change(ctx: OperationContext, changes: Sequence[_Change]) -> Records:
-    """The record for the changes of one user, of which there may be only one. Raises ApiError."""
+    """Validate one user's SCRAM change and return its record. Raises ApiError, also for more than one change."""
     _check(ctx, changes[0])
     if len(changes) > 1:
         raise ApiError(ErrorCode.DUPLICATE_RESOURCE, "A user credential cannot be altered twice in the same request")
@@ -91,7 +91,7 @@ def _change(ctx: OperationContext, changes: Sequence[_Change]) -> Records:
 
 
 def _check(ctx: OperationContext, change: _Change) -> None:
-    """Raises ApiError for a change that is not allowed."""
+    """Validate a SCRAM credential deletion or upsertion. Raises ApiError."""
     if not ctx.image.metadata_version.is_scram_supported:
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "The current metadata.version does not support SCRAM")
     if not change.name:

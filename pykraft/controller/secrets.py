@@ -1,4 +1,4 @@
-"""Decides by key whether a value is secret, for all that shows metadata to people.
+"""Decides which config values and fields must be hidden wherever metadata is displayed.
 
 Kafka hides the configs of type PASSWORD, and every config that it has no definition for, since the config may be the
 password of a plugin. Source: KafkaConfigSchema.isSensitive, KafkaConfig.maybeSensitive, RecordRedactor.

@@ -26,13 +26,13 @@ Validator: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
 Parts: TypeAlias = Generator[None, None, T]
 
 PART_US: Final = 25_000
-"""How long a time slice may take, by these estimates:"""
+"""The budget of one time slice in microseconds. Work is charged by estimated cost, not by the clock."""
 JUDGED_US: Final = 10
-"""for an entry of a request, which costs 5 to 20 µs,"""
+"""The estimated microseconds to validate one entry of a request. The real cost is 5 to 20 µs."""
 WRITTEN_US: Final = 6
-"""for a record that is encoded and applied,"""
+"""The estimated microseconds to encode and apply one record."""
 ANSWERED_US: Final = 1
-"""and for the response to an entry."""
+"""The estimated microseconds to build the response for one entry of a request."""
 
 
 class Rejection(msgspec.Struct, frozen=True, gc=False):
@@ -56,7 +56,7 @@ class TimeSlice:
         return self._done_us > PART_US
 
     def write(self, records: Records) -> None:
-        """Have records written when this part ends."""
+        """Queue records to be written when this time slice ends."""
         self._records += records
         self._done_us += len(records) * WRITTEN_US
 
@@ -69,9 +69,9 @@ class TimeSlice:
 def in_parts(
     ctx: OperationContext, work: Callable[[TimeSlice], Parts[ResponseT]], *, atomic: bool = True
 ) -> ControllerResult[ResponseT]:
-    """The first part of an operation, with the others as its rest; `work` returns the response.
+    """Run the first time slice of the generator `work`, whose return value is the response.
 
-    Each part writes its records at once, and with `atomic` in one batch.
+    The result's `rest` runs the next slice. Each slice writes its own records, in one batch if `atomic` is true.
     """
     turn = TimeSlice(ctx)
     return _go_on(ctx, turn, work(turn), atomic=atomic)
@@ -97,15 +97,14 @@ def validated(
     admit: Callable[[OperationContext, EntryT, Records], None] | None = None,
     reads_partitions: bool = False,
 ) -> Parts[tuple[Refusals, Records]]:
-    """The refusal of each entry, None where there is none, and the records of all others, to be written at once.
+    """Validate request entries in time slices. Return each entry's rejection or None, and the records to write.
 
-    `validator` gives for each part a function that returns the records of an entry, or raises ApiError to refuse it; no
-    entry may depend on another one. `admit` may refuse an entry when its records are to be written: it is called once
-    for each.
+    `validator` is called for each slice. It returns a function that builds an entry's records or raises ApiError.
+    Entries must not depend on each other. `admit` is called once at the end for each entry that has records, and may
+    reject it too. The caller must write the records without yielding first.
 
-    What is refused in one of many parts stays rejected. What is written is checked again when the metadata have changed
-    since the first part; if only partitions have other leaders or replicas, only where `reads_partitions`. Raises
-    TooManyRecordsError.
+    A rejection is final. Entries with records are validated again if the metadata changed since the first slice.
+    Changes of leaders, ISRs and replicas count only with `reads_partitions`. Raises TooManyRecordsError.
     """
     refusals: Refusals = [None] * len(entries)
     found: dict[int, Records] = {}

@@ -31,9 +31,9 @@ from pykraft.security.settings import ANONYMOUS
 USER_TYPE: Final = "User"
 TIMESTAMP_MS_MAX: Final = (1 << 63) - 1
 ERROR_TIMESTAMP_MS: Final = -1
-"""The times in the response to a requester that may not have tokens."""
+"""The value of the timestamps in a response that denies a delegation token request."""
 TOKENS_PER_SWEEP_MAX: Final = 10_000
-"""Expired tokens that one sweep removes; what is left waits for the next one."""
+"""The maximum number of expired delegation tokens that one periodic sweep removes."""
 _REQUESTER_VERSION_MIN: Final = 3
 """The first version of CreateDelegationToken that distinguishes owner and requester."""
 

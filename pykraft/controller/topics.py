@@ -45,21 +45,21 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, random_uuid
 
 USE_DEFAULT: Final = -1
-"""In CreateTopics: as many partitions or replicas as the controller's configuration says."""
+"""The partition count or replication factor in CreateTopics that selects the configured default."""
 
 CONFIGS_SINCE_VERSION: Final = 5
 """The first CreateTopics version whose response describes the topic."""
 
 
 class _TopicNames:
-    """The names in use, and as metrics show them: with `.` and `_` the same."""
+    """Validates new topic names against the existing ones, including collisions of `.` and `_` in metric names."""
 
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
         self._unified: dict[str, str] | None = None
 
     def check(self, name: str) -> None:
-        """Raises ApiError TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION."""
+        """Validate a new topic's name. Raises ApiError TOPIC_ALREADY_EXISTS or INVALID_TOPIC_EXCEPTION."""
         if name in self._image.topics_by_name:
             raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
         problem = topic_name_problem(name)
@@ -86,13 +86,13 @@ def create_topics(
     authorize: Authorize = allow_all,
     quota: MutationQuota = UNBOUNDED,
 ) -> ControllerResult[CreateTopicsResponseData]:
-    """Create topics; one topic's refusal leaves the others alone. Raises TooManyRecordsError.
+    """Handle CreateTopics. Each topic succeeds or fails independently. Raises TooManyRecordsError.
 
-    Each partition is drawn from `quota`, with validateOnly too; without it a topic is refused with
-    THROTTLING_QUOTA_EXCEEDED.
+    Each partition is charged to `quota`, even with validateOnly, which writes nothing. If the quota is exceeded, the
+    topic gets THROTTLING_QUOTA_EXCEEDED.
 
-    Needs CREATE on the cluster or the topic; the response describes configs and counts of the topics that the
-    requester may DESCRIBE_CONFIGS. With validateOnly everything is checked and answered, and nothing written.
+    Needs CREATE on the cluster or the topic. The response has a topic's configs, partition count and replication factor
+    only if the requester has DESCRIBE_CONFIGS on it.
     """
     _check_partition_count(ctx, request)
     created: dict[str, CreatableTopicResult] = {}
@@ -139,7 +139,7 @@ def create_topics(
 def _permitted(
     turn: TimeSlice, request: CreateTopicsRequestData, authorize: Authorize
 ) -> Parts[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
-    """The topics that are named once and may be created by the requester, and the responses for the others."""
+    """Return the topics that the requester may create, and error results for duplicate or forbidden topics."""
     may_create_all = authorize(AclOperation.CREATE, AclResourceType.CLUSTER, CLUSTER_NAME)
     is_invalid = turn.ctx.config.release.refuses_own_topic_as_invalid
     own_topic_refusal = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -232,7 +232,10 @@ def _create_topic(
 
 
 def _counts(ctx: OperationContext, topic: CreatableTopic) -> tuple[int, int]:
-    """How many partitions and replicas to make. Raises ApiError INVALID_REPLICATION_FACTOR, INVALID_PARTITIONS."""
+    """Return a new topic's (partition count, replication factor), with the defaults applied.
+
+    Raises ApiError INVALID_REPLICATION_FACTOR or INVALID_PARTITIONS.
+    """
     partitions, replication_factor = topic.num_partitions, topic.replication_factor
     if replication_factor != USE_DEFAULT and replication_factor <= 0:
         message = "Replication factor must be larger than 0, or -1 to use the default value."
@@ -249,7 +252,10 @@ def _counts(ctx: OperationContext, topic: CreatableTopic) -> tuple[int, int]:
 def _manual_placements(
     ctx: OperationContext, topic: CreatableTopic, new_partitions: NewPartitions
 ) -> list[tuple[int, ...]]:
-    """The replicas by partition. Raises ApiError INVALID_REQUEST, INVALID_REPLICA_ASSIGNMENT."""
+    """Validate a manual assignment, and return each partition's replicas.
+
+    Raises ApiError INVALID_REQUEST or INVALID_REPLICA_ASSIGNMENT.
+    """
     for what, count in (("replication factor", topic.replication_factor), ("numPartitions", topic.num_partitions)):
         if count != USE_DEFAULT:
             raise ApiError(
@@ -290,7 +296,7 @@ def delete_topics(
 
     Needs DELETE on the cluster or the topic. Those who may not even DESCRIBE a topic learn neither whether one of
     that name exists nor the name that belongs to an id. The responses come in no particular order, as Kafka's do.
-    Each partition is drawn from `quota`; without it a topic is refused with THROTTLING_QUOTA_EXCEEDED.
+    Each partition is charged to `quota`. If the quota is exceeded, the topic gets THROTTLING_QUOTA_EXCEEDED.
     Raises ApiError INVALID_REQUEST (before version 3) or TOPIC_DELETION_DISABLED under delete.topic.enable=false;
     TooManyRecordsError.
     """
@@ -369,8 +375,11 @@ def _to_delete(
     ids: Mapping[Uuid, int],
     may: Callable[[AclOperation, str], bool],
 ) -> TopicImage | DeletableTopicResult | None:
-    """The topic of this name or id, or the response when it does not exist, may not be deleted by the requester, or was
-    given in both ways; None for the id of one that is answered by its name."""
+    """Look up a topic to delete by name or id.
+
+    Return an error result if it is unknown or not authorized. If the request has both its name and its id, the name
+    gets an error result and the id gets None.
+    """
     if isinstance(key, str):
         topic = image.topics_by_name.get(key)
         if not may(AclOperation.DESCRIBE, key):

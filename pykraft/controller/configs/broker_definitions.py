@@ -24,7 +24,7 @@ REPLICATION_QUOTAS: Final = frozenset(
         "replica.alter.log.dirs.io.max.bytes.per.second",
     }
 )
-"""Configs that exist only as dynamic ones, all LONG."""
+"""The replication throttle configs. They can only be set dynamically, and have the type LONG."""
 _SECURITY_STORES: Final = frozenset(
     {
         "ssl.key.password",
@@ -87,9 +87,9 @@ def broker_config_type(name: str, definitions: Definitions = BROKER_CONFIGS) -> 
 
 
 def applicable_dynamic_configs(configs: Mapping[str, str], *, per_broker: bool) -> dict[str, str]:
-    """The dynamic configs that a node applies: those that can change at run time, with valid values.
+    """Return the dynamic configs that a node applies: the valid ones that can change at run time.
 
-    `per_broker`: they are those of one node, not the defaults of all. Unknown configs pass, as in Kafka.
+    `per_broker` is true for one node's configs, and false for the cluster defaults. Unknown keys are kept, as in Kafka.
     """
     return {name: value for name, value in configs.items() if _obstacle(name, value, per_broker=per_broker) is None}
 

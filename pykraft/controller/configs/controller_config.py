@@ -61,7 +61,10 @@ log = logging.getLogger(__name__)
 
 
 def _principals(text: str) -> tuple[str, ...]:
-    """Principals between semicolons, since names of certificates hold commas. Raises ConfigError."""
+    """Parse a list of principals.
+
+    Raises ConfigError. The separator is a semicolon, because distinguished names contain commas.
+    """
     principals = tuple(filter(None, map(trim, text.split(";"))))
     for principal in principals:
         if ":" not in principal:
@@ -70,7 +73,7 @@ def _principals(text: str) -> tuple[str, ...]:
 
 
 def parse_host_counts(text: str) -> tuple[tuple[str, int], ...]:
-    """Numbers by host, as `host:number` with commas between; the host may be an IPv6 address."""
+    """Parse comma-separated `host:count` pairs. A host may be an IPv6 address. Raises ConfigError."""
     counts = {}
     for item in parse_names(text):
         host, _, number = map(trim, item.rpartition(":"))
@@ -120,8 +123,10 @@ def parse_setting(key: str, text: str) -> Any:
 
 
 def _key(key: str, default: Any = None) -> Any:
-    """A field that is read from this key of Kafka's, with Kafka's default unless `default` replaces it. Text that Kafka
-    has no default for is empty."""
+    """Declare a ControllerConfig field for a Kafka config key.
+
+    Its default is `default` if given, else Kafka's default, else the parsed empty string.
+    """
     if default is None:
         default = parse_setting(key, BROKER_CONFIGS[key].default or "")
     return msgspec.field(name=key, default=default)
@@ -235,13 +240,16 @@ class ControllerConfig(msgspec.Struct, frozen=True):
 
     @property
     def bootstrap_addresses(self) -> tuple[HostPort, ...]:
-        """Host and port of the servers that know the quorum."""
+        """The parsed addresses of controller.quorum.bootstrap.servers."""
         return parse_servers(self.controller_quorum_bootstrap_servers)
 
     @property
     def leaves_quorum_open(self) -> bool:
-        """Whether a new log may begin at either kraft.version. With 1 brokers of 3.9 and later find the voters in the
-        log, also if they only know controller.quorum.bootstrap.servers."""
+        """Whether the configuration allows either kraft.version for a new log.
+
+        With version 1, brokers of 3.9 and later find the voters in the log, even if they have only
+        controller.quorum.bootstrap.servers.
+        """
         return (
             not (self.controller_quorum_bootstrap_servers or self.controller_quorum_voters)
             and not self.zookeeper_metadata_migration_enable
@@ -358,7 +366,7 @@ SETTINGS: Final[Mapping[str, str]] = {
     for key, name in zip(ControllerConfig.__struct_encode_fields__, ControllerConfig.__struct_fields__, strict=True)
     if key != name
 }
-"""The fields of ControllerConfig by their Kafka key; those without one are left out."""
+"""Maps each Kafka config key to the name of its ControllerConfig field."""
 
 
 def _check_unsupported(properties: KafkaConfig) -> None:
@@ -376,12 +384,12 @@ def _check_unsupported(properties: KafkaConfig) -> None:
 
 
 def _parsed(given: KafkaConfig) -> dict[str, Any]:
-    """The fields that are given by Kafka's keys. Raises ConfigError."""
+    """Parse the given Kafka settings into ControllerConfig values, by field name. Raises ConfigError."""
     return {name: given.parsed(key, partial(parse_setting, key)) for key, name in SETTINGS.items() if key in given}
 
 
 def _release(named: str | None, version: MetadataVersion) -> Release:
-    """Raises ConfigError."""
+    """Parse the named Kafka release. The default is the release of `version`, but at least 3.9. Raises ConfigError."""
     if named is None:
         return max(Release.of_metadata_version(version), DEFAULT_RELEASE)
     try:

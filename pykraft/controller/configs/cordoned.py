@@ -20,9 +20,9 @@ CORDONED_LOG_DIRS: Final = "cordoned.log.dirs"
 def check_cordoned_log_dirs(
     image: MetadataImage, resource: ConfigResource, changes: Mapping[str, str | None], *, forwarded: bool
 ) -> None:
-    """Check a change of the config; None in `changes` deletes it. `forwarded`: the request came through a broker.
+    """Validate a change of cordoned.log.dirs. A value of None deletes it. Raises ApiError INVALID_CONFIG.
 
-    Only a broker knows its directories, so without it the list can only become shorter. Raises ApiError INVALID_CONFIG.
+    Only a broker knows its directories, so a request that was not `forwarded` by one may only remove entries.
     """
     if resource.type != ResourceType.BROKER or CORDONED_LOG_DIRS not in changes:
         return

@@ -80,7 +80,10 @@ def _dynamic_and_static(image: MetadataImage, config: ControllerConfig) -> _Laye
 
 
 def _effective(definition: ConfigDefinition, own: Mapping[str, str], layers: _Layers) -> EffectiveConfig:
-    """One config of a topic whose own configs are `own`; values are shown as they were given (KafkaConfigSchema)."""
+    """Return the effective value and source of a topic config, given the topic's overrides `own`.
+
+    Values are not normalised, as in KafkaConfigSchema.
+    """
     if definition.name in own:
         return EffectiveConfig(own[definition.name], ConfigSource.DYNAMIC_TOPIC_CONFIG)
     for source, configs in layers:
@@ -91,7 +94,7 @@ def _effective(definition: ConfigDefinition, own: Mapping[str, str], layers: _La
 
 
 def _converted(text: str, synonym: Synonym) -> str:
-    """A value in hours or minutes becomes ms; one that cannot be read counts as 0."""
+    """Convert a synonym's value from hours or minutes to ms, if needed. An unparsable value counts as 0."""
     if not synonym.unit_ms:
         return text
     try:
@@ -128,7 +131,7 @@ def static_min_insync_replicas(config: ControllerConfig) -> int:
 def describe_topic_configs(
     image: MetadataImage, config: ControllerConfig, own: Mapping[str, str]
 ) -> list[CreatableTopicConfigs]:
-    """Every config of a topic whose own configs are `own`, by name, as CreateTopics v5 and later returns it."""
+    """List the effective configs of a topic with the overrides `own`, for a CreateTopics response (v5 and later)."""
     layers = _dynamic_and_static(image, config)
     described = []
     for definition in listed_topic_configs(config.release, own):
@@ -142,7 +145,7 @@ def describe_topic_configs(
 
 
 class BrokerConfigs(NamedTuple):
-    """The broker configs of this node, each layer by name: its own, the cluster's, those given at start."""
+    """The three layers of this node's broker configs: dynamic per-node, dynamic cluster-wide, and static."""
 
     node: Mapping[str, str]
     cluster: Mapping[str, str]

@@ -37,7 +37,10 @@ def elr_safety_records(image: MetadataImage, config: ControllerConfig) -> list[A
 def check_min_insync_replicas(
     image: MetadataImage, resource: ConfigResource, changes: Mapping[str, str | None]
 ) -> None:
-    """Raises ApiError INVALID_CONFIG for a value of a single broker, and for the removal of the cluster's."""
+    """Reject a per-broker min.insync.replicas, or the removal of the cluster default, while ELR is enabled.
+
+    Raises ApiError INVALID_CONFIG.
+    """
     if not image.is_elr_enabled or MIN_INSYNC_REPLICAS not in changes:
         return
     if _is_broker(resource):

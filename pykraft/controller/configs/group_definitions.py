@@ -44,9 +44,12 @@ def _offset_reset(name: str, value: ConfigValue) -> None:
 
 
 class GroupConfigDefinition(msgspec.Struct, frozen=True):
-    """One group config: what a group has without it, what it may be, and the broker configs that stand in for it
-    (`synonym`) and bound it (`minimum`, `maximum`), with the default of each. `since` is the first release with it; an
-    internal one is shown only where it is set."""
+    """The definition of a group config: its type, default and validator.
+
+    `synonym` is the broker config that supplies its default. `minimum` and `maximum` are the broker configs that bound
+    it, each as (key, default). `since` is the first Kafka release that has it. An internal config is shown only if it
+    is set.
+    """
 
     name: str
     type: ConfigType
@@ -59,7 +62,7 @@ class GroupConfigDefinition(msgspec.Struct, frozen=True):
     is_internal: bool = False
 
     def parse(self, text: str) -> ConfigValue:
-        """Read and check a value by itself. Raises ConfigValueError."""
+        """Parse and validate a value, without the bounds from broker configs. Raises ConfigValueError."""
         value = parse_value(self.name, text, self.type)
         self.check(self.name, value)
         return value
@@ -202,10 +205,10 @@ def check_group_configs(
     configs: Mapping[str, str],
     existing: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Check the configs that a group would have; `static` are the controller's own, which bound them.
+    """Validate a group's new configs against the bounds in the controller's `static` configs.
 
-    An `existing` value that cannot be parsed, which an earlier release may have accepted, counts as unset.
-    Raises ApiError: INVALID_REQUEST for the name, INVALID_CONFIG for a config.
+    An unchanged `existing` value that cannot be parsed counts as unset. Raises ApiError: INVALID_REQUEST for an empty
+    group id, INVALID_CONFIG for a config.
     """
     if not group:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Default group resources are not allowed.")

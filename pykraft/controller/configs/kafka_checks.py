@@ -25,15 +25,18 @@ _ENFORCED: Final = frozenset({
     "socket.request.max.bytes", "unclean.leader.election.interval.ms", "zookeeper.max.in.flight.requests",
     "zookeeper.metadata.migration.min.batch.size",
 })  # fmt: skip
-"""The settings that are invalid outside their range in Kafka 3.9. Earlier releases of pykraft started with any other
-setting out of range, so that gets only a warning, and this set must not grow."""
+"""The settings that are rejected outside their range in Kafka 3.9.
+
+Any other setting out of range gets only a warning. This set must not grow, so that existing configurations keep
+working.
+"""
 _QUORUM_TIMES: Final = frozenset(
     f"controller.quorum.{name}.ms"
     for name in ("election.backoff.max", "election.timeout", "fetch.timeout", "request.timeout", "retry.backoff")
 )
-"""From Kafka 4.0 on, these are invalid outside the range that 4.1 declares."""
+"""The quorum timeouts, which are checked against Kafka 4.1's ranges when the release is 4.0 or later."""
 _UNDECLARED_MINIMUMS: Final = {"broker.id": 0, "log.roll.ms": 1, "node.id": 0}
-"""KafkaConfig.validateValues checks these in code, so the definitions lack them."""
+"""Minimum values that Kafka checks in KafkaConfig.validateValues instead of declaring them in its ConfigDef."""
 _EXPECTED: Final = {
     ConfigType.BOOLEAN: "true or false",
     ConfigType.SHORT: "a whole number that fits 16 bits",

@@ -16,9 +16,11 @@ from pykraft.controller.configs.validators import Validator, validator
 from pykraft.controller.releases import Release
 
 TABLE: Final = Path(__file__).with_suffix(".tsv")
-"""A line has `broker` or `topic`, the config's name, its type, its default after `=`, its validator, a broker config's
-update mode or a topic config's synonyms, whether it is internal, and the releases that define it so.
-`python -m tests.with_kafka.oracle.broker_configs` writes the file."""
+"""The TSV file of config definitions, which `python -m tests.with_kafka.oracle.broker_configs` writes.
+
+Its columns are: `broker` or `topic`, name, type, default (after `=`), validator, a broker config's update mode or a
+topic config's synonyms, whether the config is internal, and the releases that have this definition.
+"""
 
 
 class UpdateMode(Enum):
@@ -37,7 +39,7 @@ class Synonym(NamedTuple):
 
 
 class ConfigDefinition(msgspec.Struct, frozen=True):
-    """One config of a release. `default` is its text, if it has one. Kafka does not document an internal one.
+    """A config's definition in one Kafka release. `default` is unparsed text, and `internal` means undocumented.
 
     Only a broker config has an `update_mode`. Only a topic config has `synonyms`, in the order of their precedence.
     """

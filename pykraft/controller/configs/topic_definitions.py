@@ -34,10 +34,10 @@ class TopicConfigRules:
     def __init__(
         self, defaults: Mapping[str, str], *, remote_storage_system_enabled: bool, release: Release = DEFAULT_RELEASE
     ) -> None:
-        """`defaults` holds what applies where a topic has no value of its own, by topic config name."""
+        """Parse `defaults`, which maps each topic config name to the value for topics without an override."""
         self._definitions = topic_configs(release)
         self._removed = set() if release.has_zookeeper else topic_configs(Release(3, 9)).keys() - self._definitions
-        """A topic that still has one of these can get no other change, as in Kafka."""
+        """The topic configs that Kafka 4.0 removed. As in Kafka, a topic that keeps one cannot be altered."""
         self._remote_storage_system_enabled = remote_storage_system_enabled
         self._defaults: dict[str, ConfigValue] = {}
         self._bad_defaults: dict[str, ConfigValueError] = {}
@@ -49,10 +49,10 @@ class TopicConfigRules:
                 self._bad_defaults[name] = error
 
     def check(self, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:
-        """LogConfig.validate of a release for a KRaft cluster: names, values, and values against each other.
+        """Validate a topic's config names, values and their combinations, as LogConfig.validate does in KRaft mode.
 
-        `configs` are the topic's own configs as they would be, `existing` as they are. An invalid name or value
-        that the topic already has, from the copy or an earlier release, stops no other change. Raises ConfigValueError.
+        `configs` are the topic's new overrides, and `existing` its current ones. An invalid name or value that the
+        topic already has, for example from a migration, blocks no other change. Raises ConfigValueError.
         """
         for name in configs:
             is_new = configs[name] != existing.get(name)

@@ -16,7 +16,7 @@ from pykraft.controller.releases import RELEASES
 
 @cache
 def _type_of(key: str) -> ConfigType:
-    """A config has the same type in all releases that know it."""
+    """Return the type of a topic config, which is the same in all releases that have it."""
     found = (definitions("topic", release).get(key) for release in reversed(RELEASES))
     return next(definition.type for definition in found if definition is not None)
 
@@ -27,9 +27,9 @@ def topic_value(key: str, text: str) -> ConfigValue:
 
 
 def topic_integer(configs: Mapping[str, str], key: str) -> int | None:
-    """Return a topic config that is an integer, or None if it is not set.
+    """Return an integer topic config, or None if it is not set.
 
-    A value that Java cannot read, which the copy or an earlier release may have put into the log, counts as not set.
+    A value that Java cannot parse counts as not set. The log can have such values, for example after a migration.
     """
     with suppress(ConfigValueError):
         if key in configs and isinstance(value := topic_value(key, configs[key]), int):

@@ -26,7 +26,7 @@ _UNRELEASED_VERSIONS: Final = {
     Release(3, 8): ("3.9-IV0",),
     Release(3, 9): ("4.0-IV0", "4.0-IV1"),
 }
-"""Unstable versions that a release accepts, by their full names only."""
+"""Unstable metadata versions that each Kafka release accepts in configs, but only with their `-IV` suffix."""
 
 
 def _throttled_replicas(name: str, value: ConfigValue) -> None:
@@ -78,7 +78,7 @@ def _number(text: str) -> float:
 
 
 class Validator(NamedTuple):
-    """A check with Kafka's messages, and the values that it allows, in words that can follow "give"."""
+    """A config validator: its check, which uses Kafka's messages, and a description such as "at least 1"."""
 
     check: Check
     allowed: str
@@ -86,7 +86,7 @@ class Validator(NamedTuple):
 
 @cache
 def validator(text: str, release: Release) -> Validator | None:
-    """Return the validator that a column of the table names, or None if the column needs no check."""
+    """Return the validator that `text` from release_definitions.tsv names, or None if no check is needed."""
     match text.split():
         case [] | ["NonNullValidator"] | ["ValidList"]:
             return None
