@@ -152,26 +152,26 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
     operation_max = _operation_max(ctx)
 
     def work(turn: TimeSlice) -> Parts[DeleteAclsResponseData]:
-        asked: list[tuple[AclFilter, str | None]] = []
+        filters: list[tuple[AclFilter, str | None]] = []
         matches = AclMatches(turn.ctx.image.acls.values())
         for entry in request.filters:
             if turn.is_over(JUDGED_US):
                 yield
             acl_filter = _filter(entry)
             problem = acl_filter.problem(operation_max)
-            asked.append((acl_filter, problem))
+            filters.append((acl_filter, problem))
             if problem is None:
                 matches.add(acl_filter)
         for keyed in [*turn.ctx.image.acls.items()]:
             if turn.is_over(matches.kinds):
                 yield
             matches.compare(keyed)
-        matches.check(acl_filter for acl_filter, _ in asked)
-        found = [acl_id for acl_id in matches.ids() if acl_id in turn.ctx.image.acls]
-        check_record_limit(found)
-        turn.write([ApiMessageAndVersion(RemoveAccessControlEntryRecord(id=acl_id), 0) for acl_id in found])
+        matches.check(acl_filter for acl_filter, _ in filters)
+        deleted_ids = [acl_id for acl_id in matches.ids() if acl_id in turn.ctx.image.acls]
+        check_record_limit(deleted_ids)
+        turn.write([ApiMessageAndVersion(RemoveAccessControlEntryRecord(id=acl_id), 0) for acl_id in deleted_ids])
         response = DeleteAclsResponseData()
-        for acl_filter, problem in asked:
+        for acl_filter, problem in filters:
             if turn.is_over(ANSWERED_US):
                 yield
             result = DeleteAclsFilterResult(ErrorCode.INVALID_REQUEST if problem else ErrorCode.NONE, problem)

@@ -69,7 +69,7 @@ def activation_records(
     if bootstraps:
         records += _bootstrap_records(ctx, bootstrap)
         return ControllerResult(None, records, atomic=not ctx.config.metadata_version.is_metadata_transaction_supported)
-    state = _state_3_4_left_out(image)
+    state = _inferred_migration_state(image)
     if _is_to_be_finalized(ctx, image, state):
         records.append(_migration_state(ZkMigrationState.POST_MIGRATION))
     elif ctx.migration_enabled and state is not image.stable_zk_migration_state:
@@ -142,7 +142,7 @@ def _check_release(ctx: OperationContext) -> None:
         )
 
 
-def _state_3_4_left_out(image: MetadataImage) -> ZkMigrationState:
+def _inferred_migration_state(image: MetadataImage) -> ZkMigrationState:
     """Return the log's migration state, inferring it for a log that Kafka 3.4 wrote.
 
     3.4 records no state before its copy begins, and none in snapshots, so the state reads NONE. Only such a log has

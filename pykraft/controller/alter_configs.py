@@ -66,7 +66,7 @@ class _Resource(Protocol):
 
 _ResourceT = TypeVar("_ResourceT", bound=_Resource)
 _AnswerT = TypeVar("_AnswerT")
-_Answer: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
+_ResponseFactory: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
 """A constructor of one resource's response, from error code, message, resource type and resource name."""
 VALUE_LENGTH_MAX: Final = 32_767
 """The maximum length of a config value, which is the longest string that a ConfigRecord can hold."""
@@ -98,15 +98,15 @@ def incremental_alter_configs(
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
     def work(turn: TimeSlice) -> Parts[IncrementalAlterConfigsResponseData]:
-        answers = yield from _alter_all(
+        responses = yield from _alter_all(
             turn, others, alter, AlterConfigsResourceResponse, validate_only=request.validate_only
         )
-        for each in loggers:
+        for logger in loggers:
             if turn.is_over(JUDGED_US):
                 yield
             is_allowed = authorize(AclOperation.CLUSTER_ACTION, AclResourceType.CLUSTER, CLUSTER_NAME)
-            answers.append(altered_loggers(ctx.config, each.resource_name, each.configs, is_allowed=is_allowed))
-        return IncrementalAlterConfigsResponseData(responses=answers)
+            responses.append(altered_loggers(ctx.config, logger.resource_name, logger.configs, is_allowed=is_allowed))
+        return IncrementalAlterConfigsResponseData(responses=responses)
 
     return in_parts(ctx, work)
 
@@ -133,10 +133,10 @@ def alter_configs(
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
     def work(turn: TimeSlice) -> Parts[legacy.AlterConfigsResponseData]:
-        answers = yield from _alter_all(
+        responses = yield from _alter_all(
             turn, request.resources, alter, legacy.AlterConfigsResourceResponse, validate_only=request.validate_only
         )
-        return legacy.AlterConfigsResponseData(responses=answers)
+        return legacy.AlterConfigsResponseData(responses=responses)
 
     return in_parts(ctx, work)
 
@@ -145,7 +145,7 @@ def _alter_all(
     turn: TimeSlice,
     entries: Iterable[_ResourceT],
     alter: Callable[[OperationContext, ConfigResource, _ResourceT], Records],
-    answer: _Answer[_AnswerT],
+    answer: _ResponseFactory[_AnswerT],
     *,
     validate_only: bool,
 ) -> Parts[list[_AnswerT]]:
@@ -153,8 +153,8 @@ def _alter_all(
 
     A duplicate resource gets an error. Raises TooManyRecordsError.
     """
-    answers: list[_AnswerT] = []
-    accepted = yield from _accepted(turn, entries, answer, answers)
+    responses: list[_AnswerT] = []
+    accepted = yield from _accepted(turn, entries, answer, responses)
     refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
     records += clear_elr_records(turn.ctx.image, records)
     check_record_limit(records)
@@ -164,8 +164,8 @@ def _alter_all(
         if turn.is_over(ANSWERED_US):
             yield
         code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
-        answers.append(answer(code, message, *resource))
-    return answers
+        responses.append(answer(code, message, *resource))
+    return responses
 
 
 def create_topic_configs(ctx: OperationContext, name: str, configs: Mapping[str, str]) -> list[ApiMessageAndVersion]:
@@ -196,7 +196,7 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 
 
 def _accepted(
-    turn: TimeSlice, entries: Iterable[_ResourceT], answer: _Answer[_AnswerT], answers: list[_AnswerT]
+    turn: TimeSlice, entries: Iterable[_ResourceT], answer: _ResponseFactory[_AnswerT], answers: list[_AnswerT]
 ) -> Parts[dict[ConfigResource, _ResourceT]]:
     """Select the resources that have a known type and are named once. The errors of the others go to `answers`."""
     accepted: dict[ConfigResource, _ResourceT] = {}
@@ -377,22 +377,22 @@ def altered_loggers(
     config: ControllerConfig, name: str, configs: Iterable[AlterableConfig], *, is_allowed: bool
 ) -> AlterConfigsResourceResponse:
     """Build the response for a BROKER_LOGGER resource. pykraft has no log4j loggers, so every change is rejected."""
-    answer = partial(AlterConfigsResourceResponse, resource_type=ResourceType.BROKER_LOGGER, resource_name=name)
+    response = partial(AlterConfigsResourceResponse, resource_type=ResourceType.BROKER_LOGGER, resource_name=name)
     if not is_allowed:
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        return answer(code, default_message(code))
+        return response(code, default_message(code))
     try:
         node_id = parse_integer(name, 32)
     except ValueError:
-        return answer(ErrorCode.INVALID_REQUEST, f"Node id must be an integer, but it is: {name}")
+        return response(ErrorCode.INVALID_REQUEST, f"Node id must be an integer, but it is: {name}")
     if node_id != config.node_id:
         reason = f"Unexpected node id. Expected {config.node_id}, but received {node_id}"
-        return answer(ErrorCode.INVALID_REQUEST, reason)
+        return response(ErrorCode.INVALID_REQUEST, reason)
     for change in configs:
         if change.config_operation in (OpType.SET, OpType.DELETE):
-            return answer(ErrorCode.INVALID_CONFIG, f"Logger {change.name} does not exist!")
+            return response(ErrorCode.INVALID_CONFIG, f"Logger {change.name} does not exist!")
         known = change.config_operation in OpType.__members__.values()
         operation = OpType(change.config_operation).name if known else change.config_operation
         reason = f"{operation} operation is not allowed for the BROKER_LOGGER resource"
-        return answer(ErrorCode.INVALID_REQUEST, reason)
-    return answer(ErrorCode.NONE, None)
+        return response(ErrorCode.INVALID_REQUEST, reason)
+    return response(ErrorCode.NONE, None)

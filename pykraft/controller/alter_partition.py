@@ -44,8 +44,8 @@ def alter_partition(
         builder = PartitionChangeBuilder(turn.ctx)
         response = answers.AlterPartitionResponseData()
         for topic_data in request.topics:
-            answer = answers.TopicData(topic_name=topic_data.topic_name, topic_id=topic_data.topic_id)
-            response.topics.append(answer)
+            topic_response = answers.TopicData(topic_name=topic_data.topic_name, topic_id=topic_data.topic_id)
+            response.topics.append(topic_response)
             for data in topic_data.partitions:
                 if turn.is_over(JUDGED_US):
                     yield
@@ -55,15 +55,15 @@ def alter_partition(
                 if topic is None:
                     by_id = api_version >= TOPIC_IDS_SINCE_VERSION
                     code = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-                    answer.partitions.append(_refused(data, code))
+                    topic_response.partitions.append(_refused(data, code))
                     continue
                 partition = topic.partitions.get(data.partition_index)
                 isr = _new_isr(data, api_version)
                 code = _check(turn.ctx.image, request.broker_id, partition, data, isr, api_version)
                 if partition is None or code is not ErrorCode.NONE:
-                    answer.partitions.append(_refused(data, code))
+                    topic_response.partitions.append(_refused(data, code))
                     continue
-                answer.partitions.append(_alter(builder, topic, partition, data, isr, api_version, turn))
+                topic_response.partitions.append(_alter(builder, topic, partition, data, isr, api_version, turn))
         return response
 
     return in_parts(ctx, work, atomic=False)

@@ -37,28 +37,28 @@ def assign_replicas_to_dirs(
         )
 
     def work(turn: TimeSlice) -> Parts[answers.AssignReplicasToDirsResponseData]:
-        part = _Part(turn.ctx, request)
+        assigner = _DirectoryAssigner(turn.ctx, request)
         response = answers.AssignReplicasToDirsResponseData()
         for directory in request.directories:
-            answer = answers.DirectoryData(id=directory.id)
-            response.directories.append(answer)
+            directory_response = answers.DirectoryData(id=directory.id)
+            response.directories.append(directory_response)
             for topic_data in directory.topics:
-                topic_answer = answers.TopicData(topic_id=topic_data.topic_id)
-                answer.topics.append(topic_answer)
+                topic_response = answers.TopicData(topic_id=topic_data.topic_id)
+                directory_response.topics.append(topic_response)
                 for data in topic_data.partitions:
                     if turn.is_over(JUDGED_US):
-                        turn.write(part.records())
+                        turn.write(assigner.records())
                         yield
-                        part = _Part(turn.ctx, request)
-                    code = part.assign(directory.id, topic_data.topic_id, data.partition_index)
-                    topic_answer.partitions.append(answers.PartitionData(data.partition_index, code.value))
-        turn.write(part.records())
+                        assigner = _DirectoryAssigner(turn.ctx, request)
+                    code = assigner.assign(directory.id, topic_data.topic_id, data.partition_index)
+                    topic_response.partitions.append(answers.PartitionData(data.partition_index, code.value))
+        turn.write(assigner.records())
         return response
 
     return in_parts(ctx, work, atomic=False)
 
 
-class _Part:
+class _DirectoryAssigner:
     """Assigns a broker's replicas to directories, for one time slice of a request."""
 
     def __init__(self, ctx: OperationContext, request: AssignReplicasToDirsRequestData) -> None:

@@ -138,9 +138,9 @@ def _topic_entries(image: MetadataImage, config: ControllerConfig, topic: str) -
     if topic not in image.topics_by_name:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{topic}' does not exist.")
     layers = broker_configs(image, config)
-    defaults, own = topic_defaults(layers, config.release), image.topic_configs(topic)
-    definitions = listed_topic_configs(config.release, own)
-    return [_topic_entry(config.release, definition, own, defaults, layers) for definition in definitions]
+    defaults, overrides = topic_defaults(layers, config.release), image.topic_configs(topic)
+    definitions = listed_topic_configs(config.release, overrides)
+    return [_topic_entry(config.release, definition, overrides, defaults, layers) for definition in definitions]
 
 
 def _topic_entry(
@@ -201,16 +201,16 @@ def _broker_entry(
 def _group_entries(image: MetadataImage, config: ControllerConfig, group: str) -> list[DescribeConfigsResourceResult]:
     if not group:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Group name must not be empty")
-    own, static = image.configs.get(ConfigResource(ResourceType.GROUP, group), {}), static_configs(config)
+    overrides, static = image.configs.get(ConfigResource(ResourceType.GROUP, group), {}), static_configs(config)
     layers = broker_configs(image, config)
     entries = []
     for definition in group_config_definitions(config.release):
         name = definition.name
-        if definition.is_internal and name not in own:
+        if definition.is_internal and name not in overrides:
             continue
-        text = own.get(name, static.get(definition.synonym or "", definition.default))
+        text = overrides.get(name, static.get(definition.synonym or "", definition.default))
         text = _normalized(name, text, definition.type)
-        source = ConfigSource.GROUP_CONFIG if name in own else ConfigSource.DEFAULT_CONFIG
+        source = ConfigSource.GROUP_CONFIG if name in overrides else ConfigSource.DEFAULT_CONFIG
         synonyms = [DescribeConfigsSynonym(name=name, value=text, source=source)]
         if config.release.shows_synonyms_of_group_configs:
             if definition.synonym is not None:
@@ -218,7 +218,7 @@ def _group_entries(image: MetadataImage, config: ControllerConfig, group: str) -
             else:
                 default = definition.default
                 others = [DescribeConfigsSynonym(name=name, value=default, source=ConfigSource.DEFAULT_CONFIG)]
-            synonyms = [*(synonyms if name in own else ()), *others]
+            synonyms = [*(synonyms if name in overrides else ()), *others]
         entries.append(_entry(name, text, definition.type, synonyms, read_only=False))
     return entries
 

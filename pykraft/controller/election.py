@@ -53,19 +53,19 @@ def elect_leaders(
             ErrorCode.INVALID_REQUEST,
             f"Unknown election type {request.election_type}. Use 0 (preferred) or 1 (unclean).",
         ) from None
-    asked_for = _asked_for(ctx, request)
+    requested = _requested_partitions(ctx, request)
 
     def validator(ctx: OperationContext) -> Callable[[tuple[str, int]], Records]:
         builder = PartitionChangeBuilder(ctx)
         return lambda partition: [_elect(ctx, builder, *partition, election_type)]
 
     def elect(turn: TimeSlice) -> Parts[ElectLeadersResponseData]:
-        partitions = [(name, number) for name, numbers in asked_for for number in numbers]
+        partitions = [(name, number) for name, numbers in requested for number in numbers]
         refusals, records = yield from validated(turn, partitions, validator, reads_partitions=True)
         turn.write(records)
         response = ElectLeadersResponseData()
         outcomes = iter(refusals)
-        for name, numbers in asked_for:
+        for name, numbers in requested:
             result = ReplicaElectionResult(topic=name)
             response.replica_election_results.append(result)
             for number, refusal in zip(numbers, outcomes, strict=False):
@@ -80,7 +80,7 @@ def elect_leaders(
     return in_parts(ctx, elect, atomic=False)
 
 
-def _asked_for(ctx: OperationContext, request: ElectLeadersRequestData) -> list[tuple[str, list[int]]]:
+def _requested_partitions(ctx: OperationContext, request: ElectLeadersRequestData) -> list[tuple[str, list[int]]]:
     if request.topic_partitions is None:
         return [(topic.name, list(topic.partitions)) for topic in ctx.image.topics_by_name.values()]
     return [(topic.topic, topic.partitions) for topic in request.topic_partitions]

@@ -151,12 +151,12 @@ def _reason_not_supported(ctx: OperationContext, name: str, level: int) -> str |
         ]
     missing_is_level_0 = ctx.config.release.treats_missing_features_as_level_0
     for node, features in nodes:
-        found = next((feature for feature in features if feature.name == name), FeatureRange(name, 0, 0))
+        supported = next((feature for feature in features if feature.name == name), FeatureRange(name, 0, 0))
         must_be_known = node.startswith("Broker") and not missing_is_level_0
-        if not found.min_version <= level <= found.max_version or (must_be_known and found not in features):
-            if found.max_version == 0:
+        if not supported.min_version <= level <= supported.max_version or (must_be_known and supported not in features):
+            if supported.max_version == 0:
                 return f"{node} does not support this feature."
-            bounds = sorted({found.min_version, found.max_version})
+            bounds = sorted({supported.min_version, supported.max_version})
             return f"{node} only supports versions {'-'.join(map(str, bounds))}"
     if checks_controllers:
         for voter in sorted(ctx.controller_ids - ctx.image.controllers.keys() - {own_id}):

@@ -29,8 +29,8 @@ def check_keys(keys: Iterable[str], *, others: Collection[str] = (), separator: 
             continue
         if dotted.startswith("group.consumer.") and dotted in broker_definitions(RELEASES[-1]):
             continue
-        words = [*others, *(name.replace(".", separator) for name in KNOWN)]
+        candidates = [*others, *(name.replace(".", separator) for name in KNOWN)]
         # Some setting begins with almost any word, as config.providers does with `config`.
-        meant = nearest(key, words, completes=False) or nearest(key, others)
-        hint = f"did you mean {meant}{unit_note(key, meant)}?" if meant else "it would have no effect"
+        suggestion = nearest(key, candidates, completes=False) or nearest(key, others)
+        hint = f"did you mean {suggestion}{unit_note(key, suggestion)}?" if suggestion else "it would have no effect"
         raise UnknownSettingError(key, hint)

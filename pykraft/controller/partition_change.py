@@ -442,16 +442,16 @@ def leader_and_isr_updates(
     builder = PartitionChangeBuilder(ctx, can_lead)
     records: list[ApiMessageAndVersion] = []
     # Many partitions have the same replicas in the same state, and with the same configs change alike.
-    alike: defaultdict[Uuid | None, dict[Hashable, ApiMessageAndVersion]] = defaultdict(dict)
-    known, last_topic = alike[None], None
+    templates: defaultdict[Uuid | None, dict[Hashable, ApiMessageAndVersion]] = defaultdict(dict)
+    known, last_topic = templates[None], None
     for topic, number, partition in partitions:
         if topic is not last_topic:
-            known, last_topic = alike[topic.id if ctx.image.topic_configs(topic.name) else None], topic
+            known, last_topic = templates[topic.id if ctx.image.topic_configs(topic.name) else None], topic
         state = _WITHOUT_EPOCHS(partition)
-        model = known.get(state)
-        if model is not None:
-            same = replace(model.message, partition_id=number, topic_id=topic.id)
-            records.append(ApiMessageAndVersion(same, model.version))
+        template = known.get(state)
+        if template is not None:
+            same = replace(template.message, partition_id=number, topic_id=topic.id)
+            records.append(ApiMessageAndVersion(same, template.version))
             continue
         isr = partition.isr
         if not gone.isdisjoint(isr):

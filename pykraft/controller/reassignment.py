@@ -62,12 +62,12 @@ def alter_partition_reassignments(
         outcomes = iter(refusals)
         responses = []
         for topic in request.topics:
-            answers: list[ReassignablePartitionResponse] = []
-            responses.append(ReassignableTopicResponse(name=topic.name, partitions=answers))
+            partition_responses: list[ReassignablePartitionResponse] = []
+            responses.append(ReassignableTopicResponse(name=topic.name, partitions=partition_responses))
             for target, refusal in zip(topic.partitions, outcomes, strict=False):
                 if turn.is_over(ANSWERED_US):
                     yield
-                answers.append(_answer(target.partition_index, refusal))
+                partition_responses.append(_answer(target.partition_index, refusal))
         return AlterPartitionReassignmentsResponseData(
             error_message=None, allow_replication_factor_change=may_resize, responses=responses
         )
@@ -151,15 +151,15 @@ def list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponseData:
     """The reassignments in progress, of the named partitions or of all; names that do not exist are left out."""
     response = ListPartitionReassignmentsResponseData(error_message=None)
-    asked: Iterable[tuple[TopicImage | None, Iterable[int]]]
+    requested: Iterable[tuple[TopicImage | None, Iterable[int]]]
     if request.topics is None:
         numbers: dict[Uuid, list[int]] = {}
         for topic_id, number in sorted(image.reassigning):
             numbers.setdefault(topic_id, []).append(number)
-        asked = [(image.topics_by_id[topic_id], listed) for topic_id, listed in numbers.items()]
+        requested = [(image.topics_by_id[topic_id], listed) for topic_id, listed in numbers.items()]
     else:
-        asked = [(image.topics_by_name.get(topic.name), topic.partition_indexes) for topic in request.topics]
-    for topic_image, listed in asked:
+        requested = [(image.topics_by_name.get(topic.name), topic.partition_indexes) for topic in request.topics]
+    for topic_image, listed in requested:
         if topic_image is None:
             continue
         ongoing = [

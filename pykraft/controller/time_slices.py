@@ -74,10 +74,10 @@ def in_parts(
     The result's `rest` runs the next slice. Each slice writes its own records, in one batch if `atomic` is true.
     """
     turn = TimeSlice(ctx)
-    return _go_on(ctx, turn, work(turn), atomic=atomic)
+    return _run_slice(ctx, turn, work(turn), atomic=atomic)
 
 
-def _go_on(
+def _run_slice(
     ctx: OperationContext, turn: TimeSlice, work: Parts[ResponseT], *, atomic: bool
 ) -> ControllerResult[ResponseT]:
     turn.ctx = ctx
@@ -85,7 +85,7 @@ def _go_on(
         next(work)
     except StopIteration as end:
         return ControllerResult(end.value, turn.end(), atomic=atomic)
-    rest = partial(_go_on, turn=turn, work=work, atomic=atomic)
+    rest = partial(_run_slice, turn=turn, work=work, atomic=atomic)
     return ControllerResult(cast("ResponseT", None), turn.end(), atomic=atomic, rest=rest)
 
 
@@ -107,11 +107,11 @@ def validated(
     Changes of leaders, ISRs and replicas count only with `reads_partitions`. Raises TooManyRecordsError.
     """
     refusals: Refusals = [None] * len(entries)
-    found: dict[int, Records] = {}
+    accepted: dict[int, Records] = {}
 
     def judge_some(numbers: Iterable[int]) -> None:
         records_of = validator(turn.ctx)
-        count = sum(map(len, found.values()))
+        count = sum(map(len, accepted.values()))
         for number in numbers:
             try:
                 records = records_of(entries[number])
@@ -121,7 +121,7 @@ def validated(
                 refusals[number] = Rejection(error.code, error.message)
                 continue
             if records:
-                found[number] = records
+                accepted[number] = records
                 count += len(records)
                 if count > RECORDS_PER_USER_OPERATION_MAX:
                     raise TooManyRecordsError
@@ -129,7 +129,7 @@ def validated(
     def changed_offset() -> int:
         return turn.ctx.image.offset if reads_partitions else turn.ctx.image.structure_offset
 
-    judged_offset = changed_offset()
+    validated_offset = changed_offset()
     at_once = PART_US // JUDGED_US
     for first in range(0, len(entries), at_once):
         if first:
@@ -137,15 +137,15 @@ def validated(
         judge_some(range(first, min(first + at_once, len(entries))))
     if len(entries) > at_once:
         yield
-    if changed_offset() != judged_offset:
-        again = [*found]
-        found.clear()
+    if changed_offset() != validated_offset:
+        again = [*accepted]
+        accepted.clear()
         judge_some(again)
     if admit is not None:
-        for number in [*found]:
+        for number in [*accepted]:
             try:
-                admit(turn.ctx, entries[number], found[number])
+                admit(turn.ctx, entries[number], accepted[number])
             except ApiError as error:
                 refusals[number] = Rejection(error.code, error.message)
-                del found[number]
-    return refusals, [record for records in found.values() for record in records]
+                del accepted[number]
+    return refusals, [record for records in accepted.values() for record in records]

@@ -308,7 +308,7 @@ def delete_topics(
     names = Counter(request.topic_names)
     names.update(state.name for state in request.topics if state.name is not None and state.topic_id == ZERO_UUID)
     ids = Counter(state.topic_id for state in request.topics if state.name is None and state.topic_id != ZERO_UUID)
-    answers: dict[str | Uuid, DeletableTopicResult | None] = {}
+    results: dict[str | Uuid, DeletableTopicResult | None] = {}
 
     def may(operation: AclOperation, name: str) -> bool:
         return may_delete_all or authorize(operation, AclResourceType.TOPIC, name)
@@ -317,27 +317,27 @@ def delete_topics(
         def delete(key: str | Uuid) -> Records:
             found = _to_delete(ctx.image, key, names, ids, may)
             if not isinstance(found, TopicImage):
-                answers[key] = found
+                results[key] = found
                 return []
-            answers[key] = DeletableTopicResult(name=found.name, topic_id=found.id, error_message=None)
+            results[key] = DeletableTopicResult(name=found.name, topic_id=found.id, error_message=None)
             return [ApiMessageAndVersion(RemoveTopicRecord(topic_id=found.id), 0)]
 
         return delete
 
     def admit(ctx: OperationContext, key: str | Uuid, records: Records) -> None:
-        found = answers[key]
+        found = results[key]
         assert found is not None
         try:
             quota.record(len(ctx.image.topics_by_id[found.topic_id].partitions), ctx.now_ms)
         except ApiError as error:
-            answers[key] = _not_deleted(found.name, found.topic_id, error.message, error.code)
+            results[key] = _not_deleted(found.name, found.topic_id, error.message, error.code)
             raise
 
     def work(turn: TimeSlice) -> Parts[DeleteTopicsResponseData]:
         keys = [key for counts in (ids, names) for key, count in counts.items() if count == 1]
         _, records = yield from validated(turn, keys, validator, admit=admit)
         turn.write(records)
-        responses = [answer for answer in answers.values() if answer is not None]
+        responses = [result for result in results.values() if result is not None]
         for state in request.topics:
             if state.name is None and state.topic_id == ZERO_UUID:
                 responses.append(_not_deleted(None, ZERO_UUID, "Neither topic name nor id were specified."))
