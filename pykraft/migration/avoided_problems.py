@@ -24,7 +24,7 @@ STRAYS_MAX: Final = 10_000
 TOPICS_NAMED_MAX: Final = 5
 
 Problem: TypeAlias = tuple[Difference, str]
-"""A difference with a consequence, and its subject."""
+"""A problem that Kafka's controller would have caused: the Difference, and a description of the affected entity."""
 Replica: TypeAlias = tuple[str, int, Uuid]
 """A topic's name, a partition, and the topic's id."""
 
@@ -41,7 +41,7 @@ class AvoidedProblems:
         self._strays: defaultdict[int, dict[tuple[str, int], Uuid]] = defaultdict(dict)
 
     def of_change(self, image: MetadataImage, delta: MetadataDelta) -> list[Problem]:
-        """Return the problems of a change that has led to `image`."""
+        """Return the problems that Kafka's controller would cause with `delta`. `image` is the state after it."""
         self._note_lost_requests(image, delta)
         self._note_removed_replicas(image, delta)
         return [*self._of_strays(image, delta), *_of_brokers(image, delta), *_of_znodes(image, delta)]
@@ -62,7 +62,10 @@ class AvoidedProblems:
             strays.setdefault((name, number), topic_id)
 
     def _note_lost_requests(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """A crashed broker is away before it is fenced. When it is fenced, Kafka drops its queued requests."""
+        """Record the unacknowledged deletions of newly fenced brokers as stray replicas.
+
+        A crashed broker is unreachable before it is fenced, and Kafka drops its queued requests when it fences it.
+        """
         for broker_id, before in delta.brokers.items():
             now = image.brokers.get(broker_id)
             if before is not None and now is not None and gets_requests(before) and now.fenced:
@@ -99,7 +102,7 @@ class AvoidedProblems:
 
 
 def _take_assigned_again(image: MetadataImage, broker_id: int, strays: dict[tuple[str, int], Uuid]) -> set[str]:
-    """Remove the partitions that the broker has to host again, and return the topics among them with a new id."""
+    """Remove from `strays` the partitions assigned to the broker again, and return the recreated topics among them."""
     recreated = set()
     for name, number in list(strays):
         topic = image.topics_by_name.get(name)
@@ -134,7 +137,7 @@ def wrongly_replayed(image: MetadataImage, since_snapshot: MetadataDelta) -> Ite
 
 
 def named_topics(names: set[str]) -> str:
-    """Return the subject for some topics, such as `topic orders`."""
+    """Format topic names for a message, such as `topic orders`. A long list is shortened."""
     return f"{inflected(len(names), 'topic')} {some(sorted(names), TOPICS_NAMED_MAX)}"
 
 

@@ -1,7 +1,7 @@
 """Claims the role of ZooKeeper's controller: builds the transaction and interprets its results. Pure.
 
 Source: core kafka.zk.KafkaZkClient.tryRegisterKRaftControllerAsActiveController (Kafka 3.9). Differences, which
-are entries of the table in `differences`:
+are entries of the table in `pykraft.controller.migration_differences`:
 
 * A claim that this controller already made in the same epoch is recognised. So after a lost response, a read
   shows whether the claim was made.
@@ -29,7 +29,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Check, Create, DataResult, Delet
 
 
 class ClaimRefusal(msgspec.Struct, frozen=True):
-    """No claim can be made now; `reason` names the problem and its fix."""
+    """This node cannot become ZooKeeper's controller now. `reason` names the problem and its fix."""
 
     reason: str
 
@@ -41,21 +41,27 @@ class AlreadyClaimed(msgspec.Struct, frozen=True):
 
 
 class ClaimRecordUpdate(msgspec.Struct, frozen=True):
-    """How a claim records its log. `previous` is as in `ClaimRecord`, and `stored` is what the znode has now."""
+    """The update of `/pykraft-claiming-log` that accompanies a claim of `/controller`.
+
+    `stored` is the znode's current content, and `previous` is the leader that `/migration` still names.
+    """
 
     claimant: Claimant
     previous: Claimant | None
     stored: claim_record.Stored
 
     def ops(self, timestamp_ms: int, zk_controller_epoch: int) -> list[Op]:
-        """Replace the znode as `/controller` is replaced, which needs no permission on another controller's znode."""
+        """Return the operations that delete and recreate `/pykraft-claiming-log`.
+
+        Unlike setData, this needs no permission on a znode that another controller created.
+        """
         content = ClaimRecord(self.claimant, timestamp_ms, zk_controller_epoch, self.previous).encode()
         deletion = [] if self.stored is None else [Delete(claim_record.PATH, ANY_VERSION)]
         return [*deletion, Create(claim_record.PATH, content)]
 
 
 class ClaimAttempt(msgspec.Struct, frozen=True):
-    """The transaction for the claim, and the ZooKeeper epoch that it starts."""
+    """The ZooKeeper transaction that takes over `/controller`, and the controller epoch that it starts."""
 
     ops: list[Op]
     zk_controller_epoch: int
@@ -71,11 +77,12 @@ def plan_claim(
     accepted_version: int | None = None,
     recording: ClaimRecordUpdate | None = None,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
-    """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
+    """Plan the transaction that makes this node ZooKeeper's controller, unless it already is or must not be.
 
-    Reading the epoch before and after shows whether it belongs to the content of `/controller`. Raises ZnodeError
-    for content that cannot be read. `accepted_version` is the version of a `/migration` in which the operator has
-    accepted a loss. The claim then replaces a later epoch, there and in `/controller`.
+    The inputs are `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order to detect a
+    concurrent election. `accepted_version` is the znode version of a `/migration` in which the operator has accepted
+    data loss. The claim then overwrites a later epoch there and in `/controller`. Raises ZnodeError for unreadable
+    content.
     """
     if epoch_before is None or epoch_after is None:
         return ClaimRefusal(
@@ -121,10 +128,10 @@ def plan_renewal(
     now_ms: int,
     recording: ClaimRecordUpdate | None = None,
 ) -> list[Op]:
-    """Return the transaction that makes a recognised claim anew, if this process has not made it.
+    """Return the transaction that rewrites a `/controller` that has this node's id and epoch from an earlier process.
 
-    Such a claim was made from a log that is lost, by the same node in the same epoch. Its timestamp and its record
-    would tell the next leader that the present log is a backup.
+    That process ran on a metadata log that is now lost. Its timestamp and its entry in `/pykraft-claiming-log` would
+    make the next leader mistake the current log for a backup. The result is empty if this process made the claim.
     """
     holder = znodes.decode_controller(controller.data)
     if recording is None:
@@ -153,9 +160,9 @@ def plan_recording(
     controller: DataResult | None,
     migration: ZkMigrationLeadershipState,
 ) -> ClaimRecordUpdate:
-    """Decide what a claim records, given the record, `/controller_epoch`, `/controller` and `/migration` before it.
+    """Plan the update of `/pykraft-claiming-log` for a new claim of `/controller`. Raises ZnodeError.
 
-    Raises ZnodeError.
+    `stored`, `epoch`, `controller` and `migration` are the contents of the znodes before the claim.
     """
     holder = None if controller is None else znodes.decode_controller(controller.data)
     zk_epoch = None if epoch is None else znodes.decode_controller_epoch(epoch.data)
@@ -183,7 +190,7 @@ def refuse_if_rolled_back(
     migration: DataResult | None,
     state: ZkMigrationLeadershipState,
 ) -> ClaimRefusal | None:
-    """Why a copied migration must not be continued, given the current znodes; None when it may.
+    """Return a refusal if the znodes show that the migration was rolled back after its copy, or else None.
 
     A ZooKeeper controller that was elected after the last write of a KRaft controller changed `/controller_epoch`
     after `/migration`. Changes made under it are not in the log, and a reconcile would delete them. Raises ZnodeError.
@@ -215,7 +222,10 @@ _RACES = {
 def claim_result(
     attempt: ClaimAttempt, results: Sequence[OpResult], state: ZkMigrationLeadershipState
 ) -> ZkMigrationLeadershipState | ClaimRefusal:
-    """The state after the claim, or the race that it lost. Raises RequestFailedError for any other refusal."""
+    """Interpret the results of claiming `/controller`: the new state, or a ClaimRefusal after a lost race.
+
+    Raises RequestFailedError for any other failure.
+    """
     index = failed_index(results)
     if index is None:
         stat = results[0].stat

@@ -46,13 +46,13 @@ class Claimant(msgspec.Struct, frozen=True):
     first_record: EpochStart
 
     def is_named_by(self, migration: ZkMigrationLeadershipState) -> bool:
-        """Return whether `/migration` has the claim of this leader."""
+        """Return whether `/migration` has this leader's controller id and epoch."""
         named = migration.kraft_controller_id, migration.kraft_controller_epoch
         return named == (self.controller_id, self.first_record.epoch)
 
 
 class ClaimRecord(msgspec.Struct, frozen=True):
-    """The content of the znode.
+    """The content of `/pykraft-claiming-log`, which identifies the metadata log whose leader claimed `/controller`.
 
     `timestamp_ms` and `zk_controller_epoch` are what the claim of `claimant` wrote to `/controller` and
     `/controller_epoch`. Other values there show a later claim that did not write this znode. A leader writes
@@ -69,14 +69,17 @@ class ClaimRecord(msgspec.Struct, frozen=True):
         return msgspec.json.encode(self)
 
     def is_of_last_claim(self, holder: znodes.Controller | None, zk_controller_epoch: int | None) -> bool:
-        """Return whether no controller has claimed ZooKeeper since. The epoch is needed only without a `holder`."""
+        """Return whether this record describes the latest claim of `/controller`, whose content is `holder`.
+
+        If that znode is missing, `zk_controller_epoch` is compared instead.
+        """
         if holder is None:
             return zk_controller_epoch == self.zk_controller_epoch
         own = self.claimant.controller_id, self.claimant.first_record.epoch, self.timestamp_ms
         return own == (holder.broker_id, holder.kraft_controller_epoch, holder.timestamp_ms)
 
     def claimant_of(self, migration: ZkMigrationLeadershipState) -> Claimant | None:
-        """Return the leader whose claim `/migration` has, if this record knows that leader."""
+        """Return `claimant` or `previous`, whichever `/migration` names, or None if it names neither."""
         known = filter(None, (self.claimant, self.previous))
         return next((claimant for claimant in known if claimant.is_named_by(migration)), None)
 
@@ -85,7 +88,7 @@ Stored: TypeAlias = ClaimRecord | Unreadable | None
 
 
 def decode(data: bytes | None) -> ClaimRecord | Unreadable:
-    """Return the content of the znode."""
+    """Decode `/pykraft-claiming-log`. Return `Unreadable` for invalid JSON or a newer format."""
     return decode_versioned(data, ClaimRecord, FORMAT_VERSION)
 
 

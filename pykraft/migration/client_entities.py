@@ -39,9 +39,9 @@ _CREDENTIAL_PARTS: Final = frozenset({"salt", "stored_key", "server_key", "itera
 
 
 def entity_path(entity: QuotaEntity) -> str | None:
-    """Return the znode at which Kafka's tools write an entity, or None if ZooKeeper cannot hold it.
+    """Return the znode path that Kafka's tools use for a quota entity, or None if ZooKeeper cannot store it.
 
-    That is an empty name, an ip with a user, and an ip that a broker cannot read.
+    ZooKeeper cannot store an empty name, an IP combined with a user, or an IP that a broker cannot parse.
     """
     parts = dict(entity)
     if "" in parts.values():
@@ -69,7 +69,7 @@ def _has_znode(ip: str | None) -> bool:
 
 
 def _ip_name(element: str) -> str | None:
-    """Return the ip of a znode's name. In an address, a % begins the scope and no escape."""
+    """Decode the name of a znode in /config/ips. An IP literal is not unescaped, because its `%` starts the scope."""
     return element if address_at(paths.ip_config(element)) is not None else paths.entity_name(element)
 
 
@@ -90,7 +90,9 @@ def needs_lookup(path: str) -> bool:
 
 
 def shares_address(image: MetadataImage, path: str) -> bool:
-    """Return whether the address of a znode has a quota under another spelling, as `::1` and `0:0:0:0:0:0:0:1` are."""
+    """Return whether the znode's IP address also has a quota in another notation, such as
+    `0:0:0:0:0:0:0:1` for `::1`.
+    """
     if (literal := address_at(path)) is None:
         return False
     others = (paths.ip_config(name) for entity in image.client_quotas for kind, name in entity if kind == IP)
@@ -108,7 +110,7 @@ def with_escaped_address(path: str) -> str:
 
 
 def has_lost_last_quota(image: MetadataImage, entity: QuotaEntity) -> bool:
-    """Whether a changed entity, other than a user, has no quota any more."""
+    """Return whether the entity has no quotas left in the image. Always false for a plain user entity."""
     return [kind for kind, _ in entity] != [USER] and not image.client_quotas.get(entity)
 
 
@@ -122,7 +124,7 @@ def path_entity(path: str) -> list[tuple[str, str | None]]:
 
 
 def scram_text(credential: ScramCredential) -> str:
-    """A credential as the value of its config. Source: ScramCredentialUtils."""
+    """Format a SCRAM credential as its value in a user's config znode. Source: ScramCredentialUtils."""
     salt, stored, server = (
         base64.b64encode(part).decode() for part in (credential.salt, credential.stored_key, credential.server_key)
     )
@@ -144,7 +146,7 @@ def scram_credential(path: str, text: str) -> ScramCredential:
 
 
 def quota_value(path: str, key: str, text: str) -> float:
-    """Read a quota of the entity whose znode is at `path`, as the copy does. Raises ZnodeError."""
+    """Parse a quota value from the znode at `path` as a Java double. Raises ZnodeError."""
     try:
         return parse_double(text)
     except ValueError:
@@ -162,7 +164,7 @@ def quota_text(key: str, value: float) -> str:
 
 
 def properties(quotas: Mapping[str, float], credentials: Mapping[int, ScramCredential]) -> dict[str, str]:
-    """The config of an entity: its quotas, and by mechanism code the credentials of a user."""
+    """Build an entity's ZooKeeper config from its quotas and its SCRAM credentials, keyed by mechanism code."""
     result = {key: quota_text(key, value) for key, value in quotas.items()}
     for mechanism, credential in credentials.items():
         result[SCRAM_MECHANISMS[mechanism]] = scram_text(credential)
@@ -170,9 +172,9 @@ def properties(quotas: Mapping[str, float], credentials: Mapping[int, ScramCrede
 
 
 def read_by_broker(path: str, config: Mapping[str, str]) -> dict[str, ScramCredential | str]:
-    """Return the credentials and quotas that a broker reads from a config, each quota in one spelling.
+    """Parse an entity's credentials and quotas as a ZooKeeper-mode broker does, and normalise the numbers.
 
-    A broker is stricter than the copy: an integer quota must be an integer in range. Raises ValueError.
+    A broker is stricter than the migration: an integer quota must be an integer in range. Raises ValueError.
     """
     values: dict[str, ScramCredential | str] = {}
     for key, text in config.items():

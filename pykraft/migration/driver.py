@@ -45,13 +45,16 @@ POLL_BACKOFF_JITTER: Final = 0.02
 
 S = MigrationDriverState
 REJECTIONS: Final = (events.ZkFailure.AUTH, events.ZkFailure.REFUSED, events.ZkFailure.REPRODUCED)
-"""The failures after which Kafka drops a change."""
+"""The ZooKeeper write failures after which Kafka's controller drops a change instead of retrying."""
 _AFTER_THE_COPY: Final = (S.SYNC_KRAFT_TO_ZK, S.KRAFT_CONTROLLER_TO_BROKER_COMM, S.DUAL_WRITE)
 
 
 class MigrationDriver:
-    """One node's driver. `voter_ids` are the controllers of the quorum; `rng` jitters the polls; `listener` is the
-    brokers' inter-broker listener, and `protocol` what this node speaks there."""
+    """The state machine that drives one controller's ZooKeeper migration, like Kafka's KRaftMigrationDriver.
+
+    `voter_ids` are the controllers of the quorum, and `rng` adds jitter to polls. `listener` is the brokers'
+    inter-broker listener, and `protocol` the security protocol that this node uses for it.
+    """
 
     def __init__(
         self,
@@ -95,14 +98,17 @@ class MigrationDriver:
         self._job_offset = -1
         """The offset up to which the latest Reconcile or WriteZk brings ZooKeeper."""
         self._spellings: Spellings = {}
-        """As the last reconcile has found them. Each term has a reconcile before its first dual write."""
+        """The user and client znodes with non-standard escaping that the last reconciliation found.
+
+        Every leader reconciles before its first dual write.
+        """
         self._effects: list[effects.Effect] = []
         self._now_ms = 0
 
     def step(self, event: events.Event, image: MetadataImage, now_ms: int) -> list[effects.Effect]:
-        """Take one event, with the committed image at this moment; times are in ms of one clock that never goes back.
+        """Handle one event and return its effects. `image` is the committed metadata, and `now_ms` is monotonic.
 
-        Raises IllegalTransitionError, which would be a defect here, and leaves the state as it was.
+        Raises IllegalTransitionError, which would be a bug in the driver, without changing the state.
         """
         self._effects, self._now_ms = [], now_ms
         job = getattr(event, "job", None)
@@ -138,7 +144,7 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_leader(self, event: events.LeaderChanged, image: MetadataImage) -> None:
-        """The old term ends here whatever comes next: its job, its claim, its pending changes."""
+        """Handle a KRaft leader change: drop the running job, the ZooKeeper claim and all pending changes."""
         self._leader_id, self._leader_epoch = event.leader_id, event.epoch
         self._log_guard.on_leader_changed(event)
         self._may_lead = event.leader_id == self._node_id
@@ -260,7 +266,11 @@ class MigrationDriver:
             self._poll_now = True
 
     def _on_failed(self, event: events.JobFailed, image: MetadataImage) -> None:
-        """Nothing that the job may have done is relied upon: versions are read again, everything is compared."""
+        """Handle a failed ZooKeeper job.
+
+        Its writes may or may not have been applied, so znode versions are read again, and normally a full
+        reconciliation follows.
+        """
         self.leadership = self.leadership.with_migration_version(UNKNOWN_VERSION)
         is_fenced = event.failure is events.ZkFailure.FENCED
         is_dropped = False
@@ -283,7 +293,7 @@ class MigrationDriver:
         self.held_changes.on_response(self._job_offset)
 
     def _release_unwritten_changes(self, reason: str) -> None:
-        """Send the changes of a write that may fail for ever, so that one znode cannot starve the brokers."""
+        """Release the changes of a failed ZooKeeper write to the brokers, so that one bad znode cannot block them."""
         held_from_offset = self.held_changes.first_offset
         self._release_changes_of_job()
         if self.held_changes.first_offset != held_from_offset:
@@ -307,7 +317,7 @@ class MigrationDriver:
         self._poll_now = True
 
     def _enqueue(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Plan the write and the requests of a change now, while the image is that of the change."""
+        """Queue a change's ZooKeeper write and broker requests, planning both now while `image` matches the change."""
         self._queue.add(self._planner().delta(image, delta), image.offset, image.epoch)
         self._effects.append(effects.HoldDeltaRpcs(delta, self.leadership.zk_controller_epoch))
         self._poll_now = True
@@ -349,7 +359,10 @@ class MigrationDriver:
             self._follow(Trigger.CONTROLLERS_READY)
 
     def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
-        """Continue from the copy in the log. `other_attempt` is the reason why `/migration` does not belong to it."""
+        """Resume a migration whose copy is already in the log, unless the log and ZooKeeper do not belong together.
+
+        `other_attempt` is the message for a `/migration` of another attempt, or None.
+        """
         behind = self._log_guard.objection() or preconditions.log_behind_zookeeper(image, self.leadership)
         if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
             self._give_up(other_attempt)
@@ -364,7 +377,7 @@ class MigrationDriver:
             self._follow(Trigger.COPY_FOUND)
 
     def _wait_for_another_migration_znode(self, reason: str) -> None:
-        """Every other poll reads `/migration` again: the operator may have fixed it."""
+        """Alternate between waiting and reading `/migration` again, since the operator may fix that znode."""
         self._read_again = not self._read_again
         if self._read_again:
             self._wait(reason)
@@ -380,7 +393,7 @@ class MigrationDriver:
         self._start(effects.Claim(self._next_job(), self.leadership, first_record, lacks_check))
 
     def _poll_copy(self, image: MetadataImage) -> None:
-        """Copy, unless that is committed and only its result was lost."""
+        """Start copying ZooKeeper into the log, or skip that if the log already has a committed copy."""
         if image.zk_migration_state is ZkMigrationState.MIGRATION:
             self._adopt_offset_of_the_log(image)
             self._follow(Trigger.COPIED)
@@ -388,7 +401,11 @@ class MigrationDriver:
             self._start(effects.CopyMetadata(self._next_job()))
 
     def _poll_sync(self, image: MetadataImage) -> None:
-        """The refusals are revised first: the sync overwrites the sign in `/migration` that a loss is accepted."""
+        """Start syncing ZooKeeper to the image, unless the log is behind ZooKeeper.
+
+        `/pykraft-refused-logs` is updated first, because the sync overwrites the operator's acceptance of data loss in
+        `/migration`.
+        """
         reason = preconditions.log_behind_zookeeper(image, self.leadership)
         if reason is not None:
             self._wait(reason)
@@ -402,7 +419,9 @@ class MigrationDriver:
         self._follow(Trigger.BROKERS_INFORMED)
 
     def _poll_dual_write(self, image: MetadataImage) -> None:
-        """Merged changes are older than queued ones, so they are written first."""
+        """Start the next ZooKeeper job: a reconciliation, the merged changes, or else a queued
+        change, which is newer.
+        """
         if self._merged.needs_reconcile:
             self._start_reconcile(image)
         elif (write := self._merged.take()) is not None:
@@ -444,7 +463,9 @@ class MigrationDriver:
         return not self._differences.as_kafka(Difference.OLDER_LOG)
 
     def _guard(self, difference: Difference, subject: str, reason: str | None) -> str | None:
-        """Return the `reason` of a precondition that Kafka lacks, unless this controller takes Kafka's way."""
+        """Return the failure `reason` of a check that only pykraft makes, or None if `like_kafka`
+        disables the check.
+        """
         return None if reason is None or self._differences.as_kafka(difference, subject) else reason
 
     def _give_up(self, reason: str) -> None:

@@ -18,7 +18,10 @@ from pykraft.migration.states import EMPTY, MigrationDriverState, ZkMigrationLea
 
 @dataclass(frozen=True, slots=True)
 class ReadMigrationState:
-    """Create the top-level paths, read `/migration` or create it with `initial`: MigrationStateRead."""
+    """A job that creates the top-level znodes, and reads `/migration` or creates it with `initial`.
+
+    Its result is MigrationStateRead.
+    """
 
     job: int
     initial: ZkMigrationLeadershipState = EMPTY
@@ -26,7 +29,10 @@ class ReadMigrationState:
 
 @dataclass(frozen=True, slots=True)
 class StoreRefusal:
-    """Commit a record, which a deposed leader cannot do, and then write the znode of refused logs: RefusalStored."""
+    """A job that records a rejected metadata log in `/pykraft-refused-logs`.
+
+    It first commits a record, which proves that this node still leads. Its result is RefusalStored.
+    """
 
     job: int
     refused_logs: RefusedLogs
@@ -34,7 +40,10 @@ class StoreRefusal:
 
 @dataclass(frozen=True, slots=True)
 class ReviseRefusal:
-    """Write the znode of refused logs after a claim, or delete it if there is no content: RefusalStored."""
+    """A job that rewrites `/pykraft-refused-logs` after `/controller` was claimed, or deletes it for None.
+
+    Its result is RefusalStored.
+    """
 
     job: int
     refused_logs: RefusedLogs | None
@@ -42,14 +51,14 @@ class ReviseRefusal:
 
 @dataclass(frozen=True, slots=True)
 class ReadBrokerIds:
-    """Read `/brokers/ids`: BrokerIdsRead."""
+    """A job that reads `/brokers/ids`. Its result is BrokerIdsRead."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class ReadAssignedBrokers:
-    """Read all topic assignments: AssignedBrokersRead.
+    """A job that reads all topic assignments. Its result is AssignedBrokersRead.
 
     With `checks_copy`, also check that all of ZooKeeper can be copied, unless the driver has to wait anyway.
     """
@@ -60,10 +69,11 @@ class ReadAssignedBrokers:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Become ZooKeeper's controller, and write `/migration` to get its version: Claimed or ClaimRefused.
+    """A job that makes this node ZooKeeper's controller, and writes `/migration` to learn its version.
 
-    With `first_record`, the first record of this leader's epoch, the claim also records which log has made it.
-    If the copy `lacks_check`, it is checked first, unless a KRaft controller still holds `/controller`.
+    `first_record`, the first record of this leader's epoch, is stored to identify the metadata log. With `lacks_check`,
+    the job first verifies that all znodes can be migrated, unless a KRaft controller still holds `/controller`. Its
+    result is Claimed or ClaimRefused.
     """
 
     job: int
@@ -74,14 +84,17 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class CopyMetadata:
-    """Copy ZooKeeper into the metadata log: Copied."""
+    """A job that copies ZooKeeper's metadata into the metadata log. Its result is Copied."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class Reconcile:
-    """Make ZooKeeper equal to the image, which is at `offset` of `epoch` or later, then store that offset: Written."""
+    """A job that makes ZooKeeper equal to the image, and then stores `offset` and `epoch` in `/migration`.
+
+    The image is at that offset or later. The result is Written.
+    """
 
     job: int
     state: ZkMigrationLeadershipState
@@ -91,7 +104,7 @@ class Reconcile:
 
 @dataclass(frozen=True, slots=True)
 class WriteZk:
-    """Run these operations and store the offset that `state` holds: Written."""
+    """A job that applies operations to ZooKeeper and stores `state` in `/migration`. Its result is Written."""
 
     job: int
     state: ZkMigrationLeadershipState
@@ -140,7 +153,7 @@ class SendDeltaRpcs:
 
 @dataclass(frozen=True, slots=True)
 class PauseRpcs:
-    """Let the requests for the changes from this offset on wait, and full metadata that includes any of them.
+    """Hold back broker requests for changes at or after `from_offset`, including full updates that contain them.
 
     This replaces the previous pause, and None ends it.
     """
@@ -185,7 +198,7 @@ class ReportWaiting:
 
 @dataclass(frozen=True, slots=True)
 class ReportUnwrittenRelease:
-    """Brokers get the new replicas up to `offset` although the write to ZooKeeper has failed, for this `reason`."""
+    """Report that brokers get new replicas up to `offset` although the ZooKeeper write failed with `reason`."""
 
     offset: int
     reason: str
@@ -193,7 +206,7 @@ class ReportUnwrittenRelease:
 
 @dataclass(frozen=True, slots=True)
 class ReportWrites:
-    """A Reconcile (`snapshot`) or WriteZk was done in `duration_ms`; `lag` is in records."""
+    """Report the statistics of a finished ZooKeeper write. `snapshot` marks a full sync, and `lag` is in records."""
 
     operations: Mapping[str, int]
     offset: int

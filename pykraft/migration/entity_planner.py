@@ -25,7 +25,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, SetData
 
 @dataclass(frozen=True, slots=True)
 class EntityPlanner:
-    """Builds the operations for the users, client ids and addresses of `image`."""
+    """Plans the ZooKeeper writes for the quotas and SCRAM credentials of users, client ids and IP addresses."""
 
     image: MetadataImage
     differences: DifferencePolicy
@@ -52,7 +52,10 @@ class EntityPlanner:
         ]
 
     def delta(self, delta: MetadataDelta, spellings: Spellings, *, writes_unchanged: bool) -> list[ZkOperation]:
-        """Return the writes of the entities that `delta` has changed. `spellings` are those of the last reconcile."""
+        """Return the writes for the quota and SCRAM entities that `delta` changed.
+
+        `spellings` lists their znodes with non-standard escaping, as of the last reconciliation.
+        """
         image = self.image
         entities = [
             entity
@@ -104,7 +107,9 @@ class EntityPlanner:
         return {path: config for path, config in client_entities.properties_of(self.image, users, ()).items() if config}
 
     def _repair(self, entity: EntityZnodes, path: str, config: Mapping[str, str], others: Sequence[str]) -> ZkOperation:
-        """Write an entity, and delete those of its znodes with which no broker can start."""
+        """Plan the write of an entity's config, and the deletion of its znodes that would stop a
+        broker from starting.
+        """
         if self._writes_one_znode:
             return self._write(path, config)
         unusable = sorted(entity.configs.keys() - {entity.path, *others})
@@ -116,10 +121,10 @@ class EntityPlanner:
         return ZkOperation(written.type, written.subject, (*changes, *deletes, notification))
 
     def _write(self, path: str, config: Mapping[str, str], others: Sequence[str] = ()) -> ZkOperation:
-        """Write an entity's escaped znode and its other spellings, which are deleted if the entity has no config.
+        """Plan the write of an entity's config to its standard znode and to the differently escaped znodes `others`.
 
-        The escaped znode then stays empty, unless that would harm a starting broker. Only that znode is announced: a
-        broker would erase the entity if it followed the notification of a spelling that is gone.
+        If the config is empty, `others` are deleted. The standard znode stays, empty, unless that would harm a starting
+        broker. Only it gets a change notification: one for a deleted znode would make brokers erase the entity.
         """
         if self.differences.as_kafka(Difference.ESCAPED_ADDRESS):
             return set_config(Type.UPDATE_CLIENT_QUOTA, client_entities.with_escaped_address(path), config)

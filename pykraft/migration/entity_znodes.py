@@ -21,7 +21,7 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 
 Spellings: TypeAlias = Mapping[str, Sequence[str]]
-"""The paths of an entity's other znodes, by the path at which Kafka's tools write that entity."""
+"""Maps the standard znode path of a user or client id to its other paths, which are escaped differently."""
 
 _USER_OR_CLIENT: Final = re.compile(f"{paths.CONFIG_USERS}/[^/]+(/clients/[^/]+)?|{paths.CONFIG_CLIENTS}/[^/]+")
 
@@ -32,13 +32,13 @@ class AmbiguousEntityError(ZnodeError):
 
 @dataclass(slots=True)
 class EntityZnodes:
-    """The configs of one entity's znodes by path. `path` is where Kafka's tools write it, None if no znode can."""
+    """The configs of all znodes of one quota entity, by path. `path` is its standard path, or None if it has none."""
 
     path: str | None
     configs: dict[str, Mapping[str, str]] = field(default_factory=dict)
 
     def are_read_as(self, wanted: Mapping[str, str]) -> bool:
-        """Return whether a broker starts with these znodes, and then has `wanted`, in whichever order it reads them."""
+        """Return whether a broker can start with these znodes and gets the config `wanted`, in any order of reading."""
         if self.path is None:
             return False
         applied: set[str] = set()
@@ -89,10 +89,10 @@ def _escaped(path: str) -> str | None:
 
 
 def is_other_spelling(path: str) -> bool:
-    """Return whether a path is that of a user or a client id, in a spelling that only a broker accepts.
+    """Return whether a path names a user or client id with other escaping than Kafka's tools would write.
 
-    Kafka's tools never write such a znode. A name that a broker cannot decode is none, and neither is an address, which
-    a broker does not decode at all.
+    Brokers accept such znodes. The result is false for names that a broker cannot decode, and for IP addresses, which
+    it does not decode at all.
     """
     if not _USER_OR_CLIENT.fullmatch(path):
         return False
@@ -103,7 +103,7 @@ def is_other_spelling(path: str) -> bool:
 
 
 def other_spellings(held: Iterable[str]) -> Spellings:
-    """Return the other spellings among the paths of znodes."""
+    """Group the user and client paths that have non-standard escaping by their standard path."""
     found: dict[str, list[str]] = {}
     for path in sorted(filter(is_other_spelling, held)):
         found.setdefault(_escaped(path) or path, []).append(path)

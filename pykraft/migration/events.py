@@ -30,7 +30,7 @@ class ZkFailure(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """Sent at the start, by the timer, and when ZooKeeper can be reached again."""
+    """Makes the driver retry its current step. It is sent at startup, by the timer and after ZooKeeper reconnects."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class ZooKeeperResponded:
 
 @dataclass(frozen=True, slots=True)
 class HeldBefore:
-    """A test has the driver do nothing in these states, once it has come there, until the next such event."""
+    """A test pauses the driver whenever it reaches one of `states`. The next HeldBefore replaces the set."""
 
     states: frozenset[MigrationDriverState]
 
@@ -85,7 +85,7 @@ class MigrationStateRead:
 
 @dataclass(frozen=True, slots=True)
 class RefusalStored:
-    """The znode of refused logs has this content now."""
+    """`/pykraft-refused-logs` was written or deleted, and `refused_logs` is its new content."""
 
     job: int
     refused_logs: Stored
@@ -101,9 +101,9 @@ class BrokerIdsRead:
 
 @dataclass(frozen=True, slots=True)
 class AssignedBrokersRead:
-    """Which brokers have replicas, each with a partition as an example; and topics that have no id.
+    """The topic assignments were read from ZooKeeper. `replicas` maps each assigned broker to a sample partition.
 
-    `scram_users` and `tokens` are those in ZooKeeper, if metadata.version has no record for them.
+    `scram_users` and `tokens` list ZooKeeper's credentials for which the metadata.version has no record type.
     """
 
     job: int
@@ -125,7 +125,7 @@ class Claimed:
 
 @dataclass(frozen=True, slots=True)
 class ClaimRefused:
-    """The claim cannot be made, or lost a race. `reason` names the problem and its fix."""
+    """Claiming `/controller` is not possible, or lost a race. `reason` names the problem and its fix."""
 
     job: int
     reason: str
@@ -133,7 +133,7 @@ class ClaimRefused:
 
 @dataclass(frozen=True, slots=True)
 class Copied:
-    """The copy is committed; (offset, epoch) is that of its last record."""
+    """The metadata copied from ZooKeeper is committed. `offset` and `epoch` are those of its last record."""
 
     job: int
     offset: int
@@ -142,9 +142,9 @@ class Copied:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """All of a Reconcile or WriteZk is in ZooKeeper. `operations` counts them by type.
+    """A Reconcile or WriteZk job has finished. `operations` counts its writes by type.
 
-    Only a Reconcile has `spellings`.
+    Only a Reconcile reports `spellings`, the user and client znodes with non-standard escaping.
     """
 
     job: int

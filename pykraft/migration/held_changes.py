@@ -21,18 +21,18 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType, TopicImage
 
 HELD_CHANGES_MAX: Final = 10_000
-"""The most changes that are released one by one. Further ones are released together."""
+"""The maximum number of separately tracked changes that wait for ZooKeeper. Further ones merge with the last."""
 UNWRITTEN_NAMES_MAX: Final = 100_000
 """The most topic names whose unwritten config is remembered. Beyond that, every topic counts as unwritten."""
 
 
 class _HeldChange(NamedTuple):
-    """One change, or several that are released together, with the offsets at which the first and the last one end."""
+    """One or more metadata changes withheld from the brokers, with the end offsets of the first and the last."""
 
     first_offset: int
     last_offset: int
     config_offset: int
-    """ZooKeeper has the configs of these topics once it is written up to this offset."""
+    """The metadata offset that dual write must reach for ZooKeeper to have the configs of this change's topics."""
 
 
 class HeldChanges:
@@ -61,11 +61,11 @@ class HeldChanges:
 
     @property
     def awaits_write(self) -> bool:
-        """Whether a held change lacks its config in ZooKeeper, so that a response to a read cannot release it."""
+        """Whether a change is withheld from the brokers until its topic config has been written to ZooKeeper."""
         return any(change.config_offset > self._written_offset for change in reversed(self._held))
 
     def on_change(self, image: MetadataImage, delta: MetadataDelta | None) -> bool:
-        """Note the change that has led to `image`, and return whether it is held until a write.
+        """Withhold a change from the brokers if it adds a replica. Return whether it must await a ZooKeeper write.
 
         A `delta` of None means that anything may have changed.
         """
@@ -89,7 +89,7 @@ class HeldChanges:
         return config_offset > self._written_offset
 
     def on_written(self, offset: int) -> None:
-        """Note that no change up to `offset` has to wait for a write any longer."""
+        """Treat ZooKeeper as written up to `offset`, and release the changes that waited only for that."""
         self._written_offset = max(self._written_offset, offset)
         self._config_offsets = {name: latest for name, latest in self._config_offsets.items() if latest > offset}
         self._release()

@@ -42,7 +42,7 @@ from pykraft.migration.states import EMPTY
 
 
 class LogGuard:
-    """What one node knows of its own log and of the log that ZooKeeper was written from."""
+    """Stops a leader with an outdated or foreign metadata log, such as a backup, from overwriting ZooKeeper."""
 
     def __init__(self) -> None:
         self._leader_epoch = -1
@@ -65,7 +65,7 @@ class LogGuard:
 
     @property
     def first_record(self) -> EpochStart | None:
-        """The first record of the leader's epoch, by which a claim or a refusal names this log."""
+        """The first record of the current leader epoch, which identifies this metadata log in pykraft's znodes."""
         return next((start for start in self._epoch_starts if start.epoch == self._leader_epoch), None)
 
     @property
@@ -85,7 +85,10 @@ class LogGuard:
         )
 
     def take_refusal_to_store(self) -> RefusedLogs | None:
-        """Return the content of the znode that refuses this log, unless none is to be written now."""
+        """Return the new content of `/pykraft-refused-logs` if this log must be added to it, or else None.
+
+        The content is returned only once per read of ZooKeeper.
+        """
         own, migration = self.first_record, self._read.state
         can_store = self._may_store_refusal and migration.guards_against_older_logs
         if own is None or not can_store or not self._evidence_of_another_log() or self._earlier_refusal():
@@ -95,7 +98,7 @@ class LogGuard:
 
     @property
     def refusals_after_claim(self) -> RefusedLogs | None:
-        """The content that the znode of refused logs must have once this log has claimed ZooKeeper."""
+        """The content of `/pykraft-refused-logs` once this leader has claimed `/controller`, or None to delete it."""
         return refused_logs.after_claim(self._epoch_starts, self._refusals, self._read.state)
 
     @property

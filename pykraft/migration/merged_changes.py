@@ -11,7 +11,7 @@ from pykraft.image.delta import KEYED, MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 
 PENDING_KEYS_MAX: Final = 100_000
-"""Changed keys to remember while a write runs; with more than that, everything is compared instead."""
+"""The maximum number of changed keys that await a ZooKeeper write. Beyond it, a full reconciliation runs instead."""
 
 
 class MergedWrite(NamedTuple):
@@ -21,7 +21,9 @@ class MergedWrite(NamedTuple):
     follows_reconcile: bool
 
     def may_leave_an_acl(self, image: MetadataImage) -> bool:
-        """Whether the reconciliation may have written an ACL whose resource the image no longer knows."""
+        """Return whether an ACL was created and deleted during a reconciliation, which may have
+        left it in ZooKeeper.
+        """
         came_and_went = (before is None and acl not in image.acls for acl, before in self.delta.acls.items())
         return self.follows_reconcile and any(came_and_went)
 
@@ -31,7 +33,11 @@ class MergedChanges:
 
     def __init__(self) -> None:
         self.delta: MetadataDelta | None = None
-        """None before the first reconciliation and after a failure, when the next reconciliation covers all changes."""
+        """The merged changes for the next ZooKeeper write.
+
+        It is None before the first reconciliation and after a failure, because the next reconciliation covers
+        everything.
+        """
         self.needs_reconcile = False
         self._follows_reconcile = False
 
@@ -55,7 +61,10 @@ class MergedChanges:
         self._follows_reconcile = True
 
     def on_job_failed(self, *, in_dual_write: bool) -> None:
-        """Rely on nothing that the job may have written. Before dual write, a reconciliation follows anyway."""
+        """Drop the pending changes after a failed job, because a full reconciliation follows.
+
+        It must be requested only in dual write; in earlier states it runs anyway.
+        """
         self.delta = None
         self.needs_reconcile |= in_dual_write
 
@@ -85,7 +94,10 @@ class MergedChanges:
 
 
 def _keep_removed_topics(pending: MetadataDelta, change: MetadataDelta) -> None:
-    """A merged delta forgets a topic that came and went, but the reconciliation may have created its znodes."""
+    """Keep in `pending` the deletion of a topic that was also created within it, which merging would drop.
+
+    The concurrent reconciliation may have created that topic's znodes.
+    """
     for topic_id, topic in change.topics.items():
         if topic.removed is not None and topic_id not in pending.topics:
             pending.topics[topic_id] = TopicDelta(topic.name, existed=True, removed=topic.removed)

@@ -36,7 +36,10 @@ from pykraft.protocol.uuids import Uuid
 
 
 class _LostTopic(NamedTuple):
-    """A broker's lost replicas of one topic: for each partition, the position of the loss and the replica."""
+    """One topic's replicas that a broker must delete.
+
+    Each partition maps to (sequence number of the change, replica).
+    """
 
     name: str
     partitions: dict[int, tuple[int, LostReplica]]
@@ -46,15 +49,15 @@ class _LostTopic(NamedTuple):
 class _Broker:
     incarnation_id: Uuid
     informed_position: int
-    """The broker has responded to the UpdateMetadata for each topic that was deleted up to this position."""
+    """The sequence number of the change up to which the broker has acknowledged topic deletions in UpdateMetadata."""
     has_metadata: bool = False
     """Whether this incarnation has accepted a FULL UpdateMetadata of this controller."""
     lost: dict[Uuid, _LostTopic] = field(default_factory=dict)
-    """By topic id, oldest first."""
+    """The replicas whose deletion the broker has not confirmed, by topic id, oldest first."""
 
 
 class MissedDeletions:
-    """Keeps up to `topics_max` topics for each broker, and drops the oldest ones beyond that."""
+    """Tracks the deletions that each ZooKeeper-mode broker has not confirmed, for its latest `topics_max` topics."""
 
     def __init__(self, topics_max: int) -> None:
         self._topics_max = topics_max
@@ -88,8 +91,10 @@ class MissedDeletions:
                 broker.lost[topic_id].partitions[replica.partition] = position, replica
 
     def on_sent(self, broker_id: int, request: ControlRequest, position: int) -> None:
-        """Forget the earlier losses of the partitions in a LeaderAndIsr, before its response: the broker may have
-        created their logs, which a StopReplica would delete."""
+        """Cancel earlier pending deletions of the partitions in a LeaderAndIsr as soon as it is sent.
+
+        The broker may create their logs even if no response arrives, and a later StopReplica would delete them.
+        """
         if isinstance(request, LeaderAndIsrRequestData) and self._brokers[broker_id].lost:
             started = {
                 (topic.topic_name, state.partition_index)
@@ -99,7 +104,7 @@ class MissedDeletions:
             self._forget(broker_id, started, position)
 
     def on_response(self, broker_id: int, request: ControlRequest, response: Message, position: int) -> None:
-        """Forget what a broker has confirmed. A replica whose StopReplica it has rejected stays."""
+        """Drop the pending deletions that a broker's response confirms. A replica whose StopReplica failed stays."""
         if isinstance(request, UpdateMetadataRequestData) and isinstance(response, UpdateMetadataResponseData):
             broker, is_full = self._brokers[broker_id], request.type == RequestType.FULL
             broker.has_metadata |= is_full and not response.error_code
@@ -151,7 +156,10 @@ class MissedDeletions:
         return Missed(self.replicas_to_stop(image, broker_id), topics, may_lack_metadata=not broker.has_metadata)
 
     def unconfirmed(self, broker_id: int) -> Iterator[tuple[str, int, Uuid]]:
-        """Yield topic, partition and topic id of a broker's lost replicas: of deleted topics, then moved ones."""
+        """Yield (topic, partition, topic id) for each replica deletion that a broker has not confirmed.
+
+        Replicas of deleted topics come before reassigned ones.
+        """
         lost = self._brokers[broker_id].lost if broker_id in self._brokers else {}
         replicas = [(topic_id, each) for topic_id, topic in lost.items() for _, each in topic.partitions.values()]
         for topic_id, replica in sorted(replicas, key=lambda pair: pair[1].leader_epoch != EPOCH_DURING_DELETE):

@@ -36,10 +36,10 @@ MULTI_OPERATIONS_MAX: Final = 500
 """Operations in one transaction, so that none blocks ZooKeeper for long."""
 
 FENCE_OPERATIONS: Final = 2
-"""Operations that the fence puts before those of a transaction."""
+"""The number of fencing operations, on `/controller_epoch` and `/migration`, at the start of each transaction."""
 
 FENCE_BYTES_MAX: Final = 1_024
-"""Size of the fence in a request, including the content of `/migration` but not the chroot."""
+"""The request bytes reserved for the fencing operations, with the content of `/migration` but without the chroot."""
 
 _ANNOUNCED_BELOW: Final = tuple(
     f"{parent}/"
@@ -52,7 +52,7 @@ _ANNOUNCED_BELOW: Final = tuple(
 
 
 class ZkOperationType(StrEnum):
-    """Kafka's names for the types of writes, used to count them, and the types of differences that no write repairs."""
+    """The types of ZooKeeper writes, named as in Kafka, plus two types for findings that no write can repair."""
 
     CREATE_TOPIC = "CreateTopic"
     UPDATE_TOPIC = "UpdateTopic"
@@ -120,7 +120,10 @@ def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterat
 
 
 def _unfinished_from(batch: Sequence[Op], following: Op) -> int:
-    """Return the index at which the writes begin whose notification, or whose topic's znode, is still to follow."""
+    """Return the index of the trailing ops of `batch` that must share a transaction with the `following` op.
+
+    These are writes whose change notification, or whose topic znode, is still to come.
+    """
     index = len(batch)
     if isinstance(following, Create | Delete) and paths.parent(following.path) == paths.BROKER_TOPICS:
         # Back over the deletion of the topic that is replaced, and then over the notification of the new config.
@@ -133,9 +136,9 @@ def _unfinished_from(batch: Sequence[Op], following: Op) -> int:
 
 
 def fenced(ops: Sequence[Op], state: ZkMigrationLeadershipState, *, store: bool) -> list[Op]:
-    """The transaction of `ops`: it fails unless this controller holds the claim and knows the version of `/migration`.
+    """Prefix `ops` with version checks of `/controller_epoch` and `/migration`, which fence off a deposed controller.
 
-    With `store` it writes `state` to `/migration` instead of only checking it; the last one of an update does.
+    With `store`, `state` is also written to `/migration`. The last transaction of an update does that.
     """
     migration = (
         SetData(paths.MIGRATION, state.encode(), state.migration_zk_version)
@@ -160,7 +163,7 @@ class MigrationChanged(msgspec.Struct, frozen=True):
 
 
 class Rejected(msgspec.Struct, frozen=True):
-    """The op at `index` (of those after the fence) failed with `code`. Nothing was applied."""
+    """The op at `index`, not counting the fencing operations, failed with `code`. Nothing was applied."""
 
     index: int
     code: ZkCode
@@ -197,12 +200,12 @@ def paths_to_check(ops: Sequence[Op]) -> list[str]:
 def repair(
     ops: Sequence[Op], existing: Collection[str], differences: DifferencePolicy = OWN_WAY, *, set_acl: bool = False
 ) -> list[Op]:
-    """The ops adapted to the znodes that exist (of `paths_to_check`), with the same result.
+    """Rewrite `ops` so that they reach the same result, given which of `paths_to_check` are `existing`.
 
-    A create of an existing znode becomes a setData, a setData of a missing znode becomes a create, missing ancestors
-    are created, a delete of a missing znode is dropped. So is the write of an entity's other spelling that the operator
-    has deleted. Raises UnrepairableError where a topic's own znode is missing, and ReproducedError. `set_acl` is
-    zookeeper.set.acl.
+    A create of an existing znode becomes a setData, and a setData of a missing one becomes a create. Missing ancestors
+    are created. A delete of a missing znode is dropped, and so is a write to a non-standard spelling of a user or
+    client znode that the operator has deleted. `set_acl` is zookeeper.set.acl. Raises UnrepairableError if a topic's
+    znode is missing, and ReproducedError.
     """
     there = set(existing)
     repaired: list[Op] = []
@@ -263,10 +266,10 @@ def _create_instead(op: SetData, differences: DifferencePolicy, *, set_acl: bool
 
 
 def repair_deletes(ops: Sequence[Op], descendants: Mapping[str, Sequence[str]]) -> list[Op]:
-    """The ops adapted to the `descendants` of the znodes that they delete.
+    """Extend the deletes in `ops` to the `descendants` of their znodes.
 
-    The descendants are deleted too. Only an entity's other spelling is emptied instead, since its children are the
-    znodes of other entities, or the data of the program that has written it.
+    A user or client znode with non-standard escaping is emptied instead, because its children belong to other entities
+    or to the program that wrote it.
     """
     repaired: list[Op] = []
     for op in ops:

@@ -38,7 +38,7 @@ _HASHES: Final = {f"PBKDF2WITHHMACSHA{bits}": f"sha{bits}" for bits in (1, 224, 
 
 
 class SecretForm(NamedTuple):
-    """The parameters of an encryption. The defaults are Kafka's."""
+    """The `password.encoder.*` parameters for encrypting config secrets. The defaults are Kafka's."""
 
     cipher: str = CBC_ALGORITHM
     key_factory: str = "PBKDF2WithHmacSHA512"
@@ -47,7 +47,10 @@ class SecretForm(NamedTuple):
 
     @classmethod
     def of(cls, settings: Mapping[str, str]) -> SecretForm:
-        """Return the form that a node's settings ask for. Other checks report a number that cannot be used."""
+        """Read the encryption parameters from a node's settings.
+
+        An invalid number falls back to the default; other checks report it.
+        """
         usual = cls()
 
         def number(key: str, default: int) -> int:
@@ -69,7 +72,7 @@ class SecretForm(NamedTuple):
 
     @property
     def unsupported(self) -> str | None:
-        """The parameter with which pykraft cannot encrypt or decrypt, if any."""
+        """A message that names the encryption parameter that pykraft does not support, or None."""
         if self.cipher.upper() != (GCM_ALGORITHM if self.is_gcm else CBC_ALGORITHM).upper():
             return f"cipher {self.cipher} is not supported, only {CBC_ALGORITHM} and {GCM_ALGORITHM}"
         if self.key_factory.upper() not in _HASHES:
@@ -80,12 +83,14 @@ class SecretForm(NamedTuple):
 
     @property
     def written(self) -> SecretForm:
-        """The form in which pykraft writes: this one, or else the default one that the same brokers can read."""
+        """The parameters that pykraft encrypts with: these if supported, else defaults that the
+        same brokers can read.
+        """
         return self if self.unsupported is None else SecretForm(GCM_ALGORITHM if self.is_gcm else CBC_ALGORITHM)
 
     @property
     def consequence(self) -> str:
-        """What it means for a migration that pykraft does not support this form; empty if it does."""
+        """A message on how unsupported encryption parameters affect a migration, or "" if they are supported."""
         if self.unsupported is None:
             return ""
         return (
@@ -109,7 +114,7 @@ def password_encoder(secret: str, settings: Mapping[str, str] | None = None) -> 
 
 
 class EncryptingPasswordEncoder:
-    """Encrypts and decrypts with one secret, for brokers that are set to `form`; `rng` creates salts and vectors."""
+    """Encrypts and decrypts config passwords as brokers with the parameters `form` do. `rng` makes salts and IVs."""
 
     def __init__(self, secret: str, rng: Random, form: SecretForm = _DEFAULT_FORM) -> None:
         self._secret = secret.encode()
@@ -156,10 +161,11 @@ class EncryptingPasswordEncoder:
         return password
 
     def reason_to_keep(self, stored: str, encoded: str) -> str | None:
-        """Return why the text `stored` must not be replaced by `encoded`, or None if it may.
+        """Return why the encrypted secret `stored` must not be overwritten with `encoded`, or None if it may be.
 
-        Releases up to 0.7.0 wrote CBC for every broker, so CBC among GCM brokers is replaced. GCM among CBC brokers
-        shows that this controller's setting is not the owner's.
+        A CBC secret is replaced when the setting is GCM, because a controller may have written CBC regardless of the
+        setting. A GCM secret is kept when the setting is CBC, because it shows that the owning broker has another
+        setting.
         """
         with suppress(KeyError, ValueError):
             form = _stored_form(_parts(stored))
@@ -191,13 +197,13 @@ class EncryptingPasswordEncoder:
 
 
 def _parts(encoded: str) -> dict[str, str]:
-    """Source: Csv.parseCsvMap."""
+    """Split an encrypted secret into its comma-separated `name:value` pairs. Source: Csv.parseCsvMap."""
     pairs = (part.rpartition(":") for part in split(encoded))
     return {trim(name): trim(value) for name, _, value in pairs}
 
 
 def _stored_form(parts: Mapping[str, str]) -> SecretForm:
-    """Raises KeyError, ValueError."""
+    """Read the encryption parameters that are stored with a secret. Raises KeyError or ValueError."""
     return SecretForm(
         parts["cipherAlgorithm"],
         parts.get("keyFactoryAlgorithm", _DEFAULT_FORM.key_factory),

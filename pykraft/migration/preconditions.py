@@ -50,12 +50,12 @@ def has_metadata(image: MetadataImage) -> bool:
 
 
 def is_in_use(image: MetadataImage) -> bool:
-    """Whether an empty data directory in place of this log would lose a broker or a topic."""
+    """Return whether the metadata has any broker or topic, which starting with an empty data directory would lose."""
     return bool(image.brokers or image.topics_by_name)
 
 
 def no_migration_possible(image: MetadataImage) -> str | None:
-    """Why a migration is impossible with this log."""
+    """Return a message if the cluster was created in KRaft mode or its migration is finalized, or else None."""
     if image.zk_migration_state is ZkMigrationState.NONE:
         return (
             "the metadata log belongs to a cluster that was created in KRaft mode (ZkMigrationState NONE): start"
@@ -70,7 +70,7 @@ def no_migration_possible(image: MetadataImage) -> str | None:
 
 
 def left_from_another_attempt(image: MetadataImage, stored: ZkMigrationLeadershipState) -> str | None:
-    """Why the log and `/migration` (`stored`) belong to different migrations: only one of them has a copy.
+    """Return a message if the log and `/migration` (`stored`) disagree on whether the metadata was copied.
 
     Continuing from a log before its copy would empty ZooKeeper. Continuing from a log after its copy, when
     `/migration` was deleted since, would undo what changed in ZooKeeper after the rollback. If a controller only
@@ -93,7 +93,7 @@ def left_from_another_attempt(image: MetadataImage, stored: ZkMigrationLeadershi
 
 
 def quorum_not_ready(image: MetadataImage, voter_ids: Iterable[int]) -> str | None:
-    """Every controller of the quorum must be ready to migrate."""
+    """Return a message if the metadata.version or any voter is not ready to migrate, or else None."""
     version = image.metadata_version
     if not version.is_migration_supported:
         return f"metadata.version {version.text} is too low for a migration: it must be 3.4-IV0 or later"
@@ -112,7 +112,7 @@ def quorum_not_ready(image: MetadataImage, voter_ids: Iterable[int]) -> str | No
 
 
 def brokers_not_registered(image: MetadataImage, in_zookeeper: Mapping[int, str]) -> str | None:
-    """Every broker that is in ZooKeeper must be registered with this controller in migration mode."""
+    """Return a message unless ZooKeeper has brokers and all of them are registered here in migration mode."""
     if not in_zookeeper:
         return (
             "no broker is registered in ZooKeeper (/brokers/ids has no children): start the ZooKeeper-mode brokers,"
@@ -144,7 +144,7 @@ def kafkas_line_for_missing_brokers(image: MetadataImage, in_zookeeper: Collecti
 
 
 def brokers_out_of_reach(image: MetadataImage, listener: str, protocol: SecurityProtocol) -> str | None:
-    """Brokers that this controller could not send requests to after its claim."""
+    """Return a message if a ZooKeeper-mode broker lacks `listener` or uses another security protocol on it."""
     brokers = {id_: broker.listener(listener) for id_, broker in image.brokers.items() if broker.is_migrating_zk_broker}
     without = {id_: "" for id_, endpoint in brokers.items() if endpoint is None}
     if without:
@@ -167,7 +167,7 @@ def brokers_out_of_reach(image: MetadataImage, listener: str, protocol: Security
 
 
 def replicas_not_registered(image: MetadataImage, replicas: Mapping[int, str]) -> str | None:
-    """Every broker with replicas must be registered in migration mode; the broker may be fenced."""
+    """Return a message if a broker with replicas is not registered in migration mode. It may be fenced."""
     missing = {
         id_: partition
         for id_, partition in replicas.items()
@@ -182,14 +182,14 @@ def replicas_not_registered(image: MetadataImage, replicas: Mapping[int, str]) -
 
 
 def topics_without_id(topics: Sequence[str]) -> str | None:
-    """Topics without id cannot be migrated."""
+    """Return a message that these topics cannot be migrated without a topic id, or None if there are none."""
     if not topics:
         return None
     return f"topic {some(sorted(topics))} has no topic_id in ZooKeeper: {ASSIGN_TOPIC_IDS}"
 
 
 def contents_without_record(version: MetadataVersion, scram_users: Sequence[str], tokens: Sequence[str]) -> str | None:
-    """Content that `version` has no record for cannot be copied.
+    """Return a message if ZooKeeper has SCRAM credentials or tokens for which `version` has no record type.
 
     Brokers of that level have another, never used layout for the same record number, and cannot read the later one.
     """
@@ -209,7 +209,7 @@ def contents_without_record(version: MetadataVersion, scram_users: Sequence[str]
 
 
 def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState) -> str | None:
-    """Writing from an older log would undo changes in ZooKeeper that came from a newer one."""
+    """Return a message if the image is behind the offset in `/migration`, so that writing it would undo changes."""
     if (image.epoch, image.offset) >= (state.kraft_metadata_epoch, state.kraft_metadata_offset):
         return None
     return (
@@ -220,7 +220,7 @@ def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState
 
 
 def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: ZkMigrationLeadershipState) -> str | None:
-    """A new leader's log has every committed record, and so the one that `/migration` names. A backup may lack it.
+    """Return a message if the log lacks the committed record that `/migration` names, as a restored backup may.
 
     `log_epochs` has each epoch of the log with its first offset. The leader has not written ZooKeeper in its own
     epoch yet. Nothing is known about a record before the log's start.
@@ -241,7 +241,7 @@ def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: Zk
 def log_lacks_last_claim(
     log_epochs: Sequence[tuple[int, int]], stored: ZkMigrationLeadershipState, leader_epoch: int
 ) -> str | None:
-    """A new leader's log has the epoch of the last leader that claimed ZooKeeper. A backup may lack it.
+    """Return a message if the log lacks the epoch of the last leader that claimed ZooKeeper, as a backup may.
 
     An interrupted sync leaves changes in ZooKeeper that are newer than the offset in `/migration` (`stored`). But a
     leader stores its epoch there before any change, and only after it has committed a record of that epoch.
@@ -263,7 +263,11 @@ def log_has_other_identity(
     claim: znodes.Controller | None,
     written_after_claim_ms: int,
 ) -> str | None:
-    """The `record` of the last claim identifies the log. Only without one does the timestamp of `claim` decide."""
+    """Return a message if ZooKeeper was claimed by a leader with a different metadata log.
+
+    This is decided from `/pykraft-claiming-log` (`record`) if possible, or else from the timestamp in `/controller`
+    (`claim`).
+    """
     claimant = record.claimant_of(stored) if isinstance(record, claim_record.ClaimRecord) else None
     if claimant is not None:
         return log_did_not_claim(log, stored, claimant)
@@ -273,7 +277,10 @@ def log_has_other_identity(
 def log_did_not_claim(
     log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, claimant: claim_record.Claimant
 ) -> str | None:
-    """Only the log of `claimant`, whose claim `/migration` has, may go on writing ZooKeeper."""
+    """Return a message if the log lacks the first record of `claimant`, the leader that `/migration` names.
+
+    The check is skipped if the operator has accepted data loss.
+    """
     if stored.is_loss_accepted or claim_record.may_have_had(log, claimant.first_record):
         return None
     return (
@@ -284,7 +291,10 @@ def log_did_not_claim(
 
 
 def claim_record_unreadable(stored: ZkMigrationLeadershipState, record: claim_record.Stored) -> str | None:
-    """A record that cannot be read may name another log."""
+    """Return a message if `/pykraft-claiming-log` is unreadable, since it may name another metadata log.
+
+    The check is skipped if the operator has accepted data loss.
+    """
     if not isinstance(record, refused_logs.Unreadable) or stored.is_loss_accepted:
         return None
     return (
@@ -300,12 +310,12 @@ def log_repeats_claimed_epoch(
     claim: znodes.Controller | None,
     written_after_claim_ms: int = 0,
 ) -> str | None:
-    """A leader begins its epoch before it writes ZooKeeper. A backup that has reached that epoch itself began it later.
+    """Return a message if the log began the epoch that `/migration` names only after that znode was last written.
 
-    `claim` is the content of `/controller`. Its timestamp is from the clock of that leader, and with the time that
-    passed until `/migration` was last written, it dates that write. The claim alone would not do: after an accepted
-    loss, release 0.7.0 went on writing under the claim of the lost log. The log's first epoch may have lost its
-    beginning, and so proves nothing.
+    A leader begins its epoch before it writes ZooKeeper, so such a log is a backup that reached the same epoch later.
+    The time of the write is the timestamp in `/controller` (`claim`) plus `written_after_claim_ms`. The timestamp alone
+    is not enough: after an accepted data loss, a controller may have kept writing under the lost log's claim. The log's
+    first epoch is ignored, because its beginning may have been deleted.
     """
     epoch = stored.kraft_controller_epoch
     if claim is None or claim.kraft_controller_epoch != epoch or not stored.guards_against_older_logs:
@@ -318,7 +328,10 @@ def log_repeats_claimed_epoch(
 def log_refused_before(
     log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, refusal: refused_logs.Stored
 ) -> str | None:
-    """A log that a leader has refused stays refused, whatever it has written since."""
+    """Return a message if `/pykraft-refused-logs` lists this metadata log or is unreadable.
+
+    A refused log stays refused, whatever was appended to it since.
+    """
     if refusal is None or not stored.guards_against_older_logs:
         return None
     if isinstance(refusal, refused_logs.Unreadable):

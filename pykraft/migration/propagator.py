@@ -1,7 +1,7 @@
 """The requests to ZooKeeper-mode brokers: LeaderAndIsr, UpdateMetadata and StopReplica, from an image and its change.
 
 Source: core/src/main/scala/kafka/migration/MigrationPropagator.scala, .../controller/ControllerChannelManager.scala
-(Kafka 3.9). `differences` lists where this differs from Kafka.
+(Kafka 3.9). `pykraft.controller.migration_differences` lists where this differs from Kafka.
 """
 
 from __future__ import annotations
@@ -43,7 +43,11 @@ from pykraft.protocol.uuids import ZERO_UUID, Uuid
 LEADER_AND_ISR_VERSION = 7
 UPDATE_METADATA_VERSION = 8
 STOP_REPLICA_VERSION = 4
-"""The versions with isKRaftController; a migration needs metadata.version 3.4-IV0, where they are the newest."""
+"""The StopReplica version sent to brokers.
+
+Like those of the other two requests, it has isKRaftController, and is the newest at metadata.version 3.4-IV0, which a
+migration requires.
+"""
 
 LEADER_DURING_DELETE = -2
 EPOCH_DURING_DELETE = -2
@@ -95,7 +99,9 @@ class Propagator:
     differences: DifferencePolicy = OWN_WAY
 
     def full(self, image: Image, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
-        """All metadata for the given brokers: UpdateMetadata of all partitions, then LeaderAndIsr of their own."""
+        """Build a full update for each broker: UpdateMetadata of all partitions, then LeaderAndIsr
+        of those it hosts.
+        """
         batch = _Batch(self, image, zk_controller_epoch)
         hosted: _Hosted = {broker_id: {} for broker_id in broker_ids}
         states = batch.all_metadata()
@@ -114,7 +120,7 @@ class Propagator:
     def delta(
         self, image: Image, delta: MetadataDelta, broker_ids: Iterable[int], zk_controller_epoch: int
     ) -> ControlRequests:
-        """A change for the given brokers; no requests when it changes neither topics nor brokers.
+        """Build the requests that send a delta to the given brokers. There are none unless topics or brokers changed.
 
         `image` must be the result of this very change. A later one can lack a topic whose replica the change has moved.
         """
@@ -171,7 +177,9 @@ class Propagator:
         return before.requests, after.requests
 
     def refresh(self, image: ImageExcerpt, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
-        """An UpdateMetadata with the partitions of an excerpt, whose offline replicas have changed."""
+        """Build an UpdateMetadata for each broker with the partitions in `image`, whose offline
+        replicas have changed.
+        """
         batch = _Batch(self, image, zk_controller_epoch)
         states = batch.all_metadata()
         for broker_id in broker_ids:
@@ -186,7 +194,7 @@ class Propagator:
         return {each for each in were_offline if each in image.brokers and not image.brokers[each].fenced}
 
     def needs_all_topics(self, image: Image, delta: MetadataDelta) -> bool:
-        """Whether the requests for a change also have partitions that it leaves as they are."""
+        """Return whether the broker requests for a delta must also include unchanged partitions."""
         changes_a_target = any(gets_requests(image.brokers.get(broker_id)) for broker_id in delta.brokers)
         return changes_a_target and self.differences.as_kafka(Difference.STRAY_REPLICA)
 
@@ -206,7 +214,7 @@ def is_deletion(topic: UpdateMetadataTopicState) -> bool:
 
 
 def repeatable(request: ControlRequest) -> ControlRequest:
-    """Return the form of a request for a broker that may have applied it before."""
+    """Return a variant of the request that is safe to resend to a broker that may have applied it already."""
     if not isinstance(request, UpdateMetadataRequestData) or not any(map(is_deletion, request.topic_states)):
         return request
     states = [_for_any_cache(topic) if is_deletion(topic) else topic for topic in request.topic_states]
@@ -282,7 +290,9 @@ class _Batch:
                 self.add(broker_id, self.stop_replica(broker_id, stops[broker_id]))
 
     def add_changed(self, hosted: _Hosted, stops: _Stops, delta: MetadataDelta) -> dict[bytes, list[int]]:
-        """Note the changed partitions for their replicas and former replicas, and return their numbers by topic id."""
+        """Add a delta's partitions to the LeaderAndIsr and StopReplica contents, and return their
+        numbers by topic id.
+        """
         changed = {}
         for topic_id, change in delta.topics.items():
             if change.removed is not None:
@@ -296,7 +306,7 @@ class _Batch:
         return changed
 
     def add_unchanged(self, hosted: _Hosted, changed: dict[bytes, list[int]]) -> None:
-        """Note the other partitions of these brokers too, and add them to `changed`."""
+        """Add the unchanged partitions of the brokers in `hosted` to their LeaderAndIsr contents, and to `changed`."""
         for topic in self._image.topics_by_id.values():
             for number in sorted(topic.partitions.keys() - changed.get(topic.id, ())):
                 if not hosted.keys().isdisjoint((state := topic.partitions[number]).replicas):

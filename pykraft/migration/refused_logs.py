@@ -23,7 +23,7 @@ from pykraft.migration.states import ZkMigrationLeadershipState
 PATH: Final = "/pykraft-refused-logs"
 FORMAT_VERSION: Final = 1
 LOGS_MAX: Final = 100
-"""A further refusal replaces the oldest one."""
+"""The maximum number of metadata logs listed in `/pykraft-refused-logs`. A further one replaces the oldest."""
 
 T = TypeVar("T")
 
@@ -42,7 +42,7 @@ def epoch_starts(epochs: Sequence[tuple[int, int]], timestamps_ms: Mapping[int, 
 
 
 class RefusedLogs(msgspec.Struct, frozen=True):
-    """The content of the znode. `logs` has a record of each refused log.
+    """The content of `/pykraft-refused-logs`. `logs` identifies each outdated metadata log by one of its records.
 
     `migration` has the four numbers of `/migration` at the refusal. Other numbers end the refusal: the operator, or a
     controller that does not know this znode, has written them. None means that the leader of a newer log has claimed
@@ -58,7 +58,7 @@ class RefusedLogs(msgspec.Struct, frozen=True):
 
 
 class Unreadable(NamedTuple):
-    """A znode of the guard exists, and its content cannot be read."""
+    """Marks a `/pykraft-refused-logs` or `/pykraft-claiming-log` znode that exists but cannot be decoded."""
 
     reason: str
 
@@ -71,12 +71,12 @@ class _Versioned(msgspec.Struct):
 
 
 def decode(data: bytes | None) -> RefusedLogs | Unreadable:
-    """Return the content of the znode."""
+    """Decode `/pykraft-refused-logs`. Return `Unreadable` for invalid JSON or a newer format."""
     return decode_versioned(data, RefusedLogs, FORMAT_VERSION)
 
 
 def decode_versioned(data: bytes | None, content: type[T], newest_version: int) -> T | Unreadable:
-    """Return the content of a znode of the guard, which has its version in the key `format`."""
+    """Decode a znode's JSON. Return `Unreadable` if it is invalid or its `format` exceeds `newest_version`."""
 
     def decode_known_version(text: bytes) -> T:
         check_format_version(msgspec.json.decode(text, type=_Versioned).format, newest_version, "it")
@@ -89,7 +89,9 @@ def decode_versioned(data: bytes | None, content: type[T], newest_version: int) 
 
 
 def is_refused(log: Sequence[EpochStart], stored: RefusedLogs, migration: ZkMigrationLeadershipState) -> bool:
-    """Return whether a stored refusal binds a leader's log, given the present content of `/migration`."""
+    """Return whether `/pykraft-refused-logs` (`stored`) still bars this metadata log, given the
+    current `/migration`.
+    """
     is_unchanged = stored.migration == _numbers(migration)
     return any(
         record in log or (is_unchanged and _begins_after(log, record)) for record in _in_force(stored, migration)
@@ -97,12 +99,12 @@ def is_refused(log: Sequence[EpochStart], stored: RefusedLogs, migration: ZkMigr
 
 
 def with_refusal(record: EpochStart, stored: Stored, migration: ZkMigrationLeadershipState) -> RefusedLogs:
-    """Return the content of the znode that also refuses the log with this record."""
+    """Return the content of `/pykraft-refused-logs` after adding the log that `record` identifies."""
     return RefusedLogs((*_in_force(stored, migration), record)[-LOGS_MAX:], _numbers(migration))
 
 
 def after_claim(log: Sequence[EpochStart], stored: Stored, migration: ZkMigrationLeadershipState) -> RefusedLogs | None:
-    """Return the content of the znode once the leader of this log has claimed ZooKeeper, or None to delete it.
+    """Return the content of `/pykraft-refused-logs` after this log's leader claims ZooKeeper, or None to delete it.
 
     `migration` is the content of `/migration` before the claim.
     """

@@ -26,7 +26,10 @@ _VALUE_CHARACTERS_MAX: Final = 100
 
 
 def rollback_losses(image: MetadataImage, interfaces: Collection[str]) -> list[ZkOperation]:
-    """Return a finding without writes for each such value or entity. `interfaces` are those of this host."""
+    """List the configs, quotas and ACLs in the image that ZooKeeper-mode brokers could not use after a rollback.
+
+    Each is a ZkOperation without writes. `interfaces` are this host's network interfaces.
+    """
     return [*_unreadable_configs(image), *_unknown_interfaces(image, interfaces), *_acls_without_znode(image)]
 
 
@@ -63,7 +66,10 @@ def _unreadable_topic_keys(configs: Mapping[str, str], brokers: Collection[int])
 
 
 def _is_replica_list(text: str, brokers: Collection[int]) -> bool:
-    """Return whether the brokers read throttled replicas. Each reads all broker ids, and only its own partitions."""
+    """Return whether all brokers can parse a throttled-replicas list.
+
+    Each broker parses every broker id, but only its own partition numbers.
+    """
     if trim(text) in ("", "*"):
         return True
     try:

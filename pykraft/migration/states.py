@@ -52,7 +52,7 @@ class Trigger(Enum):
     RECONCILED = "ZooKeeper equals the log"
     BROKERS_INFORMED = "the brokers were sent everything"
     TERM_ENDED = "this node's term is over"
-    """Another leader or epoch, another controller took over in ZooKeeper, or the log rules a migration out."""
+    """The KRaft leader or epoch changed, another controller took over ZooKeeper, or the log cannot be migrated."""
 
 
 _S, _T = MigrationDriverState, Trigger
@@ -94,11 +94,11 @@ TRANSITIONS: Final[dict[MigrationDriverState, dict[Trigger, MigrationDriverState
         _T.TERM_ENDED: _S.INACTIVE,
     },
 }
-"""All moves of the driver: where each trigger leads from each state."""
+"""The migration driver's transition table: the next state for each state and trigger."""
 
 
 class IllegalTransitionError(Exception):
-    """A move that the table does not have; the driver stays where it was."""
+    """The migration driver has no transition for this state and trigger. Its state is unchanged."""
 
     def __init__(self, current: MigrationDriverState, trigger: Trigger) -> None:
         super().__init__(f"Invalid transition in migration driver from {current.name} on {trigger.name}")
@@ -135,7 +135,10 @@ class ZkMigrationLeadershipState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_loss_accepted(self) -> bool:
-        """Whether the operator lets an older log overwrite ZooKeeper. No record has epoch 0."""
+        """Whether the operator has set `kraft_metadata_epoch` to 0 to let an older log overwrite ZooKeeper.
+
+        No real record has epoch 0.
+        """
         return self.kraft_metadata_epoch == 0
 
     @property
@@ -143,7 +146,7 @@ class ZkMigrationLeadershipState(msgspec.Struct, frozen=True, kw_only=True):
         return self.initial_migration_complete and not self.is_loss_accepted
 
     def with_leader(self, node_id: int, epoch: int) -> ZkMigrationLeadershipState:
-        """The same migration under another KRaft controller, which has claimed nothing yet."""
+        """Return a copy with a new KRaft leader, whose ZooKeeper controller epoch is not known yet."""
         return msgspec.structs.replace(
             self,
             kraft_controller_id=node_id,

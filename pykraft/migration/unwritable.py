@@ -1,4 +1,4 @@
-"""Finds the znode behind a record of the copy that cannot be encoded: a number or a text does not fit its field."""
+"""Finds the source znode of a migrated record that cannot be encoded because a value does not fit its field."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _KEY_CHARS_MAX: Final = 100
 
 
 def unwritable(batch: Iterable[ApiMessageAndVersion], error: EncodeError) -> ZnodeError | EncodeError:
-    """The error to raise for a batch of whole entities that failed with `error`: it names the first znode at fault."""
+    """Return a ZnodeError that names the source znode of the batch's first unencodable record, or else `error`.
+
+    The batch must contain whole entities, such as a topic with its partitions.
+    """
     topics: dict[Uuid, str] = {}
     for message, version in batch:
         if isinstance(message, TopicRecord):
@@ -43,7 +46,7 @@ def unwritable(batch: Iterable[ApiMessageAndVersion], error: EncodeError) -> Zno
 
 
 def require_encodable(records: Sequence[ApiMessageAndVersion]) -> None:
-    """Encode the records of whole entities and discard the bytes. Raises ZnodeError for a record that does not fit."""
+    """Check that migrated records can be encoded. Raises ZnodeError with the source znode of one that cannot."""
     try:
         for message, version in records:
             message.encode(version)
@@ -61,7 +64,7 @@ def _too_large(path: str, message: Message, error: EncodeError) -> ZnodeError:
 
 
 def znode_of(message: Message, topics: dict[Uuid, str]) -> str | None:
-    """The path of the znode that a record of the copy was built from; `topics` are the names of its topics by id."""
+    """Return the path of the znode that a migrated record came from. `topics` maps topic ids to names."""
     match message:
         case TopicRecord():
             return paths.topic(message.name)

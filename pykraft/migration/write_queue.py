@@ -14,7 +14,7 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.states import ZkMigrationLeadershipState
 
 QUEUED_WRITES_MAX: Final = 10_000
-"""Changes that wait to be written; with more than that, everything is compared instead."""
+"""The maximum number of changes queued for ZooKeeper. Beyond it, a full reconciliation runs instead."""
 
 
 @dataclass(slots=True)
@@ -59,7 +59,10 @@ class WriteQueue:
         return ReleaseRpcs(self._writes.popleft().is_lost)
 
     def on_rejected(self) -> ReleaseRpcs | None:
-        """Give up the oldest change. Return None while its offset is still to be stored, which is tried once."""
+        """Drop the oldest change after ZooKeeper rejected it, and return the effect that drops its broker requests.
+
+        If it still has operations, return None instead: one more attempt stores only its offset in `/migration`.
+        """
         write = self._writes[0]
         write.is_lost = True
         if not write.operations:

@@ -3,7 +3,7 @@
 Both `reconcile` and `delta` are level-triggered: values come from the current image only; a delta just limits the keys.
 Source: KRaftMigrationZkWriter.java, kafka.zk.migration.* (Kafka 3.9).
 
-`differences` lists where this differs from Kafka. Never written: registrations, features, client metrics and group
+`Difference` lists where this differs from Kafka. Never written: registrations, features, client metrics and group
 configs, and what ZooKeeper cannot hold (ACLs or quotas of names such as `a/b`, which no znode can have).
 
 The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
@@ -57,7 +57,10 @@ from pykraft.zookeeper.znodes import PartitionState, ProducerIdBlock, TopicAssig
 DUAL_WRITE_PRODUCER_BROKER: Final = -1
 """The owner of a producer id block that a KRaft controller writes."""
 STATE_WRITES_MAX: Final = 1_000
-"""How often the state of one partition is written in a row; the next reconcile goes on from there."""
+"""The maximum number of consecutive writes that raise a state znode's version towards the partition epoch.
+
+The next reconciliation continues from there.
+"""
 
 # Calling an enum takes several times as long as building the entry.
 _operation: Final = cache(acl_znodes.Operation)
@@ -74,12 +77,18 @@ class ZkPlanner:
     """Whether a reconcile ran while the delta was collected. It may have written any value that a key had meanwhile, so
     a key that has its old value again is written, too."""
     with_versions: bool = True
-    """Whether a reconcile writes a state whose content is right and whose version is too low."""
+    """Whether a reconciliation rewrites a correct partition state whose znode version is below the partition epoch."""
     differences: DifferencePolicy = OWN_WAY
     tidies: bool = True
-    """False for a mere comparison, which omits what changes nothing for a starting broker, such as empty znodes."""
+    """Whether to also plan cleanups that do not affect a starting broker, such as deleting empty znodes.
+
+    It is false when the plan is only used as a diff.
+    """
     spellings: Spellings = field(default_factory=dict)
-    """The other spellings that the last reconcile has found. A delta is written to them too."""
+    """The user and client znodes with non-standard escaping, as of the last reconciliation.
+
+    They get each change too.
+    """
 
     @property
     def _rewrites(self) -> bool:
@@ -87,10 +96,10 @@ class ZkPlanner:
 
     @property
     def _announces_new_topics(self) -> bool:
-        """Whether a topic is created with its config, and that is announced even if it is empty.
+        """Whether a new topic's config is written with the topic and gets a change notification, even if it is empty.
 
-        After a rejected write, a broker may have created the topic's logs by then: without a config, or with that of a
-        deleted topic of the same name. A mere comparison names the missing config as a difference of its own.
+        After a rejected write, a broker may already have created the topic's logs without a config, or with that of a
+        deleted topic of the same name. A diff instead reports the missing config separately.
         """
         return self.tidies and not self.differences.as_kafka(Difference.ZOOKEEPER_FIRST)
 
@@ -142,7 +151,10 @@ class ZkPlanner:
         return operations
 
     def reconcile_others(self, image: MetadataImage, contents: ZkContents) -> list[ZkOperation]:
-        """Everything but topics. Raises ReproducedError."""
+        """Plan the writes that sync broker configs, quotas, credentials, producer ids, ACLs and tokens to the image.
+
+        Raises ReproducedError.
+        """
         for resource in image.configs:
             if resource.type not in (ResourceType.TOPIC, ResourceType.BROKER):
                 self.differences.fail_as_kafka(Difference.CLIENT_METRICS, f"the subscription {resource.name}")
@@ -158,7 +170,7 @@ class ZkPlanner:
         ]
 
     def delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
-        """Writes the current state of every key that `delta` changed."""
+        """Plan the ZooKeeper writes that store the current value of everything that `delta` changed."""
         entities = EntityPlanner(image, self.differences)
         return [
             *self._topics_delta(image, delta),
@@ -250,7 +262,11 @@ class ZkPlanner:
         return ZkOperation(Type.DELETE_TOPIC, name, tuple(ops))
 
     def _create_topic(self, image: MetadataImage, topic: TopicImage, *, replaces: bool) -> ZkOperation:
-        """The announced config comes first, so that a topic whose creation is interrupted never lacks it."""
+        """Plan the creation of a topic's znodes.
+
+        Without `like_kafka`, the config and its notification come first, so that an interrupted creation never leaves a
+        topic without its config.
+        """
         assignment, config_path = (
             Create(paths.topic(topic.name), _encode_assignment(topic)),
             paths.topic_config(topic.name),
@@ -282,7 +298,7 @@ class ZkPlanner:
         return ZkOperation(Type.UPDATE_PARTITION, topic.name, ops)
 
     def _update_partitions(self, topic: TopicImage, writes: Mapping[int, int]) -> list[ZkOperation]:
-        """`writes` says how often the state of each partition is written."""
+        """Plan the writes of partition state znodes. `writes` has the number of writes for each partition."""
         ops = tuple(op for number in sorted(writes) for op in self._write_state(topic, number, writes[number]))
         return [ZkOperation(Type.UPDATE_PARTITION, topic.name, ops)] if ops else []
 
