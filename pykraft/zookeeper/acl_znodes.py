@@ -16,21 +16,24 @@ from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.znodes import ZnodeError, decode_json, decode_text, encode_json
 
 NAMES_CACHED_MAX: Final = 100
-"""Each ACL has two names to read, and a cluster has few different ones."""
+"""The size of the cache of parsed enum names. Every ACL has two such names, and few distinct ones occur."""
 
 
 class _NamedCode(enum.IntEnum):
-    """A Kafka code. Notifications spell it `TRANSACTIONAL_ID`, and all other znodes `TransactionalId`."""
+    """The base of the ACL enums.
+
+    Notifications spell a member `TRANSACTIONAL_ID`, and other znodes `TransactionalId`.
+    """
 
     @property
     def znode_name(self) -> str:
-        """Pascal case, as in paths and in the JSON of entries."""
+        """The member's name in PascalCase, as used in znode paths and in the JSON of ACLs."""
         return self.name.title().replace("_", "")
 
     @classmethod
     @lru_cache(maxsize=NAMES_CACHED_MAX)
     def from_name(cls, name: str) -> Self:
-        """Read `znode_name` in any case, as SecurityUtils does. Raises ValueError for an unknown name."""
+        """Parse a name such as `TransactionalId`, ignoring case as SecurityUtils does. Raises ValueError if unknown."""
         for member in cls:
             if name.upper() == member.name.replace("_", ""):
                 return member
@@ -113,7 +116,7 @@ _ACL_REMEDY: Final = "correct it with kafka-acls on a ZooKeeper-mode broker, or 
 
 
 def decode_acl_entries(path: str, data: bytes | None) -> list[AclEntry]:
-    """Rules of the resource whose znode is at `path`; a znode without data has none."""
+    """Decode the ACL entries in a resource's znode. A znode without data has none. Raises ZnodeError."""
     if not data:
         return []
     value = decode_json(_entries, path, data, _ACL_REMEDY)
@@ -170,7 +173,7 @@ _CHANGE_REMEDY: Final = "delete it; it only tells brokers to read the rules of a
 
 
 def decode_acl_change(path: str, data: bytes | None) -> AclResource:
-    """Resource that the change notification at `path` (of either store) is about."""
+    """Decode a literal or prefixed ACL change notification, and return its resource. Raises ZnodeError."""
     try:
         if path.startswith(paths.ACL_CHANGE_PREFIX_EXTENDED):
             value = decode_json(_acl_change, path, data, _CHANGE_REMEDY)
@@ -187,7 +190,7 @@ def decode_acl_change(path: str, data: bytes | None) -> AclResource:
 
 
 def encode_acl_change(resource: AclResource) -> bytes:
-    """Text `TOPIC:name` for the literal store, JSON for the other."""
+    """Encode an ACL change notification: `TOPIC:name` for a literal pattern, and JSON for a prefixed one."""
     if resource.pattern_type is PatternType.LITERAL:
         return f"{resource.resource_type.name}:{resource.name}".encode()
     return encode_json(

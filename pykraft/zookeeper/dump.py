@@ -37,10 +37,10 @@ FORMAT: Final = 1
 """The format version of raw and of typed dumps."""
 
 OPS_PER_MULTI_MAX: Final = 500
-"""Operations that loading puts in one transaction."""
+"""The maximum number of operations in one transaction when a dump is loaded into ZooKeeper."""
 
 MULTIS_PER_BATCH_MAX: Final = 64
-"""Transactions that loading builds before it sends them."""
+"""The number of transactions that are built and then pipelined together when a dump is loaded."""
 
 SYSTEM_ROOT: Final = "/zookeeper"
 """ZooKeeper's own znodes, never dumped or loaded."""

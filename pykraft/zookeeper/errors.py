@@ -1,4 +1,4 @@
-"""ZooKeeper's result codes, and the errors of the port."""
+"""ZooKeeper's result codes, and the exceptions of pykraft's ZooKeeper clients."""
 
 import enum
 

@@ -1,4 +1,4 @@
-"""A ZooKeeper port whose every request passes the gate."""
+"""A ZooKeeper client wrapper that lets tests intercept every request through a `Gate`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class ZooKeeperTransaction:
 class BrokenConnectionError(PykraftError):
     """Raised by an interceptor instead of a response: the connection breaks, and with `expires` the session ends, too.
 
-    Who asked gets the error that the port raises then.
+    The sender of the request gets ConnectionLossError or SessionExpiredError.
     """
 
     def __init__(self, *, expires: bool = False) -> None:
@@ -55,7 +55,7 @@ class BrokenConnectionError(PykraftError):
 
 
 class BreakablePort(ZooKeeperPort, Protocol):
-    """A port whose connection can be broken."""
+    """A ZooKeeper client whose connection a test can break."""
 
     async def break_connection(self, *, expires: bool) -> None:
         """Break the connection, as a network would, or end the session, as the server would.
@@ -65,7 +65,7 @@ class BreakablePort(ZooKeeperPort, Protocol):
 
 
 class GatedPort:
-    """A ZooKeeper port whose requests pass a gate."""
+    """Wraps a ZooKeeper client so that each request passes through the interceptors of a `Gate`."""
 
     def __init__(self, port: BreakablePort, gate: Gate) -> None:
         self._port = port
@@ -89,7 +89,10 @@ class GatedPort:
         return await self._pass(ZooKeeperTransaction(ops), self._multi)
 
     async def multi_pipelined(self, multis: Sequence[Sequence[Op]]) -> list[list[OpResult] | ZooKeeperError]:
-        """With an interceptor, the transactions are sent one after the other, so that each can be intercepted."""
+        """Run the transactions in order.
+
+        While an interceptor is installed they are not pipelined, so it sees each one.
+        """
         if not self._gate.interceptors:
             return await self._port.multi_pipelined(multis)
         results: list[list[OpResult] | ZooKeeperError] = []

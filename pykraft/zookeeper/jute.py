@@ -1,4 +1,4 @@
-"""Bytes of the requests we build ourselves: ZooKeeper's multi and multiRead, and single reads.
+"""Encodes and decodes ZooKeeper's multi, multiRead and single reads in its Jute wire format.
 
 kazoo has no multiRead and loses result codes of a multi; these are plain functions from values to bytes and
 back, without IO. Integers are big endian, strings and buffers carry a 4-byte length (-1 for none).
@@ -75,18 +75,18 @@ class Chroot:
         self.root = root
 
     def full(self, path: str) -> str:
-        """Path on the server."""
+        """Prefix a path with the chroot."""
         if not self.root:
             return path
         return self.root if path == "/" else self.root + path
 
     def relative(self, path: str) -> str:
-        """Path as our callers know it."""
+        """Strip the chroot from a path that the server returned."""
         return path[len(self.root) :] or "/"
 
 
 def encode_multi(ops: Sequence[Op], chroot: Chroot, acls_of: Callable[[str], ZkAcls]) -> bytes:
-    """Body of a multi. `acls_of` gives the access list of a Create that has none, from our callers' path."""
+    """Encode the body of a multi request. `acls_of` maps a chroot-relative path to the default ACL for a Create."""
     parts: list[bytes] = []
     for op in ops:
         path = _string(chroot.full(op.path))
@@ -106,7 +106,7 @@ def encode_multi(ops: Sequence[Op], chroot: Chroot, acls_of: Callable[[str], ZkA
 
 
 def decode_multi(body: bytes, offset: int, chroot: Chroot) -> list[OpResult]:
-    """Results of a multi, one for each operation whether it was applied or not."""
+    """Decode a multi response into one result per operation, whether or not the transaction was applied."""
     results: list[OpResult] = []
     while True:
         kind, end, _ = _header.unpack_from(body, offset)
@@ -128,7 +128,7 @@ def decode_multi(body: bytes, offset: int, chroot: Chroot) -> list[OpResult]:
 
 
 def encode_multi_read(requests: Sequence[ReadRequest], chroot: Chroot) -> bytes:
-    """Body of a multiRead."""
+    """Encode the body of a multiRead request."""
     get_data, get_children = _op_headers[GET_DATA], _op_headers[GET_CHILDREN]
     pack, root = _int.pack, chroot.root
     parts: list[bytes] = []
@@ -167,12 +167,12 @@ def decode_multi_read(body: bytes, offset: int, count: int) -> list[ReadResult]:
 
 
 def encode_read(path: str, chroot: Chroot) -> bytes:
-    """Body of a single getData or getChildren."""
+    """Encode the body of a getData or getChildren request."""
     return _string(chroot.full(path)) + _NO_WATCH
 
 
 def decode_data(body: bytes, offset: int) -> DataResult:
-    """Result of a single getData."""
+    """Decode a getData response."""
     (size,) = _int.unpack_from(body, offset)
     offset += _int.size
     data = body[offset : offset + size] if size >= 0 else None
@@ -180,18 +180,18 @@ def decode_data(body: bytes, offset: int) -> DataResult:
 
 
 def decode_children(body: bytes, offset: int) -> ChildrenResult:
-    """Result of a single getChildren."""
+    """Decode a getChildren response."""
     (count,) = _int.unpack_from(body, offset)
     return ChildrenResult(_read_strings(body, offset + _int.size, count)[0])
 
 
 def encode_get_acl(path: str, chroot: Chroot) -> bytes:
-    """Body of a getACL."""
+    """Encode the body of a getACL request."""
     return _string(chroot.full(path))
 
 
 def decode_acls(body: bytes, offset: int) -> ZkAcls:
-    """Result of a getACL, without its stat."""
+    """Decode the ACL entries of a getACL response, ignoring its stat."""
     (count,) = _int.unpack_from(body, offset)
     offset += _int.size
     acls: list[ZkAcl] = []

@@ -16,10 +16,10 @@ REMINDER_S: Final = 60.0
 
 
 class OutageLog(logging.Logger):
-    """The logger of the kazoo clients of one port, which writes to `log`. Called in kazoo's connection thread.
+    """A logger for kazoo that condenses failed connection attempts into occasional warnings on `log`.
 
-    kazoo tells the error of a failed attempt only to its logger, as an argument of a warning. Its other lines
-    are dropped: they come several times a second, and deny the TLS that pykraft adds.
+    kazoo reports why an attempt failed only as an argument of a warning. Its other warnings are dropped: they come
+    several times a second, and do not know of the TLS that pykraft adds. It is called in kazoo's connection thread.
     """
 
     def __init__(self, log: logging.Logger, hosts: str) -> None:
@@ -31,12 +31,12 @@ class OutageLog(logging.Logger):
         self.reason = ""
         """Why the last attempt failed; empty while connected."""
         self.server = hosts
-        """The HOST:PORT of the server that last accepted a session, and all servers until one has."""
+        """The HOST:PORT of the server that last accepted a session. Before the first session, the whole server list."""
         self.tls_failure = ""
         """Why the last TLS handshake of this outage failed. Another server that is down does not hide it."""
 
     def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - logging's name
-        """The reason is needed even if the program has disabled logging."""
+        """Enable warnings even if the program has disabled logging, because they say why a connection failed."""
         return level >= logging.WARNING
 
     def handle(self, record: logging.LogRecord) -> None:
@@ -47,7 +47,7 @@ class OutageLog(logging.Logger):
             self._failed(errors[0])
 
     def watch(self, connection: Any) -> None:
-        """End the outage whenever a kazoo connection has been opened and authenticated."""
+        """Patch a kazoo connection so that each successful connect records the server and clears the outage state."""
         connect = connection._connect
 
         def connecting(*arguments: Any) -> Any:

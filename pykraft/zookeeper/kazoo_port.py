@@ -1,4 +1,4 @@
-"""The port to a real ZooKeeper, over kazoo's connection.
+"""The `ZooKeeperPort` client for a real ZooKeeper, built on kazoo's connection.
 
 kazoo runs the connection in a thread of its own: it connects, pings, reconnects, renews an expired session.
 Requests are encoded and decoded here (`pykraft.zookeeper.jute`), put in kazoo's queue, and their answers passed
@@ -64,10 +64,13 @@ SINGLE_READS_PER_BATCH_MAX: Final = 100
 """Reads sent together where there is no multiRead."""
 
 SINGLE_READ_BATCHES_MAX: Final = 2
-"""Such batches in flight. To wake kazoo, each request writes a byte to a socket, which blocks after a few hundred."""
+"""The maximum number of batches of single reads in flight.
+
+Each request wakes kazoo by writing a byte to a socket, which blocks after a few hundred.
+"""
 
 REQUEST_OVERHEAD_BYTES: Final = 64
-"""Room for the header of a request and the end of its list."""
+"""The bytes reserved in a ZooKeeper request for its header and the end marker of its operations."""
 
 RECONNECT_BACKOFF_MAX_S: Final = 1.0
 """Longest pause between two attempts to reach an unavailable ZooKeeper."""
@@ -76,7 +79,7 @@ CONNECT_ATTEMPTS_MIN: Final = 3
 """Attempts to connect that fit into one session timeout when servers do not answer."""
 
 SLOW_CONNECTION_S: Final = 2.0
-"""After this time `on_slow` is called."""
+"""The seconds without a connection after which `open_zookeeper` calls its `on_slow` callback."""
 
 RESTART_INTERVAL_S: Final = 1.0
 """Delay before a client that ended, or whose credentials were refused, is replaced; the same as Kafka's."""
@@ -110,11 +113,10 @@ class ZooKeeperConfig(msgspec.Struct, frozen=True, kw_only=True):
 async def open_zookeeper(
     config: ZooKeeperConfig, on_slow: Callable[[], None] | None = None
 ) -> "AsyncIterator[KazooPort]":
-    """A connected client; its session ends with the block. `on_slow` is called when it takes SLOW_CONNECTION_S to
-    connect.
+    """Connect to ZooKeeper and yield the client, whose session ends with the block.
 
-    Raises ConnectTimeoutError when there is no connection within `connection_timeout_ms`, AuthError when
-    ZooKeeper refuses the credentials, ZooKeeperSettingError for a malformed connect string.
+    `on_slow` is called if connecting takes SLOW_CONNECTION_S. Raises ConnectTimeoutError after `connection_timeout_ms`,
+    AuthError if ZooKeeper rejects the credentials, and ZooKeeperSettingError for a malformed connect string.
     """
     port = KazooPort(config)
     failure: Exception | None = None
@@ -229,7 +231,7 @@ class KazooPort:
             return other._granted_ms
 
     def _note_granted_timeout(self, connection: Any) -> None:
-        """kazoo does not keep the timeout in the response to its ConnectRequest."""
+        """Patch a kazoo connection to record the negotiated session timeout, which kazoo itself does not keep."""
         invoke = connection._invoke
 
         def noting(*arguments: Any, **options: Any) -> Any:
@@ -327,7 +329,7 @@ class KazooPort:
                     chunks += (chunk[half:], chunk[:half])
 
     async def _read_in_batches(self, reads: Sequence[Request[_T]]) -> list[_T | ReadError]:
-        """Single reads, pipelined."""
+        """Send individual read requests in pipelined batches, and return their results in order."""
         results: list[_T | ReadError] = []
         sent: deque[ReadBatch[_T]] = deque()
         for begin in range(0, len(reads), SINGLE_READS_PER_BATCH_MAX):
@@ -379,7 +381,7 @@ class KazooPort:
         return request
 
     def _delivered(self, request: Request[Any], value: Any, error: Exception | None) -> None:
-        """Called in one of kazoo's threads: pass the answer to trio's thread."""
+        """Pass a response or error from one of kazoo's threads to trio's thread."""
         with suppress(trio.RunFinishedError):
             self._token.run_sync_soon(self._settle, request, value, error)
 
@@ -406,7 +408,10 @@ class KazooPort:
             self._settle(request, None, error)
 
     def _on_login_failure(self, reason: str) -> None:
-        """Called in kazoo's connection thread, before the requests in flight fail without a reason."""
+        """Pass the reason for an authentication failure from kazoo's thread to trio's.
+
+        This happens before the requests in flight fail, whose errors lack the reason.
+        """
         with suppress(trio.RunFinishedError):
             self._token.run_sync_soon(self._login_failed, reason)
 
@@ -417,7 +422,10 @@ class KazooPort:
         self._first_connect.cancel()
 
     def _on_kazoo_state(self, client: Any, state: str) -> None:
-        """Called in kazoo's connection thread, the only one that takes requests from its queue."""
+        """Handle a change of kazoo's connection state, and fail the unsent requests after a disconnect.
+
+        This runs in kazoo's connection thread, which is the only consumer of its request queue.
+        """
         with self._lock:
             if client is not self._client:
                 return
@@ -435,7 +443,10 @@ class KazooPort:
             self._token.run_sync_soon(self._update_session, _session_state(state, client.client_state))
 
     def _update_session(self, state: SessionState) -> None:
-        """As in Kafka, rejected credentials fail the first connection, whether or not a request was in flight."""
+        """Publish a new session state.
+
+        As in Kafka, rejected credentials abort the first connection attempt, even if no request was in flight.
+        """
         if state is SessionState.EXPIRED and self.session.status.state is SessionState.SUSPENDED:
             log.warning("The session with ZooKeeper at %s has expired", self._hosts)
         self.session.update(state)
@@ -481,7 +492,9 @@ def _new_client(hosts: str, config: ZooKeeperConfig, outage: OutageLog, on_login
 
 
 def _report_refused_logins(connection: Any) -> None:
-    """A server that insists on logins refuses a wrong one with a code that kazoo takes for a bug of its own."""
+    """Patch a kazoo connection to raise AuthFailedError when a server that requires SASL rejects the login. kazoo would
+    treat that error code as an internal error.
+    """
     log_in = connection._authenticate_with_sasl
 
     def authenticate(host: str, timeout_s: float) -> None:
@@ -494,7 +507,7 @@ def _report_refused_logins(connection: Any) -> None:
 
 
 def _handler(context: ssl.SSLContext | None, servers: int) -> Any:
-    """kazoo's handler, with connections inside of TLS if there is a context: kazoo's own TLS takes only PEM files.
+    """Create a kazoo handler that uses TLS if `context` is given. kazoo's own TLS accepts only PEM files.
 
     kazoo would wait the whole session timeout for a host that is switched off. As in ZooKeeper's ClientCnxn, each of
     the `servers` gets its share of that time.

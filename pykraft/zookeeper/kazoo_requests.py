@@ -120,7 +120,7 @@ def single_read(read: ReadRequest, chroot: jute.Chroot) -> Request[Any]:
 
 
 def translated(error: Exception, request: Request[Any]) -> ZooKeeperError:
-    """The port's error for one of kazoo's, which have ZooKeeper's code in `code`."""
+    """Convert a kazoo exception to the matching ZooKeeperError, by its ZooKeeper result code."""
     if isinstance(error, ZooKeeperError):
         return error
     code = getattr(error, "code", None)

@@ -1,4 +1,4 @@
-"""Common operations on a ZooKeeper port, built from its basic calls."""
+"""Helpers that read, write and create znodes through a `ZooKeeperPort` client."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -21,7 +21,7 @@ from pykraft.zookeeper.port import (
 )
 
 MAKE_PATH_ATTEMPTS_MAX: Final = 5
-"""Attempts to create paths that may fail, while other clients delete what has been created."""
+"""How often `ensure_paths` may fail without progress, for example because other clients delete the same znodes."""
 
 
 async def get_data_many(port: ZooKeeperPort, wanted: Sequence[str]) -> list[DataResult | ReadError]:
@@ -43,7 +43,7 @@ async def get_data(port: ZooKeeperPort, path: str) -> DataResult | None:
 
 
 def data_or_none(result: DataResult | ReadError, path: str) -> DataResult | None:
-    """One result of `get_data_many` as `get_data` returns it. Raises RequestFailedError."""
+    """Return a read's data, or None if the znode does not exist. Raises RequestFailedError for other errors."""
     if isinstance(result, DataResult):
         return result
     if result.code is ZkCode.NO_NODE:

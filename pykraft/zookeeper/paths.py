@@ -128,7 +128,7 @@ def topic_of(path: str) -> str | None:
 
 
 def broker_config(broker: int | None) -> str:
-    """Dynamic config of one broker; with None the default for all of them."""
+    """Return the path of a broker's dynamic config, or of the cluster-wide default for None."""
     return f"{CONFIG_BROKERS}/{DEFAULT_ENTITY if broker is None else broker}"
 
 
@@ -144,27 +144,27 @@ def entity_name(element: str) -> str | None:
 
 
 def user_config(user: str | None) -> str:
-    """Quotas and SCRAM credentials of a user; None is the default user."""
+    """Return the path of a user's quotas and SCRAM credentials. None means the default user."""
     return f"{CONFIG_USERS}/{_entity(user)}"
 
 
 def user_clients(user: str | None) -> str:
-    """Parent of the quotas of a user's clients."""
+    """Return the parent path of a user's per-client-id quotas."""
     return f"{user_config(user)}/clients"
 
 
 def user_client_config(user: str | None, client: str | None) -> str:
-    """Quotas of a client id of a user; None is the default of either."""
+    """Return the path of the quotas for a user and client id. None means the default user or client id."""
     return f"{user_clients(user)}/{_entity(client)}"
 
 
 def client_config(client: str | None) -> str:
-    """Quotas of a client id; None is the default client."""
+    """Return the path of a client id's quotas. None means the default client id."""
     return f"{CONFIG_CLIENTS}/{_entity(client)}"
 
 
 def ip_config(ip: str | None) -> str:
-    """Connection quota of an address; None is the default. Addresses are not escaped."""
+    """Return the path of an IP address's connection quota, unescaped. None means the default."""
     return f"{CONFIG_IPS}/{DEFAULT_ENTITY if ip is None else ip}"
 
 
@@ -174,24 +174,24 @@ def config_entity_path(path: str) -> str:
 
 
 class PatternType(enum.IntEnum):
-    """Pattern types that have a store in ZooKeeper; values are Kafka's codes."""
+    """The ACL pattern types that ZooKeeper stores. The values are Kafka's codes."""
 
     LITERAL = 3
     PREFIXED = 4
 
 
 def acl_store(pattern: PatternType) -> str:
-    """Root of the store of a pattern type."""
+    """Return the root path of the ACLs with this pattern type."""
     return ACLS_LITERAL if pattern is PatternType.LITERAL else ACLS_PREFIXED
 
 
 def acl_resource_type(pattern: PatternType, resource_type: str) -> str:
-    """Parent of the resources of one type; `resource_type` in znode spelling (`TransactionalId`)."""
+    """Return the parent path of the ACLs for one resource type, which is spelled like `TransactionalId`."""
     return f"{acl_store(pattern)}/{resource_type}"
 
 
 def acl_resource(pattern: PatternType, resource_type: str, name: str) -> str:
-    """Access entries of one resource. Names are not escaped."""
+    """Return the path of one resource's ACLs. The name is not escaped."""
     return f"{acl_store(pattern)}/{resource_type}/{name}"
 
 

@@ -1,4 +1,4 @@
-"""The narrow, typed port through which everything in pykraft talks to ZooKeeper.
+"""`ZooKeeperPort`, the narrow client interface through which everything in pykraft talks to ZooKeeper.
 
 Three calls carry almost all the traffic: `read_many` (reads, in transactions where the server can),
 `multi` (one write transaction) and `multi_pipelined` (many of them, in order, several in flight).
@@ -148,7 +148,7 @@ def failed_index(results: Sequence[OpResult]) -> int | None:
 
 
 class SessionState(enum.Enum):
-    """States of a port's session."""
+    """The states of a ZooKeeper client's session."""
 
     CONNECTING = "connecting"
     CONNECTED = "connected"
@@ -171,7 +171,7 @@ class SessionStatus(NamedTuple):
 
 
 class Session:
-    """State of a port's session: to be read, awaited, or iterated over. Any thread may update it."""
+    """The state of a ZooKeeper client's session, which tasks can read, await or iterate. Any thread may update it."""
 
     def __init__(self, chroot: str = "") -> None:
         self.chroot = chroot
@@ -180,7 +180,7 @@ class Session:
         self._new_session = True
         self._waiters = trio.lowlevel.ParkingLot()
         self._loop: tuple[int, trio.lowlevel.TrioToken] | None = None
-        """The thread and the loop of the waiters."""
+        """The thread id and trio token of the event loop whose tasks wait for a state change."""
 
     @property
     def status(self) -> SessionStatus:
@@ -191,7 +191,7 @@ class Session:
         return self._status.state is SessionState.CONNECTED
 
     def update(self, state: SessionState) -> None:
-        """For adapters only: set a new state and wake the tasks that wait for one."""
+        """Set a new state and wake the waiting tasks. Only `ZooKeeperPort` implementations call this."""
         _, sessions, connections = self._status
         if state is self._status.state or self._status.state is SessionState.CLOSED:
             return

@@ -8,7 +8,7 @@ from pykraft.zookeeper import acl_znodes, znodes
 
 
 class TypedZnode(NamedTuple):
-    """`kind` names the content as Kafka's classes do; `value` is its typed content, None where there is none."""
+    """A decoded znode: its `kind`, named after Kafka's class, and its typed `value`, or None if it has no content."""
 
     kind: str
     value: object

@@ -94,7 +94,7 @@ class Controller(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_kraft(self) -> bool:
-        """Whether a KRaft controller claimed it."""
+        """Whether a KRaft controller holds `/controller`."""
         return self.kraft_controller_epoch not in (None, -1)
 
 
@@ -120,7 +120,7 @@ def encode_controller(value: Controller) -> bytes:
 
 
 def decode_controller_epoch(data: bytes | None) -> int:
-    """`/controller_epoch`: decimal text, not JSON."""
+    """Decode `/controller_epoch`, which is decimal text and not JSON. Raises ZnodeError."""
     text = decode_text(paths.CONTROLLER_EPOCH, data)
     if not (text.isascii() and text.isdecimal() and len(text) <= _EPOCH_DIGITS_MAX):
         raise ZnodeError(paths.CONTROLLER_EPOCH, f"holds {text[:_SHOWN_BYTES]!r}, not a number", _RESTORE)
@@ -151,7 +151,7 @@ _MIGRATION_REMEDY: Final = (
 
 
 def decode_migration(data: bytes | None) -> Migration:
-    """Raises ZnodeError also for no data (a znode that a tool created) and for a version other than 0."""
+    """Decode `/migration`. Raises ZnodeError for invalid JSON, a version other than 0, or a znode without data."""
     value = decode_json(_migration, paths.MIGRATION, data, _MIGRATION_REMEDY)
     if value.version != 0:
         raise ZnodeError(paths.MIGRATION, f"has version {value.version}, only 0 is known", _MIGRATION_REMEDY)
@@ -236,7 +236,7 @@ class TopicAssignment(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     version: Any = 3
-    """Kafka's reader ignores it."""
+    """The JSON format version. Any value is accepted, because Kafka's reader ignores it."""
     topic_id: str | None = None
     partitions: dict[int, list[int]] = {}
     adding_replicas: dict[int, list[int]] = {}
@@ -251,7 +251,7 @@ def decode_topic_assignment(topic: str, data: bytes | None) -> TopicAssignment:
 
 
 def encode_topic_assignment(value: TopicAssignment) -> bytes:
-    """Empty lists are left out of `adding_replicas` and `removing_replicas`, as Kafka does."""
+    """Encode a topic's znode. As in Kafka, `adding_replicas` and `removing_replicas` omit empty lists."""
     content: dict[str, object] = {"version": value.version}
     if value.version >= 3 and value.topic_id is not None:
         content["topic_id"] = value.topic_id
@@ -326,7 +326,7 @@ _config_change = msgspec.json.Decoder(_ConfigChange)
 
 
 def decode_config_change(path: str, data: bytes | None) -> str:
-    """Entity path (`users/u/clients/c`, names escaped) of the notification at `path`; both JSON versions."""
+    """Decode a config change notification (version 1 or 2) to its escaped entity path, such as `users/u/clients/c`."""
     value = decode_json(_config_change, path, data, "delete it; it only tells brokers to read a config again")
     if value.entity_path is not None:
         return value.entity_path
@@ -374,7 +374,7 @@ def encode_producer_id_block(value: ProducerIdBlock) -> bytes:
 
 
 class ClusterId(msgspec.Struct, frozen=True):
-    """`/cluster/id`; the version is a string here."""
+    """The content of `/cluster/id`. Its `version`, which Kafka writes as a string, is ignored."""
 
     id: str
 

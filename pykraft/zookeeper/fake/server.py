@@ -1,4 +1,4 @@
-"""A ZooKeeper in memory, with the same port as the real one, with fault injection.
+"""An in-memory ZooKeeper with fault injection. Its clients implement `ZooKeeperPort`, as the real client does.
 
 It passes the tests that the adapter to a real ZooKeeper passes: versions, transactions with ZooKeeper's own
 result codes, counters of sequential znodes, ephemeral znodes, access lists, sessions. In addition it has
@@ -139,7 +139,7 @@ class FakeZooKeeper:
         return port
 
     def open(self, port: "FakeZooKeeperPort") -> None:
-        """Open the session of a port, and keep it open."""
+        """Register a client with this server, and open its session if the server is running."""
         self._ports.append(port)
         if self.running:
             self._open_session(port)
@@ -233,7 +233,7 @@ class FakeZooKeeper:
                 port.session.update(SessionState.CONNECTED)
 
     def expire(self, port: "FakeZooKeeperPort") -> None:
-        """End the port's session; the port opens a new one."""
+        """Expire a client's session and delete its ephemeral znodes. It gets a new session if the server is running."""
         self.tree.delete_ephemerals(port.session_id)
         port.session_id = 0
         port.session.update(SessionState.EXPIRED)
@@ -241,12 +241,12 @@ class FakeZooKeeper:
             self._open_session(port)
 
     def lose_connection(self, port: "FakeZooKeeperPort") -> None:
-        """Cut the port's connection; what is in flight is lost, then the port reconnects."""
+        """Drop a client's connection. Its requests in flight are lost, and it reconnects."""
         port.session.update(SessionState.SUSPENDED)
         port.session.update(SessionState.CONNECTED)
 
     def close(self, port: "FakeZooKeeperPort") -> None:
-        """End the port's session for good."""
+        """Close a client's session permanently, and delete its ephemeral znodes."""
         self._ports.remove(port)
         self.tree.delete_ephemerals(port.session_id)
         port.session.update(SessionState.CLOSED)
@@ -262,7 +262,7 @@ class FakeZooKeeper:
 
 
 class FakeZooKeeperPort:
-    """A session on a FakeZooKeeper; a ZooKeeperPort."""
+    """A client session on a FakeZooKeeper, which implements `ZooKeeperPort`."""
 
     def __init__(
         self,
@@ -344,7 +344,7 @@ class FakeZooKeeperPort:
         results: list[list[OpResult] | ZooKeeperError],
         lost: "_Lost",
     ) -> None:
-        """Lose the transactions that were sent after a lost one; like that one, all are applied or none."""
+        """Fail the transactions pipelined behind a lost one. They are applied only if the lost one was."""
         in_flight = multis[len(results) : len(results) + self._in_flight_max - 1]
         for ops in in_flight:
             if lost.applied:
@@ -394,7 +394,7 @@ class FakeZooKeeperPort:
 
 
 class FakeZooKeeperClient(FakeZooKeeperPort):
-    """A port with the other methods of `KazooPort` that a node calls."""
+    """A fake ZooKeeper client that also has the lifecycle methods of `KazooPort`, so that a controller can use it."""
 
     _is_abandoned = False
 
@@ -410,7 +410,7 @@ class FakeZooKeeperClient(FakeZooKeeperPort):
         await self.session.wait_connected()
 
     def abandon(self) -> None:
-        """The server keeps the session."""
+        """Make `run` end without closing the session, as if the process were killed."""
         self._is_abandoned = True
 
 
