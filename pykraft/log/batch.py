@@ -112,14 +112,14 @@ _VARINTS = [_varint(i) for i in range(_TABLE_SIZE)]
 _NO_KEY = b"\x01"
 
 _DELTAS: Final = bytes(range(0, 128, 2)), bytes(range(128, 256, 2))
-"""The first bytes of the varints of 64 offset deltas that follow each other, where it is the only one and where not."""
+"""The first varint byte of each of 64 consecutive offset deltas: without, and with, the continuation bit."""
 RUN_MIN: Final = 8
-"""Fewer records with the same lengths in them are read one by one."""
+"""The minimum number of consecutive records of equal size that are decoded in bulk instead of one by one."""
 
 
 @functools.lru_cache(BATCH_RECORDS_MAX)
 def _record_head(offset_delta: int) -> bytes:
-    """What follows a data record's length: attributes 0, timestampDelta 0, offsetDelta, key length -1."""
+    """Return the bytes after a data record's length: attributes 0, timestampDelta 0, offsetDelta, key length -1."""
     return b"\x00\x00" + _varint(offset_delta) + _NO_KEY
 
 
@@ -142,7 +142,7 @@ def _encode_records(values: Sequence[bytes]) -> bytes:
 _SINGLE_HEADS: Final = {
     len(record): record[: -size - 1] for size in range(1, 128) for record in [_encode_records([bytes(size)])]
 }
-"""The bytes before the value of a batch's only record, by the size of that record."""
+"""Maps the size of a small record that is alone in its batch to the expected bytes before its value."""
 
 
 def _encode_control_records(records: Sequence[tuple[int, bytes]]) -> bytes:
@@ -211,7 +211,7 @@ def encode_batches(
 
 
 def _runs(values: Sequence[bytes]) -> Iterator[tuple[int, int]]:
-    """Ranges of `values` that fit one batch each, assuming the largest frame a record can have."""
+    """Yield (start, stop) ranges of `values` that each fit one batch, assuming the largest overhead per record."""
     frame_bytes_max = 5 + 2 + 5 + 1 + 5 + 1
     start, room = 0, BATCH_BYTES_MAX - HEADER_SIZE
     if 0 < len(values) <= BATCH_RECORDS_MAX and sum(map(len, values)) + len(values) * frame_bytes_max <= room:
@@ -311,7 +311,10 @@ def decode_batch(data: bytes, position: int = 0, *, file_position: int | None = 
 
 
 def decode_body(data: bytes, position: int, header: BatchHeader, at: int) -> Batch:
-    """As `decode_batch`, for a whole batch whose header is checked; errors name the byte position `at`."""
+    """Check the CRC and decode the records of a complete batch whose header is already validated.
+
+    Raises `CorruptBatchError`, which reports `at` as the byte position.
+    """
     start, end = position + HEADER_SIZE, position + header.batch_length + LENGTH_OVERHEAD
     if crc32c(data[position + CRC_START : end]) != header.crc:
         check_crc(data, header, position, file_position=at)
@@ -436,10 +439,11 @@ def _decode_records(data: bytes, position: int, end: int, count: int) -> list[by
 
 
 def _count_alike(data: bytes, start: int, value_at: int, size: int, delta: int, most: int) -> int:
-    """How many of the next `most` records are laid out as the one at `start`, whose offset delta is `delta`; 0 for few.
+    """Count the following records, up to `most`, that have the same byte layout as the record at `start`.
 
-    They have the same bytes in the same places but for the value and the first byte of the offset delta, the others of
-    which change with each 64th record. One place in all records is a column: every `size`th byte of the data.
+    Returns 0 for fewer than RUN_MIN. `delta` is that record's offset delta. Matching records differ only in their value
+    and in the first byte of the offset delta; its other bytes change with every 64th record. A slice with step `size`
+    picks the same byte from all records, so each byte position needs only one comparison.
     """
     first = delta % len(_DELTAS[0])
     stop = start + (min(most, len(_DELTAS[0]) - first - 1) + 1) * size

@@ -45,7 +45,7 @@ def checkpoint_name(snapshot: OffsetAndEpoch) -> str:
 
 
 def list_checkpoints(directory: Path) -> list[OffsetAndEpoch]:
-    """Finished snapshots in `directory`, oldest first; parts and deleted ones are left out. OSError."""
+    """List the finished snapshots in `directory`, oldest first, without partial and deleted files. Raises OSError."""
     found = (_NAME.fullmatch(entry.name) for entry in directory.iterdir())
     points = (OffsetAndEpoch(int(match[1]), int(match[2])) for match in found if match)
     return sorted(points, key=lambda point: point.order)
@@ -61,7 +61,10 @@ class _BatchOrder:
         self._opened = self._closed = False
 
     def take(self, header: BatchHeader, control_types: Sequence[int], position: int) -> None:
-        """The batch at byte `position`; its `control_types` are empty for data. Raises CorruptLogError."""
+        """Check that the batch at byte `position` may come next in the checkpoint.
+
+        Raises CorruptLogError. `control_types` is empty for a data batch.
+        """
         reason = None
         if header.base_offset != self._expected:
             reason = f"base offset {header.base_offset}, not {self._expected}"
@@ -156,8 +159,11 @@ class CheckpointWriter:
         timestamp_ms: int,
         quorum_records: Sequence[tuple[int, bytes]] = (),
     ) -> None:
-        """`timestamp_ms` is the time of the snapshot's own batches; `quorum_records` are the control records (type,
-        value) that describe the voters."""
+        """Create the temporary file and write the snapshot header.
+
+        `timestamp_ms` is the timestamp of the snapshot's batches. `quorum_records` are the control records (type,
+        value) that describe the voters.
+        """
         self.snapshot = snapshot
         self.size = 0
         self._final = directory / checkpoint_name(snapshot)
@@ -174,7 +180,7 @@ class CheckpointWriter:
         self._control((ControlRecordType.SNAPSHOT_HEADER, header.encode(_CONTROL_RECORD_VERSION)), *quorum_records)
 
     def append(self, values: Sequence[bytes]) -> None:
-        """The next records, framed, at least one; they go into as few batches as the limits allow."""
+        """Write one or more encoded metadata records to the snapshot, in as few batches as the limits allow."""
         batches = encode_batches(
             values, base_offset=self._next_offset, leader_epoch=self.snapshot.epoch, timestamp_ms=self._timestamp_ms
         )

@@ -1,4 +1,4 @@
-"""What the log does to the disk, step by step, so that a test can let a step fail."""
+"""Describes the metadata log's disk operations, so that a test can intercept one and make it fail."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 
 
 class DiskStep(Enum):
-    """The steps that change files."""
+    """The kinds of disk operations that the metadata log performs."""
 
     APPEND = "append"
     """Batches are written to a segment."""
@@ -20,23 +20,26 @@ class DiskStep(Enum):
     REPLACE = "replace"
     """A small file gets new content, durably: `quorum-state`, `leader-epoch-checkpoint`."""
     SNAPSHOT = "snapshot"
-    """A part of a snapshot is written, or its file gets its name."""
+    """A part of a snapshot is written, or its file is renamed to the final name."""
     DELETE = "delete"
     """Snapshots and segments that are not needed any more are removed."""
 
 
 class DiskOperation(msgspec.Struct, frozen=True):
-    """A step, on the file or directory at `path`."""
+    """One disk operation, such as an append or an fsync, on the file or directory at `path`."""
 
     step: DiskStep
     path: Path
 
 
 Disk: TypeAlias = Callable[[DiskOperation, Callable[[], None]], None]
-"""Called in a worker thread with each operation and the function that performs it; raises what that function raises, or
-OSError in its place."""
+"""A hook for injecting disk faults.
+
+A worker thread calls it with each operation and the function that performs it. It runs that function, or raises OSError
+instead.
+"""
 
 
 def perform(operation: DiskOperation, step: Callable[[], None]) -> None:
-    """The disk as it is."""
+    """Run a disk operation without injecting a fault. This is the default `Disk` hook."""
     step()

@@ -23,12 +23,15 @@ class OffsetAndEpoch(NamedTuple):
 
     @property
     def order(self) -> tuple[int, int]:
-        """Sorts points as Kafka does, the epoch first: a newer epoch may have taken records back."""
+        """The sort key (epoch, offset).
+
+        As in Kafka the epoch comes first, because a newer leader may have truncated.
+        """
         return self.epoch, self.offset
 
 
 def latest_epoch_on_file(directory: Path) -> int | None:
-    """The newest epoch in the file of `directory`; None without a file or entries.
+    """Return the newest epoch in `leader-epoch-checkpoint`, or None if that file is missing or has no entries.
 
     The file is written before the first batch of an epoch, by Kafka too, so no batch has a newer one. Raises
     `LogStateError` for a file that cannot be parsed, OSError.
@@ -37,7 +40,7 @@ def latest_epoch_on_file(directory: Path) -> int | None:
 
 
 def read_epochs(directory: Path) -> list[tuple[int, int]]:
-    """The (epoch, start offset) entries of the file of `directory`, if it has one. Raises LogStateError, OSError."""
+    """Read the (epoch, start offset) entries of `leader-epoch-checkpoint`, if any. Raises LogStateError, OSError."""
     path = directory / FILE_NAME
     text = read_state_file(path)
     if text is None:
@@ -74,13 +77,13 @@ class EpochCache:
         return list(zip(self._epochs, self._starts, strict=True))
 
     def assign(self, epoch: int, start_offset: int) -> None:
-        """Adds `epoch`, unless it is known, with a first batch at `start_offset`, the end of the log so far."""
+        """Record that `epoch` starts at `start_offset`, unless it is not newer than the latest known epoch."""
         if not self._epochs or epoch > self._epochs[-1]:
             self._epochs.append(epoch)
             self._starts.append(start_offset)
 
     def truncate_from_start(self, start_offset: int) -> None:
-        """The log now begins at `start_offset`: so does the epoch that contains it; earlier epochs are removed."""
+        """Drop the epochs that end before the new log start offset, and move the first one's start to that offset."""
         gone = bisect_right(self._starts, start_offset) - 1
         if gone >= 0:
             del self._epochs[:gone], self._starts[:gone]
@@ -105,7 +108,7 @@ class EpochCache:
         return OffsetAndEpoch(end, self._epochs[i - 1])
 
     def text(self, pending: tuple[int, int] | None = None) -> str:
-        """The file's content, with `pending` as an additional entry when it is given."""
+        """Return the text of `leader-epoch-checkpoint`, with the (epoch, start offset) `pending` appended if given."""
         rows = [*self.entries(), *([pending] if pending else [])]
         return "".join([f"0\n{len(rows)}\n", *(f"{epoch} {start}\n" for epoch, start in rows)])
 
@@ -122,7 +125,7 @@ class EpochCache:
         return snapshots[0] if snapshots and found == (snapshots[0].offset, epoch) else found
 
     def write(self, directory: Path, pending: tuple[int, int] | None = None) -> None:
-        """Replaces the file in `directory` unless it has this content already; OSError."""
+        """Replace `leader-epoch-checkpoint` in `directory`, unless its content is already correct. Raises OSError."""
         path, text = directory / FILE_NAME, self.text(pending)
         try:
             if read_state_file(path) == text:

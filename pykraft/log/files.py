@@ -49,7 +49,7 @@ def sync_file(fd: int, path: Path) -> None:
 
 
 def open_private(path: str | Path, flags: int) -> int:
-    """Opens a file; a new one only its owner can read, until they change that: the log holds secrets. OSError."""
+    """Open a file and return its descriptor. A new file gets mode 0600, since the log has secrets. Raises OSError."""
     return os.open(path, flags | os.O_CLOEXEC, 0o600)
 
 
@@ -142,7 +142,7 @@ class DirectoryLock:
 
     @classmethod
     def forget_all(cls) -> None:
-        """Empty the table in a forked child, which inherits no record lock."""
+        """Clear the set of locked directories in a forked child, which does not inherit POSIX locks."""
         cls._held, cls._held_guard = set(), threading.Lock()
 
 

@@ -37,7 +37,7 @@ class Irregularity(Enum):
 
 
 Note: TypeAlias = Callable[[Irregularity, str], object]
-"""Receives an irregularity with its value and offset."""
+"""A callback that receives each deviation from Kafka's batch format, and a text with its value and offset."""
 
 
 class _Bytes:

@@ -1,7 +1,9 @@
-"""Checks a series of batches that hold one PartitionChangeRecord or NoOpRecord each, and presents it as one batch.
+"""Reads a series of single-record batches in one pass, and presents the series as one batch.
 
-A controller appends such a batch for each replica that returns to an ISR. Reading them one by one costs several times
-as much as replaying their records.
+A controller appends one batch with one PartitionChangeRecord for each replica that returns to an ISR, with NoOpRecords
+in between. Decoding them separately costs several times as much as replaying them. But the length of such a batch
+determines its whole layout, so one precomputed `struct.Struct` unpacks it, and a few comparisons and the CRC validate
+it. The first batch that does not match ends the series, and goes to the general decoder.
 """
 
 from __future__ import annotations
@@ -32,17 +34,18 @@ JOINED_BATCHES_MAX: Final = 1024
 _VALUE_BYTES_MAX: Final = 127
 _CHANGE_FRAME: Final = b"\x01\x05"
 _LENGTH_AT: Final = LENGTH_OVERHEAD - 1
-"""The lowest byte of a batch's length."""
+"""The position of the lowest byte of batchLength within a batch."""
 _PRODUCER_AT: Final = 43
 _NO_ATTRIBUTES_OR_DELTA: Final = bytes(6)
 _NO_OP_LENGTHS: Final = bytes([NO_OP_BATCH_BYTES - LENGTH_OVERHEAD]) * 24
-"""The lengths of a run of NoOp batches that is faster to check as a whole than batch by batch."""
+"""The length bytes of 24 consecutive NoOp batches. From that many on, `no_ops.run_length` checks them faster."""
 
 
 class Joined(BatchHeader):
-    """The header of a series as if it were one batch: its times are the first and the last, and its CRC is the first.
+    """A synthetic header that presents consecutive single-record batches as one batch.
 
-    `values`, `times`, `crcs` and `starts` have an item for each batch; `starts` are positions in `data`.
+    Its timestamps are those of the first and the last batch, and its CRC is the first one's. `values`, `times`, `crcs`
+    and `starts` have an item for each original batch. `starts` are byte positions in `data`.
     """
 
     values: list[bytes]
@@ -52,26 +55,28 @@ class Joined(BatchHeader):
     data: bytes | mmap
 
     def distance(self, offset: int) -> int:
-        """Return how many bytes of the series are before the batch with an offset."""
+        """Return the distance in bytes from the first joined batch to the one with this offset."""
         return self.starts[offset - self.base_offset] - self.starts[0]
 
     def parts(self, position: int) -> Iterator[tuple[int, Batch]]:
-        """Yield each batch and its byte position, for a series that begins at `position`."""
+        """Yield (file position, batch) for each original batch, given the file `position` of the first."""
         data = self.data[self.starts[0] : self.starts[0] + self.size]
         for start in self.starts:
             yield position + start - self.starts[0], decode_batch(data, start - self.starts[0])
 
 
 def batch_of(data: bytes, at: int, header: BatchHeader, position: int) -> Batch:
-    """Return a series as one batch, and decode any other batch as `decode_body` does."""
+    """Return the batch for a header: the already extracted values of a `Joined`, or else the result
+    of `decode_body`.
+    """
     return Batch(header, header.values, []) if isinstance(header, Joined) else decode_body(data, at, header, position)
 
 
 def join(data: bytes | mmap, position: int) -> Joined | None:
-    """Return the series of intact batches that begins with the whole batch at `position`, or None for too few.
+    """Validate the consecutive single-record batches at `position`, and return one header for all, or None if too few.
 
-    Its batches have one leader epoch, consecutive offsets, correct CRCs, ascending times, and all other bytes as a
-    controller writes them. The caller checks the offset and epoch of the first batch.
+    The first batch must be complete, and the caller checks its offset and epoch. The joined batches have one leader
+    epoch, consecutive offsets, correct CRCs, ascending timestamps, and all other bytes as a controller writes them.
     """
     if _begins_no_op_run(data, position):
         return None
@@ -123,7 +128,7 @@ def _begins_no_op_run(data: bytes | mmap, position: int) -> bool:
 
 @cache
 def _layouts() -> dict[int, tuple[Callable[[bytes | mmap, int], tuple[Any, ...]], int, bytes]]:
-    """By the length of a batch: how to read it, its size, and the bytes between its times and its record's value."""
+    """Map the batchLength of a single-record batch to (unpack function, size, constant bytes before the value)."""
     found: dict[int, tuple[Callable[[bytes | mmap, int], tuple[Any, ...]], int, bytes]] = {}
     for size in range(len(NO_OP_VALUE), _VALUE_BYTES_MAX + 1):
         batch = encode_batch([bytes(size)], base_offset=0, leader_epoch=0, timestamp_ms=0)

@@ -26,8 +26,10 @@ NO_SUCCESSOR: Final = "leader epoch {} is the last one, so no leader can be elec
 
 
 class LoadedLog(NamedTuple):
-    """What the files hold; `segments` are open, the last one to be appended to. `control_offsets` are where control
-    batches begin."""
+    """The state of a metadata log after loading its files.
+
+    `segments` are open, and the last is the active one. `control_offsets` are the base offsets of the control batches.
+    """
 
     segments: list[Segment]
     epochs: EpochCache
@@ -49,7 +51,10 @@ def load_log(directory: Path, *, truncate_damaged: bool, progress: Progress | No
 
 
 def start_over(directory: Path, segments: list[Segment], offset: int) -> list[Segment]:
-    """Replace the segments by an empty one at `offset`; the last one goes first, so that a crash leaves a valid log."""
+    """Replace all segments with an empty one at `offset`.
+
+    The newest is deleted first, so a crash leaves a valid log.
+    """
     for segment in reversed(segments):
         segment.close()
         segment.unlink()
@@ -59,7 +64,7 @@ def start_over(directory: Path, segments: list[Segment], offset: int) -> list[Se
 
 
 class _Loader:
-    """A log that is being loaded."""
+    """Validates and recovers the segments and checkpoints of one log directory."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -173,7 +178,7 @@ class _Loader:
         return TornTail(segment.path, self._end_offset, bad.position, size - bad.position, bad.reason)
 
     def _check_checkpoints(self) -> None:
-        """Finds the checkpoints that are whole, before any file is changed."""
+        """Verify all checkpoints and sort them into intact and damaged ones, without changing any file."""
         for found in list_checkpoints(self._directory):
             path = self._directory / checkpoint_name(found)
             try:

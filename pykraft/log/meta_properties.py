@@ -25,7 +25,7 @@ class ForeignDirectoryError(LogStateError):
 
 
 class MetaProperties(msgspec.Struct, frozen=True):
-    """The file's values; None for a key it does not have. `node_id` is `broker.id` in version 0."""
+    """The content of `meta.properties`, with None for a missing key. `node_id` is `broker.id` in version 0."""
 
     cluster_id: str | None
     node_id: int | None
@@ -51,7 +51,7 @@ class MetaProperties(msgspec.Struct, frozen=True):
 
 
 def read_meta_properties(directory: Path) -> MetaProperties | None:
-    """Reads the file in `directory`; None when there is none. Raises `LogStateError`, OSError."""
+    """Read `meta.properties` in `directory`, or return None if it is missing. Raises `LogStateError`, OSError."""
     path = directory / FILE_NAME
     try:
         found = Properties.read(path)
@@ -74,7 +74,7 @@ def read_meta_properties(directory: Path) -> MetaProperties | None:
 
 
 def write_meta_properties(directory: Path, properties: MetaProperties) -> None:
-    """Replaces the file; the new one is on disk when this returns. Raises OSError."""
+    """Replace `meta.properties` atomically and durably. Raises OSError."""
     rows: list[tuple[str, str]] = [("version", str(properties.version))]
     if properties.cluster_id is not None:
         rows.append(("cluster.id", properties.cluster_id))

@@ -50,7 +50,7 @@ SEGMENT_BYTES_MIN = BATCH_BYTES_MAX
 
 
 class LogConfig(msgspec.Struct, frozen=True):
-    """When a segment is full: `metadata.log.segment.bytes` and `metadata.log.segment.ms`."""
+    """The limits at which a new segment is rolled: `metadata.log.segment.bytes` and `metadata.log.segment.ms`."""
 
     segment_bytes: int = 1024 * 1024 * 1024
     segment_ms: int = 7 * 24 * 60 * 60 * 1000
@@ -281,12 +281,12 @@ class MetadataLog:
         skip_no_ops: bool = False,
         end_offset: int | None = None,
     ) -> Iterator[Batch]:
-        """Every batch from the one that holds `from_offset` (default: the start) to the current end, or to before the
-        one that holds `end_offset`. The log may be truncated from there on meanwhile.
+        """Yield the batches from the one that contains `from_offset` up to, but excluding, the one with `end_offset`.
 
-        Checks every field again: `CorruptLogError`. `progress` counts bytes. With `skip_no_ops` only the first and
-        last batch of a run of NoOpRecords are yielded. Raises `OffsetOutOfRangeError`, also for a segment that was
-        removed meanwhile.
+        The defaults are the log's start and current end. The log may be truncated at or after `end_offset` meanwhile.
+        `progress` counts bytes. With `skip_no_ops`, only the first and last of consecutive NoOp batches are yielded.
+        Every field is validated again. Raises `CorruptLogError`, and `OffsetOutOfRangeError`, also for a segment that
+        was deleted meanwhile.
         """
         if from_offset is None:
             from_offset = self.start_offset
@@ -319,9 +319,10 @@ class MetadataLog:
                 os.close(fd)
 
     def timestamp_ms_before(self, offset: int) -> int:
-        """Time of the last record before `offset`, which is the log's start or in it; 0 in an empty log.
+        """Return the timestamp of the record before `offset`, which must not be outside the log.
 
-        Raises as `read` and `last_contained_timestamp_ms` do.
+        At the log start offset, it comes from the latest snapshot, or is 0 without one. Raises the errors of `read` and
+        `last_contained_timestamp_ms`.
         """
         if offset > self._start_offset:
             return read_header(self.read(offset - 1, 1)).max_timestamp_ms
@@ -349,7 +350,7 @@ class MetadataLog:
         )
 
     def add_snapshot(self, writer: CheckpointWriter) -> None:
-        """Finishes a snapshot and adds it to those of the log, unless the log has come to start after it.
+        """Finish a snapshot and add it to the log. It is discarded if the log start offset has passed it meanwhile.
 
         Raises `LogWriteError`, `LogClosedError`.
         """
@@ -364,10 +365,10 @@ class MetadataLog:
             self._snapshots = sorted({*self._snapshots, writer.snapshot}, key=lambda each: each.order)
 
     def receive_snapshot(self, snapshot: OffsetAndEpoch, position: int, data: bytes, *, is_last: bool) -> int:
-        """Stores the bytes of the leader's snapshot from `position` on. After the last ones, the log begins anew behind
-        it. Returns the end offset; a snapshot that arrived damaged changes nothing.
+        """Store a chunk of the leader's snapshot at byte `position`, and return the log end offset.
 
-        Blocks. Raises `LogWriteError`, `LogClosedError`.
+        After the last chunk, the log restarts empty at the snapshot's end offset. A snapshot that arrived damaged is
+        discarded. Blocks. Raises `LogWriteError`, `LogClosedError`.
         """
         final = self.directory / checkpoint_name(snapshot)
         part = final.with_name(f"{final.stem}-fetched{PART_SUFFIX}")
@@ -532,7 +533,10 @@ class _Append:
             log._appended_bytes += sum(header.size for header in self._headers)
 
     def _write_epochs(self) -> None:
-        """Written before the batches: readers of the file drop an entry at the log's end that has no records."""
+        """Write each new leader epoch to `leader-epoch-checkpoint` before its batches are appended.
+
+        This is safe, because readers of that file drop a final entry that has no records.
+        """
         latest = self._log._epochs.latest
         for header in self._headers:
             if latest is None or header.leader_epoch > latest:
@@ -541,7 +545,7 @@ class _Append:
                 self._log.disk(DiskOperation(DiskStep.REPLACE, self._log.directory / EPOCHS_NAME), write)
 
     def _runs(self, active: Segment) -> Iterator[tuple[int, int, bool]]:
-        """(first, after last, in a new segment) of the batches that go to one segment each."""
+        """Group the batches by target segment, and yield (start index, stop index, whether to roll a new segment)."""
         config = self._log._config
         first, rolled = 0, False
         size, begun_ms = active.size, active.first_timestamp_ms

@@ -1,8 +1,12 @@
-"""Checks runs of batches that hold one NoOpRecord each.
+"""Validates long runs of batches that hold one NoOpRecord each, without a Python loop over the batches.
 
-A controller appends such a batch twice a second, so they are most of a real log. They differ only in offset, time and
-CRC. So the run that the first batch and the times call for is built, one column of bytes at a time, and compared with
-the file. A CRC is linear: each byte of the time changes it by a value that depends on that byte alone.
+A controller appends such a batch twice a second, so they make up most of a real log. All have the same size, and differ
+only in offset, timestamp and CRC. This module builds the bytes that an intact run would have, from its first batch and
+its timestamps, and compares them with the file.
+
+It treats the run as a table with one row per batch, and fills one column at a time with a strided slice. This works for
+the CRCs too, because a CRC is linear: each timestamp byte changes it by an XOR value that depends only on that byte, so
+`bytes.translate` can look up a whole column.
 """
 
 from __future__ import annotations
@@ -20,7 +24,10 @@ from crc32c import crc32c
 NO_OP_VALUE: Final = b"\x01\x14\x00\x00"
 NO_OP_BATCH_BYTES: Final = 72
 RUN_BATCHES_MAX: Final = 512
-"""A segment's index has no entry inside a run, so a lookup walks at most this many batches."""
+"""The maximum number of NoOp batches checked as one run.
+
+A segment's index has no entry inside a run, so this limits how far an offset lookup must scan.
+"""
 
 _HOUR_MS: Final = 3_600_000
 _OFFSET_MAX: Final = 2**63 - 1
@@ -57,7 +64,10 @@ def run_length(data: bytes | mmap, position: int) -> int:
 
 
 def _expected(run: bytes, offset: int, count: int) -> tuple[bytearray, bytearray]:
-    """Return the intact run that has the first batch and the times of `run`, and those times."""
+    """Return the bytes that `count` intact NoOp batches would have, and their packed timestamps.
+
+    They are built from the first batch of `run` and the timestamps in `run`.
+    """
     size = NO_OP_BATCH_BYTES
     expected, times = bytearray(run[:size]) * count, bytearray(run[_TIME_AT : _TIME_AT + 8]) * count
     offsets = struct.pack(f">{count}q", *range(offset, offset + count))
@@ -78,7 +88,7 @@ def _expected(run: bytes, offset: int, count: int) -> tuple[bytearray, bytearray
 
 @cache
 def _crc_changes(at: int) -> list[bytes]:
-    """Return a table for each byte of the CRC: how a value of byte `at` of the time changes it, compared with 0."""
+    """Return four tables, one per CRC byte, that map a value of timestamp byte `at` to its XOR effect on the CRC."""
     covered, crcs = bytearray(NO_OP_BATCH_BYTES - _COVERED_AT), []
     for value in range(256):
         covered[_BASE_TIME_AT - _COVERED_AT + at] = covered[_TIME_AT - _COVERED_AT + at] = value
@@ -88,5 +98,5 @@ def _crc_changes(at: int) -> list[bytes]:
 
 
 def run_rows(run: bytes) -> Iterator[tuple[int, int, int]]:
-    """Return (offset, CRC, time in ms) of each batch of a run."""
+    """Iterate over (offset, CRC, timestamp in ms) of consecutive NoOp batches."""
     return _ROW.iter_unpack(run)

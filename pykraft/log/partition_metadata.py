@@ -15,7 +15,7 @@ _TEXT = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ"
 
 
 def check_topic(directory: Path) -> None:
-    """Writes the file if it is missing. Raises `LogStateError` when it names another topic, OSError."""
+    """Check that `partition.metadata` has the metadata topic's id, or create it. Raises `LogStateError`, OSError."""
     path = directory / FILE_NAME
     text = read_state_file(path)
     if text is None:

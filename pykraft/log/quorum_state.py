@@ -27,7 +27,7 @@ _NO_SUCCESSOR = (
 
 
 def read_quorum_state(directory: Path) -> QuorumStateData | None:
-    """The state in `directory`; None when there is no file.
+    """Read `quorum-state` in `directory`, or return None if it is missing.
 
     Raises `LogStateError` for a file that cannot be parsed or whose epoch is the last possible one, OSError.
     """
@@ -48,7 +48,7 @@ def read_quorum_state(directory: Path) -> QuorumStateData | None:
 
 
 def write_quorum_state(directory: Path, state: QuorumStateData, version: int = 0) -> None:
-    """Replaces the file; the new one is on disk when this returns.
+    """Replace `quorum-state` atomically and durably.
 
     `version` is the data version: Kafka 3.4 to 3.8 read only 0. Raises OSError, and EncodeError for a state
     that the version cannot hold.

@@ -36,7 +36,7 @@ _PAGE_BYTES = 4 * 1024 * 1024
 _SECTOR_BYTES = 512
 """The unit that a disk writes atomically. The zeros of an interrupted append begin at a multiple of this size."""
 _LOST_BYTES_MIN = 64
-"""Fewer zeros than this at the end of a batch can be its own."""
+"""The minimum number of trailing zero bytes that indicates a torn write. Fewer can be part of a complete batch."""
 
 
 class TornTail(NamedTuple):
@@ -125,7 +125,7 @@ def _copy_tail(path: Path, position: int, target: Path) -> None:
 
 
 def _bad_partial_header(data: bytes) -> str | None:
-    """Why an append cannot have written this start of a header (without trailing zeros); None when it can."""
+    """Return why these bytes cannot be the start of a batch header, or None. Trailing zeros must be stripped first."""
     if len(data) > _MAGIC_AT and data[_MAGIC_AT] != MAGIC:
         return f"magic {data[_MAGIC_AT]}, not {MAGIC}"
     if len(data) >= LENGTH_OVERHEAD:

@@ -26,7 +26,7 @@ from pykraft.log.joined import join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
 
 Decode: TypeAlias = Callable[[bytes, int, BatchHeader, int], Batch]
-"""A function like `decode_body`."""
+"""A batch decoder such as `decode_body`: (buffer, position in it, header, position in the file) -> Batch."""
 
 SUFFIX = ".log"
 _KAFKAS_SUFFIXES = (".index", ".timeindex", ".snapshot")
@@ -49,14 +49,15 @@ def segment_name(base_offset: int) -> str:
 def read_chunks(
     fd: int, position: int, end: int, *, skip_no_ops: bool = False, joined: bool = False
 ) -> Iterator[tuple[bytes, int, BatchHeader, int, int]]:
-    """(chunk, position in it, checked header, position in the file, skipped) of each batch in [position, end).
+    """Read the byte range [position, end) of a file in chunks, and yield each batch's location and validated header.
 
-    Reads `READ_CHUNK_BYTES` at a time, more for a larger batch. Raises `CorruptBatchError` where the next
-    batch is not whole or its header is impossible; CRC and records are left to the caller.
+    An item is (chunk, position in the chunk, header, position in the file, skipped). A chunk has `READ_CHUNK_BYTES`, or
+    more for a larger batch. Raises `CorruptBatchError` for an incomplete batch or an invalid header. The caller checks
+    the CRC and the records.
 
-    With `skip_no_ops` only the first and last batch of a run of NoOp batches are yielded. The batches between them are
-    fully checked here, and `skipped` is their number for the last one. With `joined` a series of batches of one record
-    is yielded once, fully checked, with a `Joined` header.
+    With `skip_no_ops`, only the first and last of consecutive NoOp batches are yielded. Those between them are fully
+    checked here, and the last one's `skipped` counts them. With `joined`, a series of single-record batches is fully
+    checked and yielded once, with a `Joined` header.
     """
     wanted = READ_CHUNK_BYTES
     while position < end:
@@ -129,7 +130,9 @@ class Segment:
         self.fd = -1
 
     def add_batch(self, header: BatchHeader, position: int) -> None:
-        """Adds the batch at `position`, the end so far, and makes it visible to readers."""
+        """Index the batch that was written at `position`, the segment's previous end, and make it
+        visible to readers.
+        """
         if self.first_timestamp_ms is None:
             self.first_timestamp_ms = header.max_timestamp_ms
         if not self._positions or position - self._positions[-1] >= self._interval_bytes:
@@ -142,7 +145,7 @@ class Segment:
         self.size = position + header.size
 
     def cut(self, position: int) -> None:
-        """Removes the batches from `position` on, where one begins; the caller syncs the file. OSError."""
+        """Truncate the segment at the batch boundary `position`. The caller syncs the file. Raises OSError."""
         os.ftruncate(self.fd, position)
         kept = bisect_left(self._positions, position)
         del self._offsets[kept:], self._positions[kept:]
@@ -151,8 +154,10 @@ class Segment:
             self.first_timestamp_ms = None
 
     def scan(self, file_size: int) -> Iterator[tuple[BatchHeader, int, int]]:
-        """(header, position, NoOp batches skipped before it) of each batch, CRC checked; `CorruptBatchError` at the
-        first that is bad."""
+        """Check each batch's CRC and yield (header, position, number of NoOp batches skipped before it).
+
+        Raises `CorruptBatchError` at the first bad batch.
+        """
         for chunk, at, header, position, skipped in read_chunks(self.fd, 0, file_size, skip_no_ops=True):
             check_crc(chunk, header, at, file_position=position)
             yield header, position, skipped
@@ -164,8 +169,10 @@ class Segment:
         self.path.unlink(missing_ok=True)
 
     def read(self, offset: int, max_bytes: int) -> tuple[int, bytes]:
-        """Whole batches from the one that holds `offset`, at least one, at most `max_bytes` otherwise, and the
-        byte position where they begin."""
+        """Return (byte position, bytes) of whole batches, starting with the one that contains `offset`.
+
+        The result is limited to `max_bytes`, but always has at least one batch.
+        """
         start, first_size = self._find(offset)
         stop = start + first_size
         limit = min(self.size, start + max_bytes)
@@ -189,7 +196,7 @@ class Segment:
         raise AssertionError(f"{self.path} does not hold offset {offset}")
 
     def _boundary(self, start: int, limit: int) -> int:
-        """The last end of a batch in [start, limit]; `start` is the end of one, and `limit` is below `size`."""
+        """Return the last batch boundary in [start, limit]. `start` must be a boundary, and `limit` below `size`."""
         indexed = self._positions[bisect_right(self._positions, limit) - 1]
         return next(position for position, _, size in self._walk(max(start, indexed)) if position + size > limit)
 
