@@ -156,16 +156,16 @@ def _holder(fd: int) -> str:
     platform: str = sys.platform  # Otherwise mypy calls the rest unreachable on macOS.
     if platform != "linux":
         return "another process"
-    asked = _LINUX_FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+    query = _LINUX_FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
     try:
-        pid = _LINUX_FLOCK.unpack(fcntl.fcntl(fd, fcntl.F_GETLK, asked))[4]
+        pid = _LINUX_FLOCK.unpack(fcntl.fcntl(fd, fcntl.F_GETLK, query))[4]
     except OSError:
         return "another process"
     if pid <= 0:
         return "another process"
     try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return f"process {pid}"
-    command = b" ".join(words).decode(errors="replace").strip()
+    command = b" ".join(arguments).decode(errors="replace").strip()
     return f"process {pid} ({command[:120]})"

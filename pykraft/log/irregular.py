@@ -80,7 +80,7 @@ def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
         if not value:
             raise ValueError(f"record {index} has no value")
         batch.values.append(value)
-        found = {
+        deviations = {
             Irregularity.RECORD_ATTRIBUTES: attributes and f"{attributes}",
             Irregularity.TIMESTAMP_DELTA: timestamp_delta and f"{timestamp_delta}",
             Irregularity.OFFSET_DELTA: offset_delta != index and f"{offset_delta} in record {index}",
@@ -91,10 +91,12 @@ def decode_irregular(header: BatchHeader, body: bytes, note: Note) -> Batch:
             version, control_type = _CONTROL_KEY.unpack_from(key or b"")
             batch.control_types.append(control_type)
             size = len(key or b"")
-            found[Irregularity.CONTROL_KEY] = (version or size != _CONTROL_KEY.size) and f"{size} bytes of v{version}"
+            deviations[Irregularity.CONTROL_KEY] = (
+                version or size != _CONTROL_KEY.size
+            ) and f"{size} bytes of v{version}"
         elif key is not None:
-            found[Irregularity.KEY] = f"{len(key)} bytes"
-        for kind, actual in found.items():
+            deviations[Irregularity.KEY] = f"{len(key)} bytes"
+        for kind, actual in deviations.items():
             if actual:
                 note(kind, f"{actual} at offset {header.base_offset + index}")
     if records.left:

@@ -116,9 +116,9 @@ def join(data: bytes | mmap, position: int) -> Joined | None:
     if count < JOINED_BATCHES_MIN:
         return None
     length = at - position - LENGTH_OVERHEAD
-    found = Joined(first.base_offset, length, *first[2:6], count - 1, times[0], latest_ms, *first[9:12], count)
-    found.values, found.times, found.crcs, found.starts, found.data = values, times, crcs, starts, data
-    return found
+    joined = Joined(first.base_offset, length, *first[2:6], count - 1, times[0], latest_ms, *first[9:12], count)
+    joined.values, joined.times, joined.crcs, joined.starts, joined.data = values, times, crcs, starts, data
+    return joined
 
 
 def _begins_no_op_run(data: bytes | mmap, position: int) -> bool:

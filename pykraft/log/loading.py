@@ -195,16 +195,20 @@ class _Loader:
 
         Kafka: `KafkaMetadataLog.recoverSnapshots`, `truncateToLatestSnapshot`.
         """
-        found = self._snapshots if truncate_damaged else list_checkpoints(self._directory)
-        latest = found[-1] if found else None
-        goes_on = latest is not None and self._epochs.latest is None and self._end_offset == latest.offset
-        ahead = latest is not None and not goes_on and latest.order > (self._epochs.latest or 0, self._end_offset)
-        whole = [each for each in self._snapshots if each.offset >= self._start_offset]
-        needed = (ahead and latest not in self._snapshots) or (self._start_offset > 0 and not whole)
+        checkpoints = self._snapshots if truncate_damaged else list_checkpoints(self._directory)
+        latest = checkpoints[-1] if checkpoints else None
+        continues_snapshot = latest is not None and self._epochs.latest is None and self._end_offset == latest.offset
+        ahead = (
+            latest is not None
+            and not continues_snapshot
+            and latest.order > (self._epochs.latest or 0, self._end_offset)
+        )
+        usable = [each for each in self._snapshots if each.offset >= self._start_offset]
+        needed = (ahead and latest not in self._snapshots) or (self._start_offset > 0 and not usable)
         if self._damaged and needed:
             # Without it, records that were acknowledged would be missing.
             raise self._damaged[-1]
-        if self._start_offset > 0 and not whole:
+        if self._start_offset > 0 and not usable:
             reason = f"the log starts at offset {self._start_offset} and no checkpoint covers the earlier offsets"
             raise LogStateError(self._directory, reason)
         for path in list(self._directory.iterdir()):
@@ -217,8 +221,8 @@ class _Loader:
             started_over = latest
             self._segments, self._epochs = start_over(self._directory, self._segments, latest.offset), EpochCache()
             self._start_offset = self._end_offset = latest.offset
-            whole = [latest]
-        for each in set(self._snapshots).difference(whole):
+            usable = [latest]
+        for each in set(self._snapshots).difference(usable):
             (self._directory / checkpoint_name(each)).unlink()
-        self._snapshots = whole
+        self._snapshots = usable
         self._report = self._report._replace(started_over_at=started_over, damaged=tuple(self._damaged))

@@ -389,12 +389,12 @@ class MetadataLog:
                         return self._end_offset
                     part.replace(final)
                     sync_directory(self.directory)
-                    self._begin_behind(snapshot)
+                    self._restart_at_snapshot(snapshot)
             except OSError as error:
                 raise LogWriteError(part, str(error), usable=True) from error
             return self._end_offset
 
-    def _begin_behind(self, snapshot: OffsetAndEpoch) -> None:
+    def _restart_at_snapshot(self, snapshot: OffsetAndEpoch) -> None:
         with self._state_guard:
             self._segments = start_over(self.directory, self._segments, snapshot.offset)
             self._bases, self._epochs = [snapshot.offset], EpochCache()

@@ -61,16 +61,16 @@ def read_chunks(
     """
     wanted = READ_CHUNK_BYTES
     while position < end:
-        asked = min(wanted, end - position)
-        chunk = os.pread(fd, asked, position)
-        if len(chunk) < asked:
+        chunk_size = min(wanted, end - position)
+        chunk = os.pread(fd, chunk_size, position)
+        if len(chunk) < chunk_size:
             raise CorruptBatchError(None, position, "the file became shorter while it was read")
         at, header, skipped = 0, None, 0
-        while asked - at >= HEADER_SIZE:
+        while chunk_size - at >= HEADER_SIZE:
             header = read_header(chunk, at)
             check_header(header, position + at)
             size = header.batch_length + LENGTH_OVERHEAD
-            if at + size > asked:
+            if at + size > chunk_size:
                 break
             if joined and header.record_count == 1 and not skipped and (series := join(chunk, at)):
                 header, size = series, series.size
