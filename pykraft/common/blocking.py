@@ -17,7 +17,7 @@ Arguments = TypeVarTuple("Arguments")
 
 class _RealClock(trio.abc.Clock):
     def start_clock(self) -> None:
-        """Nothing has to be prepared."""
+        """Do nothing: the system clock needs no setup."""
 
     def current_time(self) -> float:
         return real_time.monotonic()
@@ -32,7 +32,7 @@ def run_blocking(function: Callable[[*Arguments], Awaitable[T]], *arguments: *Ar
 
 
 def outside_trio(function: Callable[[], T]) -> T:
-    """Call a function that trio refuses in its own thread. There, wait for another thread that calls it."""
+    """Call a function that must not run inside `trio.run`. If trio is running, block while a new thread calls it."""
     if not trio.lowlevel.in_trio_run():
         return function()
     result = Future[T]()

@@ -1,6 +1,6 @@
-"""Keeps the garbage collector's pauses short by sparing it long-lived objects, in a process that belongs to pykraft.
+"""Shortens garbage collection pauses by freezing long-lived objects with `gc.freeze`.
 
-In a user's process nothing is excluded from collections: its cycles would never go.
+This happens only in pykraft's own commands. In a user's process nothing is frozen, since its cycles would leak.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ from contextlib import contextmanager
 from typing import Final
 
 FROZEN_OBJECTS_MIN: Final = 50_000
-"""So many objects that have outlived a collection or a load are excluded from later ones. An excluded object is still
-freed with its last reference; only a cycle among them stays, so this must be rare."""
+"""The number of surviving objects from which `gc.freeze` is called.
+
+A frozen object is still freed with its last reference, but frozen cycles leak, so freezing must be rare.
+"""
 
 _owns_process = False
 _frozen_blocks = 0
-"""An estimate of the interpreter's memory blocks that belong to excluded objects."""
+"""An estimate of the number of allocated memory blocks that belong to objects frozen by `gc.freeze`."""
 
 
 def own_process() -> None:
@@ -48,7 +50,10 @@ def _freeze() -> None:
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Collect nothing during a block that creates lasting objects and no garbage, and exclude them if they are many."""
+    """Disable garbage collection during a block that creates long-lived objects and no garbage.
+
+    In pykraft's own process, they are frozen afterwards if there are many.
+    """
     if not gc.isenabled():
         yield
         return

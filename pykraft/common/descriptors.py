@@ -20,7 +20,11 @@ class DescriptorLimitError(PykraftError):
 
 
 def is_reserved(descriptor: int, reserved: int = DESCRIPTORS_RESERVED) -> bool:
-    """Return whether a descriptor is among the `reserved` highest. A new descriptor has the lowest free number."""
+    """Return whether a descriptor number is within `reserved` of the soft limit.
+
+    New descriptors get the lowest free number, so this means that few are left. The reserve shrinks for a very low
+    limit.
+    """
     limit = _limits()[0]
     return descriptor >= limit - min(reserved, limit * reserved // (2 * DESCRIPTORS_RESERVED))
 

@@ -26,7 +26,7 @@ JSON_BYTES_MAX: Final = 512 * MIB
 TOML_BYTES_MAX: Final = MIB
 DEPTH_MAX: Final = 64
 NUMBER_DIGITS_MAX: Final = 300
-"""More than the name of a topic has, and few enough for every integer to convert to a float."""
+"""The maximum number of digits in a number. It exceeds the longest topic name, and still fits into a float."""
 
 _TOO_DEEP: Final = f"values are nested more than {DEPTH_MAX} levels deep, the limit"
 _TOO_LONG: Final = f"a number has more than {NUMBER_DIGITS_MAX} digits, the limit"

@@ -21,13 +21,16 @@ _files: Final = WeakSet[_File]()
 
 
 def not_inherited(file: FileT) -> FileT:
-    """Return a socket or file, which forked children will not hold."""
+    """Register a socket or file so that forked children release it, and return it."""
     _files.add(file)
     return file
 
 
 def _release_in_child() -> None:
-    """Point the descriptors at /dev/null. If they were closed, their objects could later close the child's own."""
+    """In a forked child, redirect the registered descriptors to /dev/null.
+
+    Closing them would let their numbers be reused, and the inherited objects could then close the child's own files.
+    """
     if not _files:
         return
     with suppress(OSError), open(os.devnull, "rb") as nothing:

@@ -15,7 +15,7 @@ class FormatVersionError(PykraftError, ValueError):
 
 
 def check_format_version(found: object, newest: int, source: str) -> int:
-    """Return the format version of `source`, which states `found`, or None if it states no version.
+    """Validate and return the format version `found` in `source`. A missing version (None) counts as version 1.
 
     Call this before any other validation: a newer format may have keys that this release would reject as unknown.
     Raises FormatVersionError for a version above `newest` and for a value that is not a version.

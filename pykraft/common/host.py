@@ -21,7 +21,7 @@ def kafka():
 
 
 class UnsupportedHostError(PykraftError, ImportError):
-    """pykraft cannot run on this system or in this process. Where an import shows that, it takes its error's place."""
+    """pykraft cannot run on this system or in this process. It also replaces import errors that have this cause."""
 
 
 def require_posix() -> None:

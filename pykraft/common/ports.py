@@ -1,4 +1,4 @@
-"""Keeps the port of a stopped node from other sockets, while connections to it are refused."""
+"""Reserves the TCP port of a stopped node, so that no other socket takes it and connections are refused."""
 
 from __future__ import annotations
 

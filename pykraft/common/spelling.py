@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from typing import Final
 
 SIMILARITY_MIN: Final = 0.78
-"""Of difflib's ratio. Below it, words are alike by chance, such as `start` and `status`."""
+"""The lowest difflib ratio for a suggestion. Below it, words are alike by chance, such as `start` and `status`."""
 PREFIX_CHARACTERS_MIN: Final = 3
 _UNITS: Final = {
     **dict.fromkeys(("ms", "millis"), "milliseconds"),
@@ -50,7 +50,10 @@ def bare(word: str) -> str:
 
 
 def _is_one_slip_apart(one: str, other: str) -> bool:
-    """A slip adds, omits or replaces a character, or swaps two. Another character must be right."""
+    """Return whether two words differ by one added, missing or replaced character, or by swapping two neighbours.
+
+    At least one other character must match.
+    """
     start = _shared(one, other)
     end = _shared(one[start:][::-1], other[start:][::-1])
     wrong, right = one[start : len(one) - end], other[start : len(other) - end]
@@ -59,5 +62,5 @@ def _is_one_slip_apart(one: str, other: str) -> bool:
 
 
 def _shared(one: str, other: str) -> int:
-    """Return the length of the common beginning."""
+    """Return the length of the common prefix of two words."""
     return next((at for at, (a, b) in enumerate(zip(one, other, strict=False)) if a != b), min(len(one), len(other)))

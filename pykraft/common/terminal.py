@@ -20,7 +20,11 @@ from typing import Any, Final, TextIO
 _CONTROL: Final = re.compile(rb"[\x00-\x08\x0b-\x1f\x7f]|\xc2[\x80-\x9f]|\xe2\x80[\xaa-\xae]|\xe2\x81[\xa6-\xa9]")
 _BEGINS_NO_CONTROL: Final = bytes({*b"\t\n", *range(0x20, 0x100)} - {0x7F, 0xC2, 0xE2})
 _DIRECTION_BLOCK: Final = re.compile(rb"\xe2[\x80\x81]")
-"""Arrows begin with the same byte. A pattern that begins with a literal is searched many times as fast."""
+"""A quick pre-check for the UTF-8 prefix of bidirectional control characters.
+
+The first byte alone would also match arrows. A pattern that starts with a literal is searched many times as fast as
+`_CONTROL`.
+"""
 
 
 def escaped(data: bytes) -> bytes:
@@ -122,7 +126,7 @@ def guarded_output() -> Iterator[None]:
 
 @contextmanager
 def needing_a_reader(stream: TextIO) -> Iterator[None]:
-    """Let a guarded stream raise BrokenPipeError during the block, instead of discarding what nobody reads."""
+    """Make stdout or stderr raise BrokenPipeError during the block. `guarded_output` otherwise suppresses it."""
     guard = getattr(stream, "buffer", None)
     if not isinstance(guard, GuardedBytes):
         yield
@@ -135,7 +139,7 @@ def needing_a_reader(stream: TextIO) -> Iterator[None]:
 
 
 def unguarded(stream: TextIO) -> TextIO:
-    """Return the stream behind the guard, for pykraft's own escape sequences and for output that must be exact."""
+    """Return the underlying stream that does not escape control characters, for ANSI sequences and exact output."""
     stream.flush()
     return stream.unguarded if isinstance(stream, _GuardedText) else stream
 

@@ -1,4 +1,4 @@
-"""Writes the files that users name: an error says which file, and leaves no part of it."""
+"""Writes output files so that an error names the file and leaves no partial file behind."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 @contextmanager
 def naming(path: Path, *, also_reads: bool = False) -> Iterator[None]:
-    """Give an OSError of the block this path if it has none, as the errors of `write` and `fsync` have not.
+    """Set `path` as the filename of an OSError from the block that has none, such as one from `write` or `fsync`.
 
-    If the block `also_reads` other files, only a lack of room is known to concern this path.
+    If the block `also_reads` other files, only errors about disk space or file size are attributed to `path`.
     """
     try:
         yield

@@ -7,7 +7,7 @@ from typing import Final
 from pykraft.common.java.znode_paths import is_znode_path
 
 ZNODE_BYTES_MAX: Final = 1_000_000
-"""ZooKeeper closes the connection at a request of 1 MiB."""
+"""The maximum size of the data that a test may write to a znode. ZooKeeper disconnects at a request of 1 MiB."""
 
 
 def check_path(path: str) -> None:

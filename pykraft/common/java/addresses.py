@@ -43,7 +43,7 @@ def parse_address(text: str) -> AddressLiteral | None:
 
 
 def _ipv4(text: str) -> IPv4Address | None:
-    """Leading zeros do not make a field octal."""
+    """Parse a decimal IPv4 literal as Java does, or return None. Leading zeros do not make a field octal."""
     if len(text) > _IPV4_CHARACTERS_MAX or not _DECIMAL_FIELDS.fullmatch(text):
         return None
     return _joined([int(field) for field in text.split(".")])
@@ -61,7 +61,7 @@ def _is_ipv4_in_c(text: str) -> bool:
 
 
 def _joined(fields: list[int]) -> IPv4Address | None:
-    """Each field is one byte, except the last, which has all the remaining bytes."""
+    """Combine numeric fields into an IPv4 address, or return None. The last field fills all remaining bytes."""
     *leading, last = fields
     remaining_bytes = 4 - len(leading)
     if remaining_bytes < 1 or any(field > 0xFF for field in leading) or last >= 1 << 8 * remaining_bytes:

@@ -8,10 +8,10 @@ from typing import Final
 
 _BASE64: Final = re.compile(r"([A-Za-z0-9+/]*)(={0,2})")
 _ESCAPE: Final = re.compile(r"%([0-9a-fA-F]{2}|\+[0-9a-fA-F]|-0)")
-"""Java 17 reads the two characters with Integer.parseInt, which allows a sign."""
+"""Matches one percent escape. Java 17 reads its two characters with Integer.parseInt, which allows a sign."""
 _ESCAPES_OR_PLUS: Final = re.compile(rf"(?:{_ESCAPE.pattern})+|[%+]")
 _ENCODED_SURROGATE: Final = re.compile(rb"\xed[\xa0-\xbf][\x80-\xbf]?")
-"""Java replaces these bytes by one character, and Python each of them."""
+"""Matches a surrogate encoded in UTF-8. Java decodes it to one replacement character, and Python to one per byte."""
 
 
 def decode_base64(text: str) -> bytes:

@@ -9,7 +9,7 @@ from typing import Final
 from pykraft.common.java.text import trim
 
 _INTEGER: Final = re.compile(r"([+-]?)([^\D\U00010000-\U0010ffff]+)")
-"""Java reads the digits of every script, but none above U+FFFF."""
+"""Matches an integer as Java parses it: with the digits of any script, except those above U+FFFF."""
 _LONG_DIGITS_MAX: Final = 19
 _DECIMAL: Final = re.compile(r"([+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?)[fFdD]?")
 _HEXADECIMAL: Final = re.compile(r"([+-]?0[xX](?:[0-9a-fA-F]+\.?|[0-9a-fA-F]*\.[0-9a-fA-F]+)[pP][+-]?[0-9]+)[fFdD]?")
@@ -65,7 +65,7 @@ def to_integer(value: float, bits: int) -> int:
 
 
 def java_double(value: float) -> str:
-    """What Double.toString of Java 19 and later gives: the fewest digits, at least two, that give the number back.
+    """Format a float as Double.toString does since Java 19: with the fewest digits, at least two, that round-trip.
 
     Java before 19 shows more digits than needed, or not the nearest, for some numbers from 2^53 to 10^26 and for some
     below 2^-1022 (JDK-4511638), and the same for all others.
@@ -92,7 +92,7 @@ def java_double(value: float) -> str:
 
 
 def _shortest(value: float) -> str:
-    """The text with the fewest digits; of those with two, where one would do, the nearest, such as 4.9e-324."""
+    """Return the shortest text that round-trips. If one digit would do, use the closest two, such as 4.9e-324."""
     text = repr(value)
     if "." not in text:
         nearest = f"{value:.1e}"

@@ -27,10 +27,10 @@ def length(text: str) -> int:
 
 
 def equals_ignore_case(text: str, ascii_word: str) -> bool:
-    """Return String.equalsIgnoreCase, which also takes the long s for an s."""
+    """Compare as String.equalsIgnoreCase does, for which a few non-ASCII letters, such as U+017F, equal ASCII ones."""
     return text.translate(_LETTERS_WITH_AN_ASCII_CASE).lower() == ascii_word.lower()
 
 
 def is_true(text: str) -> bool:
-    """Return Boolean.parseBoolean, which does not trim. Kafka's controller reads a boolean config so."""
+    """Parse as Boolean.parseBoolean does, without trimming. Kafka's controller reads boolean configs this way."""
     return equals_ignore_case(text, "true")

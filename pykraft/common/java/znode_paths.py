@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 _FORBIDDEN: Final = re.compile("[\x00-\x1f/\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]")
-"""Java sees a character above U+FFFF as two surrogates."""
+"""Matches characters that a znode name must not have. That includes all above U+FFFF, which are surrogates in Java."""
 
 
 def is_znode_name(name: str) -> bool:
