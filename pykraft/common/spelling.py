@@ -32,7 +32,7 @@ def nearest(word: str, known: Iterable[str], *, completes: bool = True) -> str |
     if found := get_close_matches(given, names, n=1, cutoff=SIMILARITY_MIN):
         return names[found[0]]
     # The ratio is low for a slip in a short word, and for the beginning of a long word.
-    slips = [name for name in names if _is_one_slip_apart(given, name)]
+    slips = [name for name in names if _is_one_typo_apart(given, name)]
     longer = [name for name in names if len(given) >= PREFIX_CHARACTERS_MIN and name.startswith(given)]
     candidates = slips or (longer if completes else [])
     return names[candidates[0]] if len(candidates) == 1 else None
@@ -49,7 +49,7 @@ def bare(word: str) -> str:
     return re.sub(r"[-_.]", "", word).lower()
 
 
-def _is_one_slip_apart(one: str, other: str) -> bool:
+def _is_one_typo_apart(one: str, other: str) -> bool:
     """Return whether two words differ by one added, missing or replaced character, or by swapping two neighbours.
 
     At least one other character must match.
