@@ -41,7 +41,7 @@ VOTERS: Final = "controller.quorum.voters"
 
 _SHOWN_CHARACTERS_MAX: Final = 1_000
 _SWALLOWED_SETTING: Final = re.compile(r"\.[a-z]+\s?=")
-"""A backslash at the end of a line makes the next setting, which may be a password, part of the value."""
+"""Detects a value that contains the next setting, possibly a password, because its line ended with a backslash."""
 
 log = logging.getLogger(__name__)
 
@@ -72,17 +72,20 @@ class KafkaConfig(Mapping[str, str]):
 
     def __init__(self, written: Mapping[str, str], originals: Mapping[str, str], unknown: Mapping[str, str]) -> None:
         self.written = written
-        """The values as they were given."""
+        """The raw values, before trimming and before config provider placeholders are resolved."""
         self.originals = originals
-        """Resolved but not trimmed, as Kafka describes them to clients. An unknown value is as it was given."""
+        """The resolved but untrimmed values, as Kafka describes them to clients. An unresolvable value stays raw."""
         self.known = {key: trim(value) for key, value in originals.items() if key not in unknown}
-        """The effective values, except the unknown ones."""
+        """The resolved and trimmed values, without those that a config provider could not supply."""
         self.unknown = unknown
-        """The reason for each key whose value is unknown."""
+        """Maps each key whose value a config provider could not supply to the reason."""
 
     @classmethod
     def of(cls, properties: Mapping[str, str], environment: Mapping[str, str] = os.environ) -> KafkaConfig:
-        """Resolve settings that apply on this machine. A KafkaConfig is returned as it is."""
+        """Build a KafkaConfig, resolving config provider placeholders on this machine.
+
+        A KafkaConfig is returned as is.
+        """
         if isinstance(properties, KafkaConfig):
             return properties
         providers = Providers(properties, environment)
@@ -138,7 +141,7 @@ class KafkaConfig(Mapping[str, str]):
         return f"KafkaConfig({', '.join(self)})"  # Values may be secrets.
 
     def __or__(self, changes: Mapping[str, str]) -> KafkaConfig:
-        """Return this configuration with other values. Placeholders in a plain mapping of `changes` stay text."""
+        """Return a copy with `changes` applied. Config provider placeholders in a plain mapping are not resolved."""
         other = changes if isinstance(changes, KafkaConfig) else _literal(changes)
         return KafkaConfig(
             {**self.written, **other.written},
@@ -152,7 +155,7 @@ class KafkaConfig(Mapping[str, str]):
     # -- typed values ----------------------------------------------------------------------------------------------
 
     def is_set(self, key: str) -> bool:
-        """Return whether a key has a value that is not empty. An unknown value counts."""
+        """Return whether a key has a non-empty value. An unresolvable config provider placeholder counts as set."""
         return key in self.unknown or bool(self.known.get(key))
 
     def parsed(self, key: str, parse: Callable[[str], T], default: str = "") -> T:
@@ -166,7 +169,10 @@ class KafkaConfig(Mapping[str, str]):
             raise ConfigError(f"{self.shown(key)}: {error}") from error
 
     def shown(self, key: str) -> str:
-        """Return `key=value` for a message, with a placeholder in the place of its value. Not for keys of secrets."""
+        """Format `key=value` for a message, leaving config provider placeholders unresolved.
+
+        Do not use it for secrets.
+        """
         written = trim(self.written.get(key, ""))
         if _SWALLOWED_SETTING.search(written):
             return f"{key} (whose value runs on into the next setting)"
@@ -209,7 +215,7 @@ class KafkaConfig(Mapping[str, str]):
 
     @property
     def process_roles(self) -> frozenset[str]:
-        """The roles; none in ZooKeeper mode."""
+        """The entries of process.roles, which is empty in ZooKeeper mode."""
         return frozenset(self.names("process.roles"))
 
     @property

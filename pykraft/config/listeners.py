@@ -23,7 +23,7 @@ _ADDRESS_BACKWARDS: Final = re.compile(rf"[0-9]+:\]?{HOST_PATTERN.pattern}\[?")
 
 
 class SecurityProtocol(IntEnum):
-    """What connections to a listener begin with. Source: clients/.../security/auth/SecurityProtocol.java."""
+    """The security protocol of a listener. Source: clients/.../security/auth/SecurityProtocol.java."""
 
     PLAINTEXT = 0
     SSL = 1

@@ -121,7 +121,7 @@ def properties_text(settings: Mapping[str, str]) -> str:
 
 
 def _entries(text: str, name: object) -> Iterator[_Entry]:
-    """Split a text into entries whose lines add up to the text."""
+    """Split a properties text into settings and comment blocks, whose `lines` concatenate to the original text."""
     done = start = 0  # The text before `done` was yielded; the current setting begins at `start`.
     parts: list[str] = []
     for line in _LINE.finditer(text):

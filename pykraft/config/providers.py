@@ -22,7 +22,7 @@ from pykraft.config.values import split_list
 
 PROVIDERS: Final = "config.providers"
 PROVIDED_CHARACTERS_MAX: Final = 16 * MIB
-"""The limit on all that providers put into one configuration."""
+"""The maximum total number of characters that config providers may supply for one configuration."""
 PROVIDER_FILES_MAX: Final = 100
 """The limit on the files that FileConfigProvider reads for one configuration."""
 
@@ -63,7 +63,10 @@ class Providers:
     """The providers that a configuration names. Each file is read once."""
 
     def __init__(self, written: Mapping[str, str], environment: Mapping[str, str] | None) -> None:
-        """`environment` is None for the configuration of another machine, where no provider can be asked."""
+        """Read config.providers from `written`.
+
+        `environment` is None for another machine, where nothing is resolved.
+        """
         self._written, self._environment = written, environment
         self.names = frozenset(split_list(written.get(PROVIDERS, "")))
         self._exact_names = frozenset(split(written.get(PROVIDERS, "")))

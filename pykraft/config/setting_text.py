@@ -10,7 +10,10 @@ from typing import Final
 from pykraft.config.errors import ConfigError
 
 _SEPARATORS: Final = {"super.users": ";"}
-"""A principal may have commas. Source: StandardAuthorizer.getConfiguredSuperUsers."""
+"""List separators other than the comma, which a principal may contain.
+
+Source: StandardAuthorizer.getConfiguredSuperUsers.
+"""
 
 
 def setting_text(key: str, value: object) -> str:
@@ -30,5 +33,5 @@ def setting_text(key: str, value: object) -> str:
 
 
 def setting_texts(settings: Mapping[str, object]) -> dict[str, str | None]:
-    """Return the `setting_text` of each value. None stays: that setting is not set. Raises ConfigError."""
+    """Convert each value to its text in a properties file. None, for unset, stays None. Raises ConfigError."""
     return {key: None if value is None else setting_text(key, value) for key, value in settings.items()}

@@ -37,7 +37,7 @@ class ConfigType(IntEnum):
 
     @property
     def is_sensitive(self) -> bool:
-        """Values that are never shown; a config of unknown type counts as one, to be safe."""
+        """Whether values of this type must be hidden. A config of unknown type counts as sensitive, to be safe."""
         return self in (ConfigType.PASSWORD, ConfigType.UNKNOWN)
 
 
@@ -46,7 +46,7 @@ class ConfigValueError(PykraftError, ValueError):
 
 
 def invalid_value(name: str, value: ConfigValue, reason: str) -> ConfigValueError:
-    """What Kafka's ConfigException says."""
+    """Build the error for an invalid config value, with the wording of Kafka's ConfigException."""
     shown = f"[{', '.join(value)}]" if isinstance(value, tuple) else value_text(value)
     return ConfigValueError(f"Invalid value {shown} for configuration {name}: {reason}")
 
@@ -100,25 +100,25 @@ def value_text(value: ConfigValue) -> str:
 
 
 def no_empty_entries(name: str, value: ConfigValue) -> None:
-    """A list without empty entries."""
+    """Raise ConfigValueError if a list value has an empty entry."""
     if isinstance(value, tuple) and "" in value:
         raise ConfigValueError(f"Configuration '{name}' values must not be empty.")
 
 
 def no_repeated_entries(name: str, value: ConfigValue) -> None:
-    """A list without empty and without repeated entries."""
+    """Raise ConfigValueError if a list value has an empty or duplicate entry."""
     no_empty_entries(name, value)
     if isinstance(value, tuple) and len(set(value)) < len(value):
         raise ConfigValueError(f"Configuration '{name}' values must not be duplicated.")
 
 
 def at_least(minimum: float) -> Check:
-    """A number not below `minimum`."""
+    """Return a validator that requires a number of at least `minimum`."""
     return between(minimum, math.inf)
 
 
 def between(minimum: float, maximum: float) -> Check:
-    """A number from `minimum` to `maximum`, both included."""
+    """Return a validator that requires a number from `minimum` to `maximum`, inclusive."""
 
     def check(name: str, value: ConfigValue) -> None:
         assert isinstance(value, (int, float))
@@ -131,7 +131,7 @@ def between(minimum: float, maximum: float) -> Check:
 
 
 def one_of(allowed: Sequence[str]) -> Check:
-    """A text, or a list of texts, out of `allowed`."""
+    """Return a validator that requires a string, or each entry of a list, to be in `allowed`."""
 
     def check(name: str, value: ConfigValue) -> None:
         for text in value if isinstance(value, tuple) else (value,):
