@@ -18,7 +18,7 @@ MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT")
 
 is_sequel: Final[ContextVar[bool]] = ContextVar("is_sequel", default=False)
-"""Whether the request that this task sends to a broker only completes the FULL request before it."""
+"""True while this task sends a broker a follow-up to a FULL control request, rather than a separate update."""
 
 
 class NoResponseError(Exception):
@@ -72,20 +72,29 @@ class Interceptor(Protocol):
 
 
 class Gate:
-    """Passes messages on, through `interceptors`, of which the first is the nearest to the network."""
+    """Routes a node's requests and IO operations through a chain of interceptors, which can inject faults.
+
+    The first interceptor is the nearest to the network.
+    """
 
     def __init__(self, *interceptors: Interceptor) -> None:
         self.interceptors = interceptors
 
     @property
     def wants_disk(self) -> bool:
-        """Whether operations on the disk are to pass: that costs two changes of threads, more than most of them do."""
+        """Whether disk operations must go through the interceptors.
+
+        Without any, they bypass the gate, whose two thread switches cost more than most disk operations.
+        """
         return bool(self.interceptors)
 
     def pass_on(
         self, message: MessageT, deliver: Callable[[MessageT], Awaitable[AnswerT]], *, is_incoming: bool = False
     ) -> Awaitable[AnswerT]:
-        """The response to a message. Raises what `deliver` or an interceptor raises."""
+        """Pass a message through the interceptors to `deliver`, and return an awaitable of the response.
+
+        Errors of `deliver` and of the interceptors propagate.
+        """
         for interceptor in reversed(self.interceptors) if is_incoming else self.interceptors:
             deliver = partial(interceptor, deliver=deliver)
         return deliver(message)

@@ -38,14 +38,17 @@ FRAME_BYTES_MAX: Final = 100 * 1024 * 1024
 """Kafka's default of socket.request.max.bytes; no response may be larger either."""
 RECEIVE_BYTES_MAX: Final = 65_536
 JOINED_BYTES_MAX: Final = 256 * 1024
-"""A larger frame is sent after its length: a copy of both would stay until the other side has read them. In two pieces
-the records of 1 000 partitions would reach a broker 1 ms later."""
+"""The largest frame that is sent in one write with its size prefix.
+
+Joining a larger one would keep a copy in memory until the peer has read it. With two writes, the records of 1,000
+partitions would reach a broker 1 ms later.
+"""
 
 CONNECT_S_MAX: Final = 30.0
-"""For a connection with its TLS handshake and SASL authentication; Kafka's socket.connection.setup.timeout.max.ms."""
+"""The timeout for connecting, including TLS and SASL, like Kafka's socket.connection.setup.timeout.max.ms."""
 LOGIN_CLIENT_ID: Final = "pykraft"
 SESSION_PART_USED: Final = 0.85
-"""A client authenticates again after this part of its SASL session, as Kafka's clients do."""
+"""The fraction of a SASL session's lifetime after which a client re-authenticates, as Kafka's clients do."""
 NODE_ID_MAX: Final = 2**31 - 1
 
 _BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,10})")
@@ -55,12 +58,11 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 class FrameError(PykraftError):
-    """Bytes that are no frame, a frame that was cut short, or a response to another request: the connection cannot be
-    used any more."""
+    """The connection is unusable because of an invalid size prefix, a truncated frame or a wrong correlation id."""
 
 
 class KafkaRequest(msgspec.Struct, frozen=True):
-    """A request, as it passes the gate.
+    """An encoded Kafka request with its context, as the fault-injecting interceptors of a `Gate` see it.
 
     `peer` is the other side as `host:port`; `is_incoming` is True for a request to this node, False for one it sends.
     `broker_id` is the broker that it is sent to or, for a request in an Envelope, the one that forwards it, if known.
@@ -92,7 +94,7 @@ class Traffic(msgspec.Struct):
 
 
 def broker_of(client_id: str | None) -> int | None:
-    """The broker that has this client id: those of its channel to the controller and of its raft client.
+    """Return the broker id in the client id of a broker's controller channel or Raft client, or None.
 
     Source: NodeToControllerChannelManager.scala, KafkaRaftManager.scala.
     """
@@ -106,7 +108,7 @@ class FrameStream:
     def __init__(self, stream: trio.abc.Stream, bytes_max: int = FRAME_BYTES_MAX) -> None:
         self._stream = stream
         self.bytes_max = bytes_max
-        """Longer frames are refused from now on."""
+        """The size limit for incoming frames, which may be changed between reads."""
         self._buffer = bytearray()
 
     @property
@@ -162,7 +164,7 @@ class FrameStream:
 
 
 class Connection:
-    """A client's connection to a Kafka listener; one request at a time, which passes `gate`."""
+    """A client connection to a Kafka listener. It sends one request at a time, through the interceptors of `gate`."""
 
     def __init__(
         self,
@@ -326,7 +328,7 @@ async def open_stream(host: str, port: int, security: ClientSecurity | None = No
 
 
 async def _open_tcp_stream(host: str, port: int) -> trio.SocketStream:
-    """trio's own error does not say whether the port refused the connection or the host has no route."""
+    """Open a TCP connection. Unlike trio's own error, the OSError names the cause, such as a refused connection."""
     try:
         return await trio.open_tcp_stream(host, port)
     except OSError as error:
@@ -375,7 +377,10 @@ def next_login_s(began_s: float, session_ms: int) -> float:
 
 
 async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> int:
-    """Raises HandshakeError when the other side refuses, and what `Connection.ask` raises."""
+    """Run SaslHandshake and SaslAuthenticate, and return the session lifetime in ms.
+
+    Raises HandshakeError if the server rejects them, and the errors of `Connection.ask`.
+    """
     mechanism = security.mechanism
     chosen = await connection.ask(SaslHandshakeRequestData(mechanism), 1, SaslHandshakeResponseData)
     if chosen.error_code:
