@@ -56,7 +56,9 @@ class QuorumConfig(msgspec.Struct, frozen=True):
         return next(iter(self.endpoints), "")
 
     def address_among(self, endpoints: Mapping[str, Endpoint]) -> Endpoint | None:
-        """Return the one of another controller's `endpoints` to which this node connects."""
+        """Choose the endpoint at which to reach another controller: the one for this node's
+        listener, else the first.
+        """
         return endpoints.get(self.listener) or next(iter(endpoints.values()), None)
 
     @property

@@ -160,7 +160,7 @@ class RaftNode:
 
     @property
     def follows(self) -> bool:
-        """Whether another node leads, and is known."""
+        """Whether a leader is known and it is another node."""
         return self.leader_id not in (None, self._me.id)
 
     @property
@@ -210,8 +210,11 @@ class RaftNode:
 
     @property
     def has_others(self) -> bool:
-        """Whether there are other voters. A node that never had any grants no vote for a later epoch and follows no
-        leader, whereas Kafka 3.9 steps down for any request that names a later epoch."""
+        """Whether the quorum has a voter other than this node.
+
+        A node that has always been the only voter rejects requests for a later epoch, whereas Kafka 3.9 steps down for
+        them.
+        """
         return self.voters.ids != (self._me.id,)
 
     @property
@@ -555,7 +558,7 @@ class RaftNode:
     # Outbound requests
 
     def _send_requests(self) -> None:
-        """Send the role's request to each destination that is ready, and note when the next one will be."""
+        """Send the current role's request, such as Vote or Fetch, to each ready node, and schedule the next send."""
         if self.role is Role.LEADER and not self.has_others:
             self._next_send_ms = None
             return

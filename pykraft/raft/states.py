@@ -209,8 +209,10 @@ class LeaderState:
         return [voter.key for voter in sorted(others, key=lambda voter: -voter.end_offset)]
 
     def majority_fetch_ms(self) -> int:
-        """Return the latest time since which a majority, the leader included, has fetched records or a chunk of a
-        snapshot; -1 for never."""
+        """Return the latest time since which a majority has sent a Fetch or FetchSnapshot, or -1.
+
+        The leader counts towards that majority if it is a voter.
+        """
         others = (voter for voter in self._voters.values() if voter.key.id != self.leader_id)
         times = sorted(max(voter.last_fetch_ms, voter.last_snapshot_fetch_ms) for voter in others)
         return times[-(len(self._voters) // 2 + (self.leader_id not in self._voters))]
@@ -223,9 +225,7 @@ class LeaderState:
         return list(self._observers.values())
 
     def flushed(self, end_offset: int) -> bool:
-        """Record that the leader's log is flushed up to `end_offset`, and return whether the high
-        watermark advanced.
-        """
+        """Record the leader's flushed log end offset, and return whether the high watermark advanced."""
         self._flushed_end = end_offset
         if self.leader_id in self._voters:
             self._voters[self.leader_id].end_offset = end_offset

@@ -103,8 +103,10 @@ def removed(quorum: RaftNode, key: ReplicaKey) -> VoterSet:
 
 
 def announcement(quorum: RaftNode, own: VoterNode, *, joins: bool) -> VoterNode | ReplicaKey | None:
-    """Return the change that the leader has to make for this node: the node to add or update, or the key of its
-    previous directory to remove. None if the voter set is up to date."""
+    """Return the voter set change that this node must request from the leader, or None.
+
+    The result is the node to add or update, or the key of its previous directory to remove.
+    """
     known = quorum.voters.get(own.key.id)
     if quorum.is_voter:
         return None if known == own else own
