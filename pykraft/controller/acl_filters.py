@@ -105,7 +105,7 @@ class AclMatches:
 
     @property
     def kinds(self) -> int:
-        """The number of field combinations with which each ACL is compared."""
+        """The number of filter groups, and so of dict lookups per ACL. A group's filters restrict the same fields."""
         return len(self._kinds)
 
     def add(self, acl_filter: AclFilter) -> None:
@@ -140,5 +140,5 @@ class AclMatches:
         return [*dict.fromkeys(acl_id for lists in self._found.values() for found in lists for acl_id, _ in found)]
 
     def of(self, acl_filter: AclFilter) -> list[KeyedAcl]:
-        """Return the compared ACLs that a filter matches."""
+        """Return the ACLs passed to `compare` that match this filter, each with its id."""
         return [keyed for found in self._found.get(acl_filter, ()) for keyed in found]

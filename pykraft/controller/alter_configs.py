@@ -198,7 +198,7 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 def _accepted(
     turn: TimeSlice, entries: Iterable[_ResourceT], answer: _ResponseFactory[_AnswerT], answers: list[_AnswerT]
 ) -> Parts[dict[ConfigResource, _ResourceT]]:
-    """Select the resources that have a known type and are named once. The errors of the others go to `answers`."""
+    """Return the resources that have a known type and occur once. Append errors for the others to `answers`."""
     accepted: dict[ConfigResource, _ResourceT] = {}
     seen: set[ConfigResource] = set()
     repeated: set[ConfigResource] = set()

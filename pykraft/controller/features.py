@@ -138,7 +138,10 @@ def _current(ctx: OperationContext, name: str) -> int:
 
 
 def _reason_not_supported(ctx: OperationContext, name: str, level: int) -> str | None:
-    """Names the first node that does not support the level: this controller, a broker, then the other controllers."""
+    """Return a message that names the first node without support for a feature level, or None.
+
+    This controller is checked first, then the brokers, then the other controllers.
+    """
     own_id = ctx.config.node_id
     nodes = [(f"Local controller {own_id}", ctx.config.release.features)]
     nodes += [(f"Broker {broker.id}", broker.features) for broker in ctx.image.brokers.values()]

@@ -39,7 +39,7 @@ FENCED, UNFENCED, CONTROLLED_SHUTDOWN, SHUTDOWN_NOW = BrokerControlState
 
 
 class Wish(Enum):
-    """A heartbeat's WantFence and WantShutDown. Each value completes the phrase "wants to"."""
+    """The state that a broker requests with WantFence and WantShutDown. Each value completes the phrase "wants to"."""
 
     NOTHING = "serve"
     FENCE = "be fenced"
@@ -226,7 +226,7 @@ class BrokerHeartbeatManager:
         return self._sessions[broker_id].last_contact_ms + self._session_timeout_ms < monotonic_ms
 
     def next_expiry_ms(self) -> int | None:
-        """The monotonic time at which the next session will have ended, None when no broker is tracked."""
+        """Return the monotonic time at which the next broker session expires, or None if no broker is unfenced."""
         for session in self._tracked.values():
             return session.last_contact_ms + self._session_timeout_ms + 1
         return None

@@ -1,4 +1,4 @@
-"""Finds misspelt keys of settings that are given one by one. A properties file may hold any key, as in Kafka."""
+"""Detects misspelt keys in individually passed settings. A properties file may have any key, as in Kafka."""
 
 from __future__ import annotations
 

@@ -51,9 +51,9 @@ class Election(Enum):
     known leader uncleanly.
     """
     PREFERRED = auto()
-    """The first replica when it is in sync and can lead, else as ONLINE."""
+    """Elect the preferred (first) replica if it is in sync and available, or else proceed as for ONLINE."""
     UNCLEAN = auto()
-    """As ONLINE, and when no in-sync replica can lead, the first replica that can: records may be lost."""
+    """Proceed as for ONLINE, but fall back to the first available out-of-sync replica, which may lose records."""
 
 
 def active_brokers(image: MetadataImage) -> frozenset[int]:
@@ -64,7 +64,7 @@ def active_brokers(image: MetadataImage) -> frozenset[int]:
 
 
 def default_directory(image: MetadataImage, broker_id: int) -> Uuid:
-    """Where a broker puts a new replica, as far as the controller knows (ClusterControlManager.defaultDir)."""
+    """Return the log directory id to assign to a broker's new replica (ClusterControlManager.defaultDir)."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return DIRECTORY_UNASSIGNED

@@ -346,7 +346,7 @@ class Release(NamedTuple):
 
     @property
     def checks_only_given_group_configs(self) -> bool:
-        """Whether bounds apply only to the configs that a group has, and errors name them as numbers.
+        """Whether only explicitly set group configs are range-checked, with the numeric limits in the error message.
 
         Earlier releases check the defaults of the others too, and name the broker config that has the bound.
         Source: GroupConfig.validate.
@@ -549,12 +549,14 @@ class Release(NamedTuple):
 
     @property
     def has_assignment_epochs(self) -> bool:
-        """Whether a member may commit with any epoch since it got the partition (KIP-1251)."""
+        """Whether a consumer may commit offsets with any member epoch since it was assigned the
+        partition (KIP-1251).
+        """
         return self >= (4, 3)
 
     @property
     def readmits_static_members_to_full_groups(self) -> bool:
-        """Whether a static member can take its former place in a group that has its maximum size."""
+        """Whether a static member may rejoin a consumer group that has reached its maximum size."""
         return self >= (4, 3)
 
     @property

@@ -298,7 +298,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         return config
 
     def _with_synonyms(self) -> ControllerConfig:
-        """Fill in the fields that Kafka takes from a second key when their own is not set."""
+        """Fill in the settings that fall back to another Kafka key, such as node.id to broker.id."""
         given, secret = self.properties, self.delegation_token_secret_key
         if "delegation.token.secret.key" not in given and self.release.has_zookeeper:
             secret = given.get("delegation.token.master.key", "")

@@ -89,7 +89,7 @@ def out_of_range(config: KafkaConfig, keys: Iterable[str], release: Release) -> 
 
 
 def kafka_rejection_reasons(config: KafkaConfig, release: Release) -> Iterator[str]:
-    """Yield each reason for which Kafka would reject a configuration that has one clear meaning to pykraft.
+    """Yield the reasons why Kafka would reject a configuration that pykraft accepts.
 
     A missing setting is no reason if pykraft has a default for it. Raises ConfigError.
     """

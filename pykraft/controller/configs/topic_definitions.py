@@ -24,7 +24,7 @@ def topic_configs(release: Release) -> Definitions:
 
 
 def listed_topic_configs(release: Release, own: Mapping[str, str]) -> Iterator[ConfigDefinition]:
-    """Return the configs that are listed for a topic: those with a default, and those among its `own`."""
+    """Return the definitions of the topic configs that have a default or are among the topic's overrides `own`."""
     return (config for config in topic_configs(release).values() if config.default is not None or config.name in own)
 
 
