@@ -93,9 +93,10 @@ def decode(data: bytes | None) -> ClaimRecord | Unreadable:
 
 
 def may_have_had(log: Sequence[EpochStart], record: EpochStart) -> bool:
-    """Return whether the log has the record, or may have deleted it with its old segments.
+    """Return whether the metadata log contains `record`, or may have lost it to retention.
 
-    The rest of such a log is not older than the record. Within an epoch, timestamps never go back.
+    In the second case, the log's first record must not be older than `record`. Within an epoch timestamps never
+    decrease; between epochs, CLOCK_DIFFERENCE_MS_MAX of clock skew is allowed.
     """
     if not log or record in log:
         return True

@@ -82,7 +82,7 @@ def address_at(path: str) -> AddressLiteral | None:
 
 
 def needs_lookup(path: str) -> bool:
-    """Return whether a znode is named after a host or a network interface, which a starting broker must find."""
+    """Return whether an IP quota's znode names a host or network interface, which a starting broker must resolve."""
     if paths.parent(path) != paths.CONFIG_IPS or path == paths.ip_config(None):
         return False
     literal = address_at(path)
@@ -188,7 +188,7 @@ def read_by_broker(path: str, config: Mapping[str, str]) -> dict[str, ScramCrede
 
 
 def same_properties(path: str, in_zookeeper: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
-    """Whether a broker reads the same from two configs of an entity, whatever the format of their numbers."""
+    """Return whether two ZooKeeper configs give a broker the same quotas and credentials, ignoring number formats."""
     try:
         return in_zookeeper == wanted or read_by_broker(path, in_zookeeper) == read_by_broker(path, wanted)
     except ValueError:
@@ -203,7 +203,7 @@ def image_properties(image: MetadataImage) -> dict[str, dict[str, str]]:
 def properties_of(
     image: MetadataImage, entities: Iterable[QuotaEntity], users: Iterable[str]
 ) -> dict[str, dict[str, str]]:
-    """The current config of these entities and users, by path; empty for one that has none any more."""
+    """Return the ZooKeeper config of each given quota entity and user, by znode path. It is empty if none is left."""
     result: dict[str, dict[str, str]] = {}
     for entity in [*entities, *(((USER, user),) for user in users)]:
         path = entity_path(entity)

@@ -128,12 +128,12 @@ class MigrationDriver:
 
     @property
     def is_writing(self) -> bool:
-        """Whether in DUAL_WRITE something committed is not in ZooKeeper yet."""
+        """Whether the driver is in DUAL_WRITE and has committed changes that are not in ZooKeeper yet."""
         is_behind = self._merged.needs_reconcile or self._merged.has_changes or self._queue.has_changes
         return self.state is S.DUAL_WRITE and (self._job is not None or is_behind)
 
     def lag(self, image: MetadataImage) -> int:
-        """ZkWriteBehindLag: records committed but not in ZooKeeper; 0 unless this node writes it."""
+        """Return ZkWriteBehindLag, the number of committed records not yet in ZooKeeper. It is 0 outside DUAL_WRITE."""
         if not self.is_writing:
             return 0
         return max(0, image.offset - self.leadership.kraft_metadata_offset)
@@ -492,7 +492,7 @@ class MigrationDriver:
         self._effects.append(job)
 
     def _stop(self) -> None:
-        """End the term: cancel the job, drop the pending changes, and become INACTIVE."""
+        """Stop acting as ZooKeeper's controller: cancel the job, drop the pending changes, and become INACTIVE."""
         if self._job is not None:
             self._job = None
             self._effects.append(effects.CancelJob())

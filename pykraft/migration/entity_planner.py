@@ -31,9 +31,9 @@ class EntityPlanner:
     differences: DifferencePolicy
 
     def reconcile(self, held: Configs, unreadable: Collection[str], *, tidies: bool) -> list[ZkOperation]:
-        """Return the writes that make the znodes `held` equal to the image.
+        """Plan the writes that sync the quota and SCRAM znodes to the image. `held` is their current content.
 
-        Without `tidies`, these are only the writes of entities that a starting broker would read wrongly.
+        If `tidies` is false, only entities that a starting broker would read wrongly are written.
         """
         wanted, entities = client_entities.image_properties(self.image), by_entity(held)
         spellings = other_spellings(held)

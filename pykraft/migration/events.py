@@ -50,7 +50,7 @@ class MetadataChanged:
 
     delta: MetadataDelta | None
     is_latest: bool = True
-    """False if no write is to be planned yet, because further changes may follow. A later event then plans it."""
+    """False if more changes may follow at once, so that planning the ZooKeeper write is left to a later event."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,7 @@ class AssignedBrokersRead:
     scram_users: Sequence[str] = ()
     tokens: Sequence[str] = ()
     is_copy_checked: bool = True
-    """Whether the job has also found that all of ZooKeeper can be copied."""
+    """Whether the job has also verified that all of ZooKeeper's metadata can be migrated."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,7 @@ from pykraft.image.model import ResourceType, TopicImage
 HELD_CHANGES_MAX: Final = 10_000
 """The maximum number of separately tracked changes that wait for ZooKeeper. Further ones merge with the last."""
 UNWRITTEN_NAMES_MAX: Final = 100_000
-"""The most topic names whose unwritten config is remembered. Beyond that, every topic counts as unwritten."""
+"""The maximum number of topics tracked as having a config not yet in ZooKeeper. Beyond it, all topics count so."""
 
 
 class _HeldChange(NamedTuple):
@@ -43,7 +43,7 @@ class HeldChanges:
         self._config_offsets: dict[str, int] = {}
         """For each topic name, the offset of its latest config or deletion that ZooKeeper lacks."""
         self._unnamed_config_offset = -1
-        """The offset up to which any topic may have an unwritten config that `_config_offsets` does not name."""
+        """The offset up to which every topic must be assumed to have a config change that ZooKeeper lacks."""
         self._written_offset = -1
         self._responded_offset = -1
 
@@ -54,7 +54,9 @@ class HeldChanges:
 
     @property
     def offset_without_response(self) -> int | None:
-        """The offset of the latest held change if ZooKeeper has not responded since, or else None."""
+        """The offset of the latest change withheld from the brokers, if ZooKeeper has not responded
+        since; else None.
+        """
         if self._held and self._held[-1].last_offset > self._responded_offset:
             return self._held[-1].last_offset
         return None

@@ -29,7 +29,10 @@ class MergedWrite(NamedTuple):
 
 
 class MergedChanges:
-    """The changes that ZooKeeper lacks after the running job: `delta`, or unknown changes if `needs_reconcile`."""
+    """Collects the metadata changes for the next ZooKeeper write.
+
+    With `needs_reconcile`, a full sync is due instead.
+    """
 
     def __init__(self) -> None:
         self.delta: MetadataDelta | None = None
@@ -69,7 +72,7 @@ class MergedChanges:
         self.needs_reconcile |= in_dual_write
 
     def add(self, change: MetadataDelta) -> None:
-        """Add a change to those of the next write. The change itself stays as it is, since others use it too."""
+        """Merge a delta into the pending ZooKeeper write. The delta is not modified, because other code uses it too."""
         pending = self.delta
         if pending is None:
             return

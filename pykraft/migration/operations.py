@@ -48,7 +48,7 @@ _ANNOUNCED_BELOW: Final = tuple(
         *(paths.ACLS_LITERAL, paths.ACLS_PREFIXED, paths.DELEGATION_TOKENS),
     )
 )
-"""The znodes that brokers read again only after a notification."""
+"""The path prefixes of znodes that brokers read again only after a change notification."""
 
 
 class ZkOperationType(StrEnum):

@@ -86,8 +86,10 @@ class Missed(NamedTuple):
     replicas: Sequence[LostReplica]
     topics: Sequence[TopicDelta]
     may_lack_metadata: bool = False
-    """Whether the broker may have had no UpdateMetadata since its start. If its first one had only deletions, it would
-    tell clients that no topic exists."""
+    """Whether the broker may not have received any UpdateMetadata since it started.
+
+    If its first one had only deletions, it would tell clients that no topic exists.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,7 +256,7 @@ def is_live(image: Image, broker: BrokerRegistration) -> bool:
 
 
 class _Batch:
-    """The requests of one change, and the parts that they share."""
+    """Collects the control requests to all brokers for one metadata change, and the data that they share."""
 
     def __init__(self, propagator: Propagator, image: Image, zk_controller_epoch: int) -> None:
         self.requests: ControlRequests = defaultdict(list)

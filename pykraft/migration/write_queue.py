@@ -27,7 +27,7 @@ class _QueuedWrite:
 
 
 class WriteQueue:
-    """The changes whose requests to the brokers are held, oldest first. Only the oldest is being written."""
+    """A queue of ZooKeeper writes that run one at a time. Each change's broker requests wait for its write."""
 
     def __init__(self) -> None:
         self._writes: deque[_QueuedWrite] = deque()

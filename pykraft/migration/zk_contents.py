@@ -119,7 +119,7 @@ class ZkContents(msgspec.Struct):
 
 
 def data_of(path: str, result: ReadResult) -> DataResult | None:
-    """A read's data; None when there is no such znode. Raises RequestFailedError for any other refusal."""
+    """Return the data of a znode read, or None if the znode is missing. Raises RequestFailedError for other errors."""
     if isinstance(result, DataResult):
         return result
     if isinstance(result, ReadError) and result.code is ZkCode.NO_NODE:

@@ -74,8 +74,10 @@ class ZkPlanner:
     kraft_epoch: int
     passwords: PasswordEncoder = field(default_factory=PlainPasswords)
     reconciled: bool = False
-    """Whether a reconcile ran while the delta was collected. It may have written any value that a key had meanwhile, so
-    a key that has its old value again is written, too."""
+    """Whether a full reconciliation ran while the delta was collected.
+
+    It may have written an intermediate value, so a key that is back at its old value must be written too.
+    """
     with_versions: bool = True
     """Whether a reconciliation rewrites a correct partition state whose znode version is below the partition epoch."""
     differences: DifferencePolicy = OWN_WAY
@@ -464,7 +466,7 @@ def _assignment(partition: PartitionRegistration) -> tuple[tuple[int, ...], ...]
 
 
 def _directories(partition: PartitionRegistration) -> tuple[Uuid, ...]:
-    """The log directories of the replicas; none while all are unknown, as they are in ZooKeeper."""
+    """Return the replicas' log directories, or () if all are MIGRATING, as for a partition read from ZooKeeper."""
     return partition.directories if any(each != DIRECTORY_MIGRATING for each in partition.directories) else ()
 
 
