@@ -233,7 +233,7 @@ def read_header(data: bytes, position: int = 0) -> BatchHeader:
 
 
 def check_header(header: BatchHeader, position: int = 0) -> None:
-    """Raises `CorruptBatchError` for a header that no writer of a metadata log writes."""
+    """Raise `CorruptBatchError` unless the header is valid for a batch of the metadata log."""
     reason = None
     if header.magic != MAGIC:
         reason = f"magic {header.magic}, not {MAGIC}"
@@ -342,8 +342,10 @@ def iter_batches(data: bytes, position: int = 0) -> Iterator[Batch]:
 
 
 def iter_headers(data: bytes, position: int = 0) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of each batch, without checking the records or the CRC; a cut batch at the end
-    raises `CorruptBatchError`."""
+    """Yield (position, header) of each batch, without checking records or CRCs.
+
+    Raises `CorruptBatchError` for an invalid header or a truncated last batch.
+    """
     end = len(data)
     while position < end:
         if end - position < HEADER_SIZE:
@@ -389,7 +391,7 @@ def _read_varint(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _decode_records(data: bytes, position: int, end: int, count: int) -> list[bytes]:
-    """The values of a data batch; everything is inlined, because replaying a log is mostly this loop."""
+    """Decode the record values of a data batch. The code is inlined, because log replay spends most time here."""
     values: list[bytes] = []
     append, starts_with = values.append, data.startswith
     delta = next_run = 0

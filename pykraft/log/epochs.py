@@ -12,7 +12,7 @@ from pykraft.log.files import read_state_file, replace_file
 
 FILE_NAME = "leader-epoch-checkpoint"
 LEADER_EPOCH_MAX = 2**31 - 1
-"""No leader can be elected after this epoch."""
+"""The highest possible leader epoch, after which no leader can be elected."""
 
 
 class OffsetAndEpoch(NamedTuple):
@@ -95,7 +95,7 @@ class EpochCache:
         del self._epochs[kept:], self._starts[kept:]
 
     def end_offset_for(self, epoch: int, end_offset: int) -> OffsetAndEpoch | None:
-        """Where the largest known epoch <= `epoch` ends, given the log's `end_offset`.
+        """Return (end offset, epoch) of the largest known epoch <= `epoch`. `end_offset` is the log end offset.
 
         None when `epoch` is newer than all; (first start, `epoch`) when it is older than all.
         """

@@ -56,7 +56,7 @@ class BatchTooLargeError(LogError):
 
 
 class LogStateError(LogError):
-    """Files of the log directory that are whole but do not belong together or to this node."""
+    """The files of a log directory are unreadable, inconsistent with each other, or belong to another node."""
 
     def __init__(self, path: Path, reason: str) -> None:
         self.path = path

@@ -67,7 +67,10 @@ class RecoveryReport(NamedTuple):
 
 
 def not_torn_because(fd: int, position: int, end: int, expected_offset: int) -> str | None:
-    """Why the damage at `position` of a last segment of `end` bytes is not a torn tail; None when it is."""
+    """Return why the damage at `position` of the last segment cannot be a torn write, or None if it can.
+
+    `end` is the segment's size in bytes.
+    """
     follower = _find_batch(fd, position + 1, end)
     if follower is not None:
         return f"a whole batch follows at byte {follower}"
