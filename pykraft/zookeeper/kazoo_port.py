@@ -61,7 +61,7 @@ READS_PER_REQUEST_MAX: Final = 1000
 """Reads in one multiRead."""
 
 SINGLE_READS_PER_BATCH_MAX: Final = 100
-"""Reads sent together where there is no multiRead."""
+"""The number of single reads that are sent together to a ZooKeeper without multiRead."""
 
 SINGLE_READ_BATCHES_MAX: Final = 2
 """The maximum number of batches of single reads in flight.
@@ -76,7 +76,7 @@ RECONNECT_BACKOFF_MAX_S: Final = 1.0
 """Longest pause between two attempts to reach an unavailable ZooKeeper."""
 
 CONNECT_ATTEMPTS_MIN: Final = 3
-"""Attempts to connect that fit into one session timeout when servers do not answer."""
+"""The minimum number of connection attempts within one session timeout when servers do not respond."""
 
 SLOW_CONNECTION_S: Final = 2.0
 """The seconds without a connection after which `open_zookeeper` calls its `on_slow` callback."""

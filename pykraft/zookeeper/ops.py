@@ -79,7 +79,7 @@ async def set_data(port: ZooKeeperPort, path: str, data: bytes | None, version: 
 
 
 async def ensure_paths(port: ZooKeeperPort, wanted: Iterable[str]) -> None:
-    """Create those of these paths and their ancestors that are missing, without data. Raises RequestFailedError."""
+    """Create the missing znodes among `wanted` and their ancestors, without data. Raises RequestFailedError."""
     all_paths = sorted({part for path in wanted for part in (*paths.ancestors(path), path)})
     failures, fewest_missing = 0, len(all_paths) + 1
     while failures < MAKE_PATH_ATTEMPTS_MAX:

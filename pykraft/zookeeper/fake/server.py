@@ -86,7 +86,7 @@ class Fault:
     delay_s: float = 0.0
 
     def takes(self, on: On, touched: Iterable[str]) -> bool:
-        """Whether the fault hits this request; counts it."""
+        """Return whether this fault applies to a request, and count down `skip` or `times` if the request matches."""
         if self.times == 0 or (self.on is not On.ANY and self.on is not on):
             return False
         if not any(path.startswith(self.path) for path in touched):
@@ -203,7 +203,7 @@ class FakeZooKeeper:
 
     @property
     def unused_faults(self) -> list[Fault]:
-        """Faults that did not hit as often as they should; a test should end with none."""
+        """The injected faults that have not fired the requested number of times. A test should end with none."""
         return [fault for fault in self.faults if fault.times]
 
     @property
