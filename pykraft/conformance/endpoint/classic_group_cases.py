@@ -28,6 +28,7 @@ class _Member:
     def __init__(self, t: Trial, name: str) -> None:
         self.name, self.id, self.generation = name, "", -1
         self.metadata = subscription(t.client.allowed.prefix + name)
+        self.protocols = ["range"]
         self.joined: ApiMessage | None = None
         """The response to the last JoinGroup, or None while that waits."""
         self.connection = t.client.connection_to(t.client.group_coordinator(t.group))
@@ -44,7 +45,7 @@ class _Member:
 
     def join(self) -> None:
         self.joined = None
-        self.send(K.JOIN_GROUP, protocols=[{"name": "range", "metadata": self.metadata}])
+        self.send(K.JOIN_GROUP, protocols=[{"name": name, "metadata": self.metadata} for name in self.protocols])
 
     def rejoin_if_told(self) -> None:
         """Unless a JoinGroup waits, send a heartbeat, and join again if that tells of a rebalance."""
@@ -113,16 +114,33 @@ def _sync(members: Sequence[_Member]) -> None:
         member.response(member.send(K.HEARTBEAT))
 
 
+def _require_rejection(t: Trial, protocol: str) -> None:
+    """Check that a new member is rejected if its only protocol is one that some of the members lack."""
+    newcomer = _Member(t, f"a newcomer with only {protocol}")
+    newcomer.protocols = [protocol]
+    for _ in range(2):  # A coordinator may first require a member id.
+        newcomer.join()
+        response = newcomer.response(K.JOIN_GROUP, *ErrorCode)
+        if response.error_code != ErrorCode.MEMBER_ID_REQUIRED:
+            break
+        newcomer.id = response.member_id
+        t.client.members.add((K.JOIN_GROUP, t.group, newcomer.id))
+    if not response.error_code:
+        raise FailedError("a JoinGroup with a protocol that only one member has", "INCONSISTENT_GROUP_PROTOCOL", "NONE")
+
+
 def three_members_rebalance(t: Trial) -> None:
     t.create_topic()
     if K.OFFSET_COMMIT in t.client.versions:
         # Whenever any topic is deleted, Kafka 3 removes all empty groups without offsets.
         t.call(K.OFFSET_COMMIT, *ErrorCode)
     members = [_Member(t, name) for name in "ABC"]
+    members[0].protocols.append("roundrobin")
     for member in members:
         member.join()
     members = _rebalance(t, members)
     _sync(members)
+    _require_rejection(t, "roundrobin")
 
     members[-1].metadata = subscription(f"{t.client.allowed.prefix}other")
     members[-1].join()

@@ -62,10 +62,10 @@ class _Group:
         self.full_heartbeat(member, f"joins for {', '.join(topics)}")
         return member
 
-    def leave(self, member: _Member, epoch: int = _LEAVING) -> None:
+    def leave(self, member: _Member, epoch: int = _LEAVING, *, allowed: Collection[ErrorCode] = ()) -> None:
         self.members.remove(member)
         self._t.sequence.append(f"{member.name} leaves with memberEpoch={epoch}")
-        self.send(member, _UNCHANGED | {"member_epoch": epoch})
+        self.send(member, _UNCHANGED | {"member_epoch": epoch}, *allowed)
 
     def subscribe(self, member: _Member, *topics: str) -> None:
         member.topics = topics
@@ -271,8 +271,9 @@ def a_member_recovers(t: Trial) -> None:
     t.sequence.append("A sends an epoch that it never had")
     if not group.send(member, _UNCHANGED | {"member_epoch": member.epoch + 50}, *ErrorCode).error_code:
         raise FailedError("ConsumerGroupHeartbeatResponse.errorCode", "FENCED_MEMBER_EPOCH", "NONE")
-    member.epoch, member.assigned, member.acknowledged = 0, frozenset(), frozenset()
-    group.full_heartbeat(member, "gives up its partitions, and joins again")
+    # The member comes back under a new id: before 4.2, Kafka also fences a join with epoch 0 and the old id.
+    group.leave(member, allowed=[ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH])
+    group.join("the new A")
     group.settle()
 
 

@@ -166,6 +166,20 @@ def test_a_fixed_case_finds_a_mutant(run_fixed, id_):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("release", ["4.0", "4.1"])
+def test_a_release_that_does_not_let_a_fenced_member_rejoin_passes_the_case_of_recovery(run_fixed, release):
+    with cluster(1, release=release) as target:
+        assert run_fixed(target.bootstrap_servers, "E-CON-00003").verdict == "pass"
+
+
+@pytest.mark.integration
+def test_a_coordinator_that_accepts_a_protocol_of_only_one_member_fails(run_fixed):
+    with mutated(error(K.JOIN_GROUP, E.INCONSISTENT_GROUP_PROTOCOL, E.NONE)) as address:
+        case = run_fixed(address, "E-GRP-00001")
+    assert (case.verdict, case.got) == ("fail", "NONE")
+
+
+@pytest.mark.integration
 def test_a_partition_with_two_owners_fails(run_fixed, monkeypatch):
     monkeypatch.setattr(State, "unowned", lambda _, partitions: set(partitions))
     with cluster(1, release="4.1") as target:
