@@ -107,9 +107,9 @@ class EpochCache:
         end = self._starts[i] if i < len(self._starts) else end_offset
         return OffsetAndEpoch(end, self._epochs[i - 1])
 
-    def text(self, pending: tuple[int, int] | None = None) -> str:
-        """Return the text of `leader-epoch-checkpoint`, with the (epoch, start offset) `pending` appended if given."""
-        rows = [*self.entries(), *([pending] if pending else [])]
+    def text(self, *pending: tuple[int, int]) -> str:
+        """Return the text of `leader-epoch-checkpoint`, with each (epoch, start offset) of `pending` appended."""
+        rows = [*self.entries(), *pending]
         return "".join([f"0\n{len(rows)}\n", *(f"{epoch} {start}\n" for epoch, start in rows)])
 
     def end_of_epoch(self, epoch: int, log_end_offset: int, snapshots: Sequence[OffsetAndEpoch]) -> OffsetAndEpoch:
@@ -124,9 +124,9 @@ class EpochCache:
             return OffsetAndEpoch(log_end_offset, without_records if self.latest is None else self.latest)
         return snapshots[0] if snapshots and found == (snapshots[0].offset, epoch) else found
 
-    def write(self, directory: Path, pending: tuple[int, int] | None = None) -> None:
+    def write(self, directory: Path, *pending: tuple[int, int]) -> None:
         """Replace `leader-epoch-checkpoint` in `directory`, unless its content is already correct. Raises OSError."""
-        path, text = directory / FILE_NAME, self.text(pending)
+        path, text = directory / FILE_NAME, self.text(*pending)
         try:
             if read_state_file(path) == text:
                 return

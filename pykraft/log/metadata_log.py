@@ -535,13 +535,15 @@ class _Append:
     def _write_epochs(self) -> None:
         """Write each new leader epoch to `leader-epoch-checkpoint` before its batches are appended.
 
-        This is safe, because readers of that file drop a final entry that has no records.
+        This is safe, because readers of that file drop the final entries that have no records.
         """
         latest = self._log._epochs.latest
+        pending: list[tuple[int, int]] = []
         for header in self._headers:
             if latest is None or header.leader_epoch > latest:
                 latest = header.leader_epoch
-                write = partial(self._log._epochs.write, self._log.directory, (latest, header.base_offset))
+                pending.append((latest, header.base_offset))
+                write = partial(self._log._epochs.write, self._log.directory, *pending)
                 self._log.disk(DiskOperation(DiskStep.REPLACE, self._log.directory / EPOCHS_NAME), write)
 
     def _runs(self, active: Segment) -> Iterator[tuple[int, int, bool]]:

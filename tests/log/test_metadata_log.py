@@ -192,6 +192,11 @@ def test_where_epochs_end(log: MetadataLog) -> None:
     ]
 
 
+def test_every_new_epoch_of_one_append_is_in_the_checkpoint_file(log):
+    log.append([batch(offset, [b"x"], epoch=epoch) for offset, epoch in enumerate((2, 3, 5))])
+    assert (log.directory / "leader-epoch-checkpoint").read_text() == "0\n3\n2 0\n3 1\n5 2\n"
+
+
 def test_the_directory_of_another_topic_is_refused(tmp_path: Path) -> None:
     directory = tmp_path / "__cluster_metadata-0"
     directory.mkdir()
