@@ -16,7 +16,10 @@ T = TypeVar("T")
 
 
 class BackgroundLoop:
-    """Runs tasks until it is closed, and reports to `stalls`. All methods are called from other threads."""
+    """Runs trio tasks in its own thread until closed, and reports event loop pauses to `stalls`.
+
+    All methods are called from other threads.
+    """
 
     def __init__(self, name: str, stalls: Stalls | None = None) -> None:
         self._clock = RunningClock(stalls)
@@ -51,7 +54,10 @@ class BackgroundLoop:
         self._thread.wait_for(lambda: trio.from_thread.run(start_all, trio_token=self._token))
 
     def call(self, fn: Callable[..., T], *arguments: Any) -> T:
-        """Call a function in the thread of the loop. Raises what it raises, trio.RunFinishedError after a failure."""
+        """Call a function in the loop's thread.
+
+        Raises its exception, or trio.RunFinishedError if the loop has ended.
+        """
         return self._thread.wait_for(lambda: trio.from_thread.run_sync(fn, *arguments, trio_token=self._token))
 
     def close(self) -> None:

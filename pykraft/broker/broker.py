@@ -53,9 +53,12 @@ from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
 DESCRIPTORS_PER_CONNECTION: Final = 2
-"""Both ends, since the controller is usually in the same process. A broker has a listener and two connections."""
+"""File descriptors per connection: both ends count, since the controller is usually in the same process.
+
+A broker has a listener and two connections.
+"""
 RESTART_TIMEOUT_S: Final = 30.0
-"""A broker that was killed can register only when its old session has expired."""
+"""The default timeout of a restart. It is long, since a killed broker registers only after its old session expires."""
 
 T = TypeVar("T")
 
@@ -95,7 +98,7 @@ class SimulatedBroker(Explained):
     """
 
     _state: BrokerState = field(init=False, default_factory=lambda: BrokerState(-1, "", (HOST, 0)), repr=False)
-    """Comes first, because the constructor stores the following fields in it."""
+    """The state behind the public fields. It is declared first, because the constructor stores them in it."""
     broker_id: int
     cluster_id: str
     controller: tuple[str, int]
@@ -138,7 +141,7 @@ class SimulatedBroker(Explained):
     zk_replicas: SimulatedReplicas = field(init=False, repr=False)
     _server: BrokerServer = field(init=False, repr=False)
     _peers: list[SimulatedBroker] = field(init=False, default_factory=list, repr=False)
-    """The brokers in the same thread, which share the list."""
+    """The brokers that run in the same thread; all of them share this list object."""
 
     def __post_init__(self) -> None:
         release = Release.from_text(self.release)
@@ -452,7 +455,7 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
 
 
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
-    """Start a broker in the thread of a `peer`, until the end of that one's block. Raises SimulatedBrokerError."""
+    """Start a broker in the thread of `peer`, until that `running` block ends. Raises SimulatedBrokerError."""
     server, other = server_of(broker), server_of(peer)
     server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001 - hidden from users, not from this module
     broker._peers.append(broker)  # noqa: SLF001 - hidden from users, not from this module

@@ -29,7 +29,7 @@ PRODUCED: Final = "producer_byte_rate"
 FETCHED: Final = "consumer_byte_rate"
 REQUEST_TIME: Final = "request_percentage"
 SWEEP_FROM_ENTRIES: Final = 1_000
-"""With that many rates or throttled connections, those that no longer count are removed."""
+"""The number of tracked rates and throttled connections at which the expired ones are first removed."""
 _THROTTLE_MS_MAX: Final = 2**31 - 1
 _LENGTH_BYTES: Final = 4
 
@@ -51,7 +51,7 @@ class ClientQuotas:
         return bool(self._services.image.client_quotas)
 
     async def enforce(self, context: ClientContext, peer: str, request: Any, handling: Coroutine[Any, Any, T]) -> T:
-        """Return the response of `handling` with its throttle time, once the connection's earlier one has passed."""
+        """Wait out the connection's previous throttle time, run `handling`, and set its response's throttle time."""
         try:
             await trio.sleep_until(self._muted_until_s.pop(peer, -math.inf))
         except BaseException:
@@ -79,7 +79,10 @@ class ClientQuotas:
         return _THROTTLE_MS_MAX if quota is None else to_integer(quota[1] * (self._windows - 1) * self._window_s, 32)
 
     def throttle_fetch_ms(self, requester: Requester, size: int) -> int:
-        """Count a response to a consumer and return 0, or return the throttle time of an empty one in its place."""
+        """Count a Fetch response against the consumer's quota, and return the throttle time in ms.
+
+        A throttled response is not counted, because the consumer gets an empty one instead.
+        """
         throttle_ms = max(self._record(FETCHED, requester, size), self._record(REQUEST_TIME, requester, 0))
         if throttle_ms:
             self._record(FETCHED, requester, -size)
@@ -95,7 +98,10 @@ class ClientQuotas:
         return round(min(excess_s * 1000, _THROTTLE_MS_MAX))
 
     def _quota(self, name: str, requester: Requester) -> tuple[Rate, float] | None:
-        """Return the rate that a client shares with others, and the bound of its most specific quota."""
+        """Return the measured rate and the limit of the client's most specific quota, or None if it has no quota.
+
+        Clients that share a quota share the rate.
+        """
         user, client_id = requester.principal.partition(":")[2], requester.client_id or ""
         quotas = self._services.image.client_quotas
         for entity in quota_entities(user, client_id):
@@ -117,7 +123,7 @@ class ClientQuotas:
 
 
 def _is_exempt(key: ApiKey, request: Any) -> bool:
-    """Return whether a request counts for no quota of request time: a follower's Fetch, markers, SASL, or acks=0."""
+    """Return whether a request is exempt from request quotas: a follower's Fetch, WriteTxnMarkers, SASL or acks=0."""
     if key is ApiKey.FETCH:
         return bool(request.replica_id >= 0 or request.replica_state.replica_id >= 0)
     if key is ApiKey.PRODUCE:

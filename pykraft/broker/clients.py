@@ -38,9 +38,12 @@ from pykraft.protocol.messages.api_versions_response import (
 from pykraft.server.handlers.api_versions import is_valid
 
 IDLE_METADATA_WAIT_MS: Final = 5_000
-"""The longer wait of a metadata Fetch in a cluster without NoOp records, which would otherwise never rest."""
+"""Extra wait time for metadata Fetch requests in a cluster without NoOp records, so that it can become idle."""
 _FEATURES_FROM_LEVEL_0_SINCE: Final = 4
-"""The version of ApiVersions; older clients reject such features. Source: ApiVersionsResponse.json."""
+"""The first ApiVersions version that lists features with minimum level 0, which older clients reject.
+
+Source: ApiVersionsResponse.json.
+"""
 
 
 class ClientService:
@@ -55,7 +58,7 @@ class ClientService:
         listener: BrokerListener,
         properties: Mapping[str, str],
     ) -> None:
-        """Raises ConfigError, SecurityError."""
+        """Configure the broker's components from Kafka's `properties`. Raises ConfigError, SecurityError."""
         self.channel, self.lifecycle, self.listener = channel, lifecycle, listener
         self.metadata_fetcher = metadata_fetcher
         self.config = config = broker_config(broker, properties)
@@ -64,7 +67,7 @@ class ClientService:
         self.forwarder = Forwarder(channel, broker.release)
         self.log_dirs = LogDirs(broker, channel, lifecycle, self.replicas)
         self.services: BrokerServices | None = None
-        """Of the latest incarnation."""
+        """The services of the broker's latest incarnation; None before its first start."""
         self.voters = ""
         """The broker's `controller.quorum.voters`, if the controllers' ids are known."""
         self._broker, self._properties = broker, properties
@@ -124,7 +127,7 @@ class ClientService:
             nursery.start_soon(self.channel.keep_connected, self.log_dirs.assign)
 
     def install(self, release: str, versions_max: Mapping[ApiKey, int]) -> None:
-        """Give a stopped broker another release, and a highest version for some APIs. Raises ConfigError."""
+        """Switch a stopped broker to another Kafka release, and cap some API versions. Raises ConfigError."""
         broker = self._broker
         broker.release = known_release(release)
         self.config = broker_config(broker, self._properties)
@@ -133,10 +136,11 @@ class ClientService:
         self.listener.versions_max = versions_max
 
     def lose_unflushed(self, records_max: int | None) -> None:
-        """Drop what a killed broker has appended since its start, or the batches with the last `records_max` of it.
+        """Simulate data loss in a killed broker by truncating the records that it has appended since its start.
 
-        With its default settings, Kafka flushes a log only when it rolls a segment, shuts down, or has recovered it.
-        What is compacted stays, since the records that it has replaced are gone.
+        With `records_max`, each log loses only the batches that hold that many of its last records. With its default
+        settings, Kafka flushes a log only when it rolls a segment, shuts down, or has recovered it. Compacted records
+        stay, since the records that they replaced are gone.
         """
         for key, replica in self.replicas.partitions.items():
             log = replica.log

@@ -16,7 +16,7 @@ from pykraft.controller.releases import Release
 PROTOCOLS: Final = "group.coordinator.rebalance.protocols"
 _PREFIX: Final = "group.consumer."
 _TIMES: Final = ("session.timeout.ms", "heartbeat.interval.ms", "assignment.interval.ms")
-"""Each also has a `min.` and a `max.` setting."""
+"""The names of the time settings, without their prefix. Each also has a `min.` and a `max.` variant."""
 _NUMBERS: Final = (
     *(f"{_PREFIX}{bound}{name}" for name in _TIMES for bound in ("", "min.", "max.")),
     f"{_PREFIX}max.size",
@@ -51,7 +51,7 @@ def _values(release: Release, broker: Mapping[str, str]) -> dict[str, str]:
 
 
 def group_settings(release: Release, broker: Mapping[str, str], own: Mapping[str, str]) -> Settings:
-    """Return the settings of a group with these configs of its `own`, on a broker with checked settings."""
+    """Return a group's settings: the validated `broker` configs, overridden by the group configs in `own`."""
     values = _values(release, broker)
     times = (int(own.get(f"consumer.{name}") or values.get(_PREFIX + name, "0")) for name in _TIMES)
     policy = values[f"{_PREFIX}migration.policy"].lower()

@@ -1,4 +1,4 @@
-"""What the handlers of the client APIs work with: the services of a broker, and the context of a request."""
+"""The objects that client API handlers use: a broker's services and a request's context."""
 
 from __future__ import annotations
 
@@ -131,11 +131,11 @@ class ClientContext:
         return self.services.image
 
     def part(self, cls: type[PartT]) -> PartT:
-        """Return the broker's instance of a registered part."""
+        """Return this broker's instance of a component class that is registered with `registry.part`."""
         return self.services.part(cls)
 
     def injected_error(self, topic: str | None, partition: int | None = None) -> ErrorCode:
-        """Return the error that a fault rule gives a partition, or without one a whole topic; otherwise NONE."""
+        """Return the error injected for a partition, or for the whole topic if `partition` is None; else NONE."""
         injected = self.injected
         if injected is None or injected.topic not in (None, topic) or injected.partition not in (None, partition):
             return ErrorCode.NONE

@@ -1,4 +1,4 @@
-"""What a broker checks before it forwards a change of broker configs; no IO.
+"""Validates a change of dynamic broker configs before the broker forwards it; no IO.
 
 It loads no Java class, and compares neither listeners nor the retention of tiered storage with other settings.
 Sources: DynamicBrokerConfig.scala, and the validators of KafkaConfig's definitions.
@@ -28,9 +28,9 @@ _THREAD_POOLS: Final = """
     num.replica.fetchers remote.log.manager.copier.thread.pool.size remote.log.manager.expiration.thread.pool.size
     remote.log.manager.follower.thread.pool.size remote.log.reader.threads
 """
-"""One change can at most halve or double these."""
+"""The configs of thread pool sizes, which one change can at most halve or double."""
 _UNDECLARED_MINIMUMS: Final = {"log.roll.jitter.ms": 0, "max.connection.creation.rate": 1, "max.connections": 1}
-"""Kafka checks these in code when they change, beyond their definitions."""
+"""Minimum values that Kafka enforces on dynamic changes, beyond those in the config definitions."""
 _PARSERS: Final[Mapping[str, Callable[[str], Collection[object]]]] = {
     "listeners": parse_listeners,
     "advertised.listeners": parse_listeners,
@@ -61,7 +61,7 @@ def change_problem(
 
 
 def _invalid_alone(values: Mapping[str, str], release: Release, log_dirs: Collection[str]) -> Iterator[str]:
-    """Raises ConfigError and ConfigValueError too."""
+    """Yield a reason for each value that is invalid on its own. May also raise ConfigError or ConfigValueError."""
     definitions = broker_definitions(release)
     for key, text in values.items():
         name = prefixed[1] if (prefixed := LISTENER_PREFIX.fullmatch(key)) else key

@@ -14,11 +14,17 @@ if TYPE_CHECKING:
 NODE_LISTENER: Final = "PYKRAFT_BROKERS"
 """The inter-broker listener that a cluster adds on the loopback address, if its settings name none."""
 NODE_PRINCIPAL: Final = "Node:pykraft"
-"""The peers of NODE_LISTENER, and of the controllers in a cluster with TLS or SASL. Logins give only `User:`."""
+"""The principal of peers on NODE_LISTENER, and on the controllers of a cluster with TLS or SASL.
+
+No client can authenticate as it, because logins only yield `User:` principals.
+"""
 
 
 class ListenerAddress(Protocol):
-    """Where a listener binds and what it advertises, by default the same. A broker has these fields for its first."""
+    """A listener's bind address and its advertised address, which defaults to the bind address.
+
+    A broker's state has these fields for its first listener.
+    """
 
     listener_name: str
     host: str
@@ -29,7 +35,10 @@ class ListenerAddress(Protocol):
 
 @dataclass(slots=True)
 class AdditionalListener:
-    """A `ListenerAddress` after the first. Port 0 becomes the bound port, which the broker keeps for its restarts."""
+    """The address of a broker's second or later listener.
+
+    Port 0 is replaced by the bound port, which the broker keeps across restarts.
+    """
 
     listener_name: str
     host: str
@@ -40,14 +49,14 @@ class AdditionalListener:
 
 @dataclass(slots=True)
 class ListenerSetup:
-    """What Kafka's settings add to a broker's first listener. A listener that `protocols` lacks is PLAINTEXT."""
+    """A broker's additional listeners and security settings. A listener missing from `protocols` is PLAINTEXT."""
 
     additional: list[AdditionalListener] = field(default_factory=list)
     protocols: Mapping[str, SecurityProtocol] = field(default_factory=dict)
     inter_broker_name: str | None = None
-    """By default that of the first listener."""
+    """The name of the inter-broker listener; None means the first listener."""
     peer_security: ClientSecurity | None = None
-    """The TLS and SASL of connections to the inter-broker listeners."""
+    """The TLS and SASL settings for connecting to other brokers."""
 
     def protocol_of(self, name: str) -> SecurityProtocol:
         """Return the security protocol of a listener."""

@@ -46,17 +46,19 @@ def may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
 
 @part(settings=(*CLEANING_INTERVALS, *CLEANING_RULES, _EXPIRATION, _EXPIRATION_INTERVAL, *_OTHER_SETTINGS))
 class LogCleaner:
-    """Cleans the log of an internal topic whenever it has a new segment, and all logs at intervals once one is set.
+    """Runs compaction, retention and producer expiry on a broker's logs.
 
-    Every replica compacts its own log. Only the leader applies retention, and its followers take over the start offset.
+    An internal topic's log is cleaned whenever it rolls a segment. All logs are cleaned periodically only if a cleaning
+    interval is configured. Every replica compacts its own log. Only the leader applies retention, and its followers
+    adopt its start offset.
     """
 
     def __init__(self, services: BrokerServices) -> None:
         self._services, self._replicas = services, services.replicas
         self._rolled: dict[TopicPartition, None] = {}
-        """The internal partitions that wait for a task that is running."""
+        """The internal partitions that have rolled a segment and are queued for the running cleaning task."""
         self._timers: dict[str, tuple[int, trio.CancelScope]] = {}
-        """By the setting of its interval, the interval and the scope of each periodic task."""
+        """The interval in ms and the cancel scope of each periodic task, by the name of its interval setting."""
         self._watch_internal_logs()
         services.subscribe(self._on_metadata)
 
@@ -67,7 +69,7 @@ class LogCleaner:
     def _number(self, key: str) -> int:
         return int(self._services.setting(key) or 0)
 
-    # -- when ----------------------------------------------------------------------------------------------------
+    # -- scheduling ----------------------------------------------------------------------------------------------
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         if delta is None or any(each.name in INTERNAL_TOPICS for each in delta.topics.values()):
@@ -81,7 +83,7 @@ class LogCleaner:
             self._repeat(_EXPIRATION_INTERVAL, self._expire_all_producers, is_on=expires)
 
     def _repeat(self, key: str, check: Callable[[], Awaitable[None]], *, is_on: bool) -> None:
-        """Start, restart or end the task that calls `check` after each interval of a setting."""
+        """Start, restart or stop the task that calls `check` periodically; the setting `key` has the interval."""
 
         async def run(scope: trio.CancelScope) -> None:
             with scope:
@@ -106,7 +108,7 @@ class LogCleaner:
             self._services.nursery.start_soon(self._clean_rolled)
         self._rolled[key] = None
 
-    # -- what ----------------------------------------------------------------------------------------------------
+    # -- cleaning ------------------------------------------------------------------------------------------------
 
     async def _clean_rolled(self) -> None:
         while self._rolled:

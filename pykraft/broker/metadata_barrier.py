@@ -16,7 +16,7 @@ from pykraft.broker.registry import part
 from pykraft.client.metadata_log import FetchError, fetch_request, fetched_partition
 
 BARRIER_WAIT_S: Final = 5.0
-"""How long a response waits for a broker that lags, as under a fault rule for its metadata fetches."""
+"""The longest time that a response waits for a lagging broker, such as one whose metadata fetches a fault delays."""
 
 _INCARNATIONS: Final[trio.lowlevel.RunVar[set[BrokerServices]]] = trio.lowlevel.RunVar("incarnations")
 
@@ -27,7 +27,7 @@ def _follows(peer: BrokerServices) -> bool:
 
 @part()
 class MetadataBarrier:
-    """Knows the running brokers of the same event loop, and waits for those of them that reach the controller."""
+    """Waits for metadata to reach the running brokers of this event loop, except those that are cut off or paused."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
@@ -44,7 +44,7 @@ class MetadataBarrier:
             self._services.metadata_changed.notify()
 
     async def wait(self) -> None:
-        """Wait up to BARRIER_WAIT_S until the brokers have all that the controller has committed."""
+        """Wait up to BARRIER_WAIT_S until the brokers have replayed all metadata that the controller has committed."""
         own = self._services.broker
         if own.is_zk_broker:
             return
@@ -55,7 +55,7 @@ class MetadataBarrier:
                     await peer.metadata_changed.wait()
 
     async def _high_watermark(self) -> int:
-        """Fetch once, anonymously; a second time if the controller has an epoch that the broker has not seen."""
+        """Get the controller's high watermark with a Fetch without a replica id; retry if it has a newer epoch."""
         log = self._services.broker.metadata_log
         leader_epoch = log.last_epoch
         while True:

@@ -1,6 +1,7 @@
-"""Where requests wait for records or for followers. As in Kafka's purgatory, the short waits share one timer.
+"""Delays requests that wait for records or for followers. As in Kafka's purgatory, short waits share one timer.
 
-Most waits end within a millisecond. A timer of its own and its cancellation would cost each more than its other work.
+Most waits end within a millisecond. Creating and cancelling a timer for each would cost more than the request's other
+work.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ import trio
 from trio.lowlevel import Abort, Task
 
 TICK_S: Final = 0.02
-"""After this long, a wait gets its own timer and notices an interruption."""
+"""How long a wait uses the shared timer. After that it gets its own timer and can be interrupted."""
 
 _PARKED: Final = trio.lowlevel.RunVar[dict["Delayed", Task] | None]("purgatory", None)
 """The waits that share the timer, oldest first, while the timer runs."""
 
 
 class Delayed:
-    """One wait of one task, which `complete` ends."""
+    """A delayed operation: one task waits on it until `complete` is called or the wait times out."""
 
     __slots__ = ("_is_complete", "_parked", "_scope", "begun_s")
 

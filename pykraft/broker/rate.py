@@ -14,7 +14,7 @@ class _Sample:
 
 
 class Rate:
-    """Adds up values in samples of `window_s`, and forgets a sample after `windows` of them."""
+    """Measures a rate over a sliding period of `windows` samples, each `window_s` seconds long."""
 
     def __init__(self, windows: int, window_s: float) -> None:
         self.windows, self.window_s = windows, window_s
@@ -28,7 +28,7 @@ class Rate:
         self._samples[-1].total += value
 
     def measure(self, now_s: float) -> tuple[float, float]:
-        """Return the sum of the values that still count, and the time since the oldest sample began."""
+        """Return the sum of the unexpired values, and the seconds since the oldest sample began."""
         samples = self._samples
         while samples and now_s - samples[0].last_s >= self.windows * self.window_s:
             samples.popleft()

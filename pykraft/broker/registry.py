@@ -54,7 +54,7 @@ _PART_MODULES: Final = (
     "metadata_barrier",
     "topic_creation",
 )
-"""Their parts act without a request, or obey settings that every cluster has."""
+"""The modules whose components start with the broker, since they act unprompted or obey common settings."""
 
 
 class ClientHandler(NamedTuple):
@@ -69,7 +69,7 @@ class ClientHandler(NamedTuple):
 _handlers: Final[dict[ApiKey, ClientHandler]] = {}
 _parts: Final[list[type[Any]]] = []
 _settings: Final[set[str]] = set()
-"""What the modules have registered that are imported so far."""
+"""The Kafka settings that the handlers and components imported so far have declared to obey."""
 
 
 def handles(
@@ -96,7 +96,7 @@ def handles(
 
 
 def part(*, settings: Iterable[str] = ()) -> Callable[[ClassT], ClassT]:
-    """Register a class of which each incarnation of a broker builds one instance, with its `BrokerServices`."""
+    """Register a broker component: a class that each incarnation instantiates once, with its `BrokerServices`."""
 
     def register(cls: ClassT) -> ClassT:
         _parts.append(cls)
@@ -123,19 +123,19 @@ def handler(key: ApiKey) -> ClientHandler | None:
 
 @cache
 def starting_parts() -> list[type[Any]]:
-    """Return the parts that a broker builds at its start. It builds the others when they are first needed."""
+    """Return the component classes that a broker instantiates at startup. The others are created on first use."""
     modules = [import_module(f"{__package__}.{each}").__name__ for each in _PART_MODULES]
     return [each for each in _parts if each.__module__ in modules]
 
 
 def is_registered(setting: str) -> bool:
-    """Return whether a handler or a part obeys a setting of Kafka's."""
+    """Return whether a handler or a broker component obeys a Kafka setting."""
     starting_parts()
     return setting in _settings or setting in registered_settings()
 
 
 def registered_settings() -> set[str]:
-    """Return the settings that the handlers and the parts obey. This imports them all."""
+    """Return the settings that the handlers and broker components obey. This imports them all."""
     starting_parts()
     for key in handled_apis():
         handler(key)

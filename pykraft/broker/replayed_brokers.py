@@ -92,7 +92,7 @@ async def _handle_as_broker(handle: Handle, context: RequestContext, request: Me
 
 
 def _addressed_broker(request: Message, default: int) -> int:
-    """A client sends a DescribeConfigs for a broker to that broker. Any broker would give the other responses."""
+    """Return the broker id that a DescribeConfigs request names, or `default` for requests that suit any broker."""
     if isinstance(request, DescribeConfigsRequestData):
         for resource in request.resources:
             if resource.resource_type in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):

@@ -36,7 +36,7 @@ class BrokerServer:
         self.lifecycle = BrokerLifecycle(state, self.channel)
         self.clients: ClientService | None = None
         self.keep_isrs: Callable[[], Awaitable[None]] | None = None
-        """Changes the ISRs of a broker without `clients`, which otherwise leaves them to the test."""
+        """An optional task that maintains ISRs on a broker without `clients`. Without it, the test has to."""
         self.scope = trio.CancelScope()
         """Cancelling this scope kills the running incarnation."""
         self.loop: BackgroundLoop | None = None
@@ -126,13 +126,13 @@ class BrokerServer:
         return self.loop
 
     def check(self) -> None:
-        """Raise SimulatedBrokerError if the broker has failed, or if no wait has raised an earlier failure."""
+        """Raise SimulatedBrokerError if the broker has failed, or had an earlier failure that was never raised."""
         if self.state.failure is not None or self._last_failure is not self.raised_failure:
             raise SimulatedBrokerError(self.state.failure or self._last_failure) from self._error
 
 
 def start_servers(loop: BackgroundLoop, brokers: Sequence[BrokerServer]) -> None:
-    """Return when the brokers listen. Raises SimulatedBrokerError if one cannot."""
+    """Start the brokers in `loop`, and wait until they listen. Raises SimulatedBrokerError if one cannot."""
     try:
         loop.start(*(broker.serve_in_group for broker in brokers))
     except ExceptionGroup as errors:  # After `except*`, Python 3.11.2 would wrap the new error in a group.

@@ -25,7 +25,7 @@ from pykraft.security import support
 from pykraft.security.settings import LOGIN_FILE
 
 STORED_BYTES_MAX: Final = 512 * 1024 * 1024
-"""The default limit of the record batches on one broker."""
+"""The default limit on the total size of the record batches that one broker stores."""
 
 _POSITIVE: Final = (
     "broker.heartbeat.interval.ms",
@@ -42,7 +42,7 @@ _POSITIVE: Final = (
     "replication.quota.window.num",
     "replication.quota.window.size.seconds",
 )
-"""pykraft's brokers cannot work with 0 for these, even where Kafka allows it."""
+"""The settings that must be at least 1 on pykraft's brokers, even where Kafka allows 0."""
 _CHOICES: Final = ("log.message.timestamp.type", "compression.type", "log.cleanup.policy")
 _SELECTOR: Final = "replica.selector.class"
 _RACK_AWARE: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
@@ -68,10 +68,10 @@ OBEYED: Final = frozenset(
         *SECURITY_SETTINGS,
     }
 )
-"""The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
+"""The settings that the broker's core obeys. The controller, handlers and components declare theirs separately."""
 
 CLEANING_INTERVALS: Final = ("log.cleaner.backoff.ms", "log.retention.check.interval.ms")
-"""Unless one of these is set, users' topics are cleaned only on request."""
+"""The settings that turn on periodic log cleaning. Without one, users' topics are cleaned only on request."""
 CLEANING_RULES: Final = (
     "log.retention.bytes",
     "log.retention.hours",
@@ -114,7 +114,7 @@ WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     ),
     "only the controller limits its connections": ("max.connections*",),
 }
-"""Patterns of the settings that are accepted with a warning, by its reason."""
+"""Glob patterns of the settings that are ignored with a warning, keyed by the reason that the warning gives."""
 
 log = logging.getLogger(__name__)
 

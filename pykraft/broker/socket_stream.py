@@ -15,16 +15,17 @@ _read, _write = partial(os.read), partial(os.write)  # pyfakefs would replace th
 
 
 class LeanSocketStream(trio.abc.Stream):
-    """Yields once for a read and the send after it. It waits before it reads: most frames are not there yet.
+    """A socket stream that yields to the event loop only once for a read and the send that follows it.
 
-    One write with acks=all is five frames on three connections, and trio's stream takes an extra turn for each.
+    It waits for readability before it reads, since most frames have not arrived yet. One write with acks=all is five
+    frames on three connections, and trio's stream takes an extra turn of the loop for each.
     """
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream, self._socket = stream, stream.socket
         self._full_reads = 0
         self._has_waited = False
-        """Since the last send. Otherwise requests are queued, and their responses must let other connections in."""
+        """Whether a read has yielded since the last send. If not, the next send yields, to be fair to other tasks."""
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         if self._has_waited:

@@ -27,7 +27,7 @@ HOST: Final = "127.0.0.1"
 
 T = TypeVar("T")
 Partition: TypeAlias = LeaderAndIsrPartitionState | PartitionRegistration
-"""Both have `leader`, `leader_epoch`, `isr`, `replicas` and `partition_epoch`."""
+"""A partition's state in either mode, with `leader`, `leader_epoch`, `isr`, `replicas` and `partition_epoch`."""
 Tap: TypeAlias = Callable[[int, float, ApiKey, bytes], None]
 """Called with the broker id, the monotonic time of arrival in seconds, the API, and either the frame of a controller's
 request or the record batches of a metadata Fetch response."""
@@ -38,13 +38,13 @@ class SimulatedBrokerError(PykraftError):
 
 
 def known_release(text: str) -> str:
-    """Return the release with schemas, such as `3.9.1`, for a name. Raises UnknownMetadataVersionError."""
+    """Resolve a name such as `3.9` to a release with schemas, such as `3.9.1`. Raises UnknownMetadataVersionError."""
     prefix = f"{Release.from_text(text)}."
     return text if text in releases() else next(each for each in releases() if each.startswith(prefix))
 
 
 class Answers(dict[str, Callable[[Any, Any], Message]]):
-    """Functions by the name of an API. An unknown name raises FaultError, with the closest known one."""
+    """Maps API names to functions that alter responses. An unknown name raises FaultError with a suggestion."""
 
     def __setitem__(self, api: str, change: Callable[[Any, Any], Message]) -> None:
         api_key(api)
@@ -98,9 +98,9 @@ class BrokerState:
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
     before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
-    """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
+    """Hooks that are awaited with the transactional id after PrepareCommit, before the markers are sent."""
     draw_controller: Callable[[Collection[int]], int | None] | None = field(init=False, default=None, repr=False)
-    """Chooses among the unfenced brokers. A cluster sets this, since a broker alone does not know which others run."""
+    """Picks the unfenced broker to report as the controller. The cluster sets this, as it knows which brokers run."""
     read_controller: Callable[[Callable[[MetadataImage], Any]], Any] | None = field(
         init=False, default=None, repr=False
     )
@@ -171,7 +171,7 @@ class BrokerState:
         return self.metadata_log.committed_offset + 1
 
     def described(self) -> str:
-        """Return the id and the state that can explain a timeout."""
+        """Describe the broker's id and state, for the message of a timeout."""
         facts = {
             "stopped": not self.running,
             "running and not registered": self.running and self.epoch < 0,

@@ -24,7 +24,7 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 
 CREATION_WAIT_S: Final = 1.0
-"""How long the request that causes a creation waits for it; without a controller the creation goes on after that."""
+"""How long a request waits for the topic creation that it triggers. After that, the creation continues alone."""
 _SETTING_PREFIXES: Final = {OFFSETS_TOPIC: "offsets.topic", TRANSACTIONS_TOPIC: "transaction.state.log"}
 
 log = logging.getLogger(__name__)

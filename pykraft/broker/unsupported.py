@@ -29,8 +29,10 @@ REJECTED_APIS: Final = {
 
 NEW_HEARTBEATS: Final = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT)
 HEARTBEAT_VERSIONS: Final = range(2)
-"""librdkafka is offered these in releases that lack version 1. It gives up on the rejection, and would otherwise retry
-in silence."""
+"""The versions of NEW_HEARTBEATS that are advertised to librdkafka in releases that lack version 1.
+
+It then fails on the rejection, instead of retrying silently.
+"""
 
 
 def missing_feature(key: ApiKey, version: int) -> str | None:

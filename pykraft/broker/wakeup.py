@@ -6,7 +6,7 @@ import trio
 
 
 class Wakeup:
-    """Wakes the tasks that wait at that moment: a task checks its condition, then waits, with no `await` in between."""
+    """A signal that wakes only the tasks already waiting. Do not `await` between checking a condition and `wait`."""
 
     def __init__(self) -> None:
         self._waiting = trio.lowlevel.ParkingLot()

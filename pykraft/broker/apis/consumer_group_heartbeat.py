@@ -1,7 +1,8 @@
-"""ConsumerGroupHeartbeat (68): joins, leaves, and gets the member's partitions once the ISR has the group's change.
+"""ConsumerGroupHeartbeat (68): a member joins or leaves a consumer group, or gets its current assignment.
 
-Before release 4.0 it is rejected, as Kafka does by default. Needs READ on the group and DESCRIBE on the named topics.
-A pattern matches only topics that the client may describe.
+The response waits until the group's change is replicated. Before release 4.0 the API is rejected, as Kafka does by
+default. Needs READ on the group and DESCRIBE on the named topics. A pattern matches only topics that the client may
+describe.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.registry import top_level_error
 
 _BLANKS: Final = "".join(map(chr, range(33)))
-"""What Java's String.trim removes."""
+"""The characters that Java's String.trim removes."""
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +51,7 @@ async def handle(
     group_id = request.group_id
     try:
         environment = enabled_environment(context)
-    except ApiError as error:  # Clients give up, and show their own words.
+    except ApiError as error:  # Clients give up, and hide this message.
         log.warning("the client %r cannot join the group %r: %s", context.requester.client_id, group_id, error.message)
         raise
     authorize_group(context, AclOperation.READ, group_id, needs_id=False)

@@ -1,4 +1,7 @@
-"""The four APIs of delegation tokens, for clients that have authenticated without one. Source: KafkaApis.scala."""
+"""The APIs that create, renew, expire and describe delegation tokens.
+
+Only clients that have authenticated without a token may use them. Source: KafkaApis.scala.
+"""
 
 from __future__ import annotations
 

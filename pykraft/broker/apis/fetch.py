@@ -51,7 +51,7 @@ _SLOTS: Final = "max.incremental.fetch.session.cache.slots"
 _SELECTOR: Final = "replica.selector.class"
 _API_KEY: Final = ApiKey.FETCH.to_bytes(2)
 _UP_TO_SESSION: Final = struct.Struct(">13xii")
-"""A request from MaxWaitMs to SessionId and SessionEpoch."""
+"""The layout of a Fetch request from MaxWaitMs on, which unpacks only SessionId and SessionEpoch."""
 _REPLICA_ID_BYTES: Final = 4
 
 
@@ -73,7 +73,7 @@ class Fetches:
             self.acl_changes += 1
 
     def completion(self, frame: bytes, head: RequestHead) -> Callable[[FetchRequestData], None] | None:
-        """For the frame of an incremental Fetch, return a function that adds its session's partitions to it."""
+        """Return a function that adds the session's partitions to an incremental Fetch; None for any other frame."""
         if not self.cache.sessions or not frame.startswith(_API_KEY):
             return None
         try:
@@ -89,7 +89,7 @@ class Fetches:
 
 
 def _place_error(context: ClientContext, request: FetchRequestData, error: RequestError) -> m.FetchResponseData:
-    """Place an error at each partition, where clients act on it; only an error of the session is at the top."""
+    """Build an error response. Fetch session errors are top-level; others go to each partition, where clients look."""
     if error.code in _OF_THE_SESSION and context.api_version >= _SESSIONS_SINCE:
         return m.FetchResponseData(error_code=error.code)
     return m.FetchResponseData(
@@ -167,7 +167,10 @@ def _throttle_ms(context: ClientContext, quotas: ClientQuotas, session: FetchSes
 
 
 def _needs_later_version(context: ClientContext, results: list[Result]) -> bool:
-    """A request of a later version can put LastFetchedEpoch into the session, and so cause a diverging epoch."""
+    """Return whether the results have a diverging epoch that the request's version cannot express.
+
+    This happens when a request of a later version has put LastFetchedEpoch into the session.
+    """
     is_old = context.api_version < _DIVERGING_EPOCH_SINCE
     return is_old and any(result.diverging_epoch.end_offset >= 0 for _, result in results)
 

@@ -30,7 +30,7 @@ _KEY_TYPES: Final = {
     0: (OFFSETS_TOPIC, AclResourceType.GROUP, ErrorCode.GROUP_AUTHORIZATION_FAILED),
     1: (TRANSACTIONS_TOPIC, AclResourceType.TRANSACTIONAL_ID, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
 }
-"""For each type of key: the coordinator's topic, the resource type, and the error without permission."""
+"""Maps each key type to the coordinator's topic, the ACL resource type and the authorization error."""
 
 
 def _keys(context: ClientContext, request: FindCoordinatorRequestData) -> Sequence[str]:

@@ -1,4 +1,4 @@
-"""The forwarded APIs that change what brokers describe. The controller checks them; the broker waits for the effect."""
+"""Admin APIs that the broker forwards to the controller, responding once the change has reached the brokers."""
 
 from __future__ import annotations
 

@@ -52,6 +52,9 @@ async def handle(context: ClientContext, request: InitProducerIdRequestData) -> 
 
 
 def _may_write_some_topic(context: ClientContext) -> bool:
-    """Try the name of each ACL, and the empty name, which stands for a topic without ACLs of its own."""
+    """Return whether the client has WRITE permission on any topic.
+
+    This tries the resource name of each ACL, and the empty name, which stands for a topic without ACLs of its own.
+    """
     names = {"", *(acl.resource_name for acl in context.image.acls.values())}
     return any(context.authorize(AclOperation.WRITE, AclResourceType.TOPIC, name) for name in names)

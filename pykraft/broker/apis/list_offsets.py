@@ -31,7 +31,7 @@ _SINCE: Final = {
     _LATEST_TIERED: 9,
     _EARLIEST_PENDING_UPLOAD: 11,
 }
-"""The first version with each special timestamp."""
+"""Maps each special timestamp to the first ListOffsets version that supports it."""
 _READ_COMMITTED: Final = 1
 _CONSUMER_ID: Final = -1
 _DEBUGGER_ID: Final = -2
@@ -93,7 +93,7 @@ async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.L
 
 
 def _find(replica: SimulatedPartition, timestamp: int, request: ListOffsetsRequestData) -> tuple[int, int, int]:
-    """Return a timestamp, an offset and its leader epoch. Raises ApiError."""
+    """Look up a real or special timestamp, and return (timestamp, offset, leader epoch). Raises ApiError."""
     records, is_consumer = replica.log, request.replica_id == _CONSUMER_ID
     end_offset = records.high_watermark if is_consumer else records.end_offset
     if is_consumer and request.isolation_level == _READ_COMMITTED:

@@ -1,7 +1,6 @@
-"""DescribeLogDirs (35) and AlterReplicaLogDirs (34). A log directory is only a name and an id.
+"""DescribeLogDirs (35) and AlterReplicaLogDirs (34), which need DESCRIBE and ALTER on the cluster.
 
-Its size is the limit of the records that the broker stores. They need DESCRIBE and ALTER on the cluster.
-Source: ReplicaManager.scala.
+A log directory is only a name and an id. Its reported size is the broker's storage limit. Source: ReplicaManager.scala.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
 
 _MOVED_NAME_CHARACTERS_MAX: Final = 215
-"""A directory's name has at most 255, of which Kafka needs 40 to mark a replica that is being moved."""
+"""The longest `topic-partition` name that can be moved: Kafka needs 40 of a directory name's 255 characters."""
 
 
 def directory_paths(context: ClientContext) -> dict[str, Uuid]:

@@ -85,7 +85,7 @@ async def handle(context: ClientContext, request: MetadataRequestData) -> m.Meta
 
 
 def _inject(context: ClientContext, topic: m.MetadataResponseTopic) -> bool:
-    """Apply an injected error, and return whether it concerns the whole topic, which is then not created either."""
+    """Put the injected error into a topic's metadata. Return True if the whole topic fails, so it is not created."""
     if code := context.injected_error(topic.name):
         topic.error_code, topic.partitions = code, []
         return True
@@ -108,7 +108,10 @@ def _may_create(context: ClientContext, topic: str) -> bool:
 def _allowed_names(
     context: ClientContext, wanted: list[MetadataRequestTopic], rejected: list[m.MetadataResponseTopic]
 ) -> list[str]:
-    """Return the topics that the client may describe, and add the others to `rejected`. Ids go before names."""
+    """Return the topics that the client may describe, and add the others to `rejected`.
+
+    If the request has topic ids, its names are ignored.
+    """
     version, names = context.api_version, []
     topic_ids = dict.fromkeys(each.topic_id for each in wanted if each.topic_id != ZERO_UUID)
     if version < TOPIC_IDS_SINCE and (topic_ids or any(each.name is None for each in wanted)):

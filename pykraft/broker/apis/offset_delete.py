@@ -29,7 +29,7 @@ _OF_PARTITIONS: Final = (
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
 )
-"""The errors that Kafka has at each partition; the others concern the whole group."""
+"""The errors that Kafka reports per partition; all others are reported for the whole group."""
 
 
 @handles(ApiKey.OFFSET_DELETE, injects=True)

@@ -38,7 +38,7 @@ _OF_PARTITIONS: Final = (
     ErrorCode.UNKNOWN_TOPIC_ID,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
 )
-"""The errors that Kafka has at each partition; the others concern the whole group."""
+"""The errors that Kafka reports per partition; all others are reported for the whole group."""
 
 
 def _groups(context: ClientContext, request: OffsetFetchRequestData) -> list[OffsetFetchRequestGroup]:

@@ -43,7 +43,7 @@ _COORDINATOR_ERRORS: Final = (
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_COORDINATOR,
 )
-"""A verification that fails with one of these becomes NOT_ENOUGH_REPLICAS, which all producers retry."""
+"""Transaction verification errors that are reported as NOT_ENOUGH_REPLICAS, which all producers retry."""
 _WITHOUT_START_OFFSET: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.MESSAGE_TOO_LARGE,
@@ -56,8 +56,11 @@ log = logging.getLogger(__name__)
 
 
 class _Checked(NamedTuple):
-    """A partition of a request. If it is there several times, Kafka appends its last well-formed batch, and yet reports
-    the error of a malformed one."""
+    """One partition of a Produce request after validation, with its batch and its error, if any.
+
+    If a request repeats a partition, Kafka appends the last well-formed batch, yet reports the error of a malformed
+    one.
+    """
 
     topic: str
     partition: int
@@ -142,7 +145,10 @@ def _add_leader_hints(context: ClientContext, response: m.ProduceResponseData, f
 
 
 def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[PartitionProduceData]) -> _Checked:
-    """Make the checks of a partition that need no replica. Raises ApiError where Kafka fails the whole request."""
+    """Validate a partition's data as far as possible without its replica.
+
+    Raises ApiError where Kafka fails the whole request.
+    """
     index, batch, failure = entries[0].index, None, None
     try:
         if context.api_version >= _TOPIC_IDS_SINCE:
@@ -161,7 +167,7 @@ def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[Par
 
 
 async def _verify(context: ClientContext, transactional_id: str, topics: Iterable[list[_Checked]]) -> None:
-    """Replace each transactional batch that must not be appended with its error. Raises ApiError."""
+    """Verify transactional batches with the coordinator, and replace rejected ones by errors. Raises ApiError."""
     places, sequences, producers = {}, {}, set()
     for entries in topics:
         for position, (topic, index, batch, _) in enumerate(entries):

@@ -1,4 +1,4 @@
-"""TxnOffsetCommit (28): offsets that count once their producer's transaction commits.
+"""TxnOffsetCommit (28): stores offsets that take effect when the producer's transaction commits.
 
 Needs WRITE on the transactional id, and READ on the group and on the topic.
 """
@@ -31,7 +31,7 @@ from pykraft.protocol.messages.txn_offset_commit_request import (
 from pykraft.server.services import RequestError
 
 LOAD_IN_PROGRESS_SINCE: Final = 2
-"""Older producers do not expect that error, and get COORDINATOR_NOT_AVAILABLE."""
+"""The first version that can get COORDINATOR_LOAD_IN_PROGRESS; older producers get COORDINATOR_NOT_AVAILABLE."""
 ABORTABLE_SINCE: Final = 4
 ADDS_PARTITION_SINCE: Final = 5
 GROUP_NOT_FOUND_SINCE: Final = 6

@@ -87,7 +87,7 @@ class ControllerChannel:
             backoff_s = min(2 * backoff_s, BACKOFF_S_MAX)
 
     def try_next_controller(self, failed: tuple[str, int]) -> None:
-        """Move on to the next of the broker's controllers, unless another connection has done so since it `failed`."""
+        """Switch to the next known controller, unless another connection has already moved away from `failed`."""
         broker, known = self._broker, self._broker.controllers
         if known and failed == broker.controller:
             broker.controller = known[(known.index(failed) + 1) % len(known) if failed in known else 0]

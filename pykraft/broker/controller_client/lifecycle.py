@@ -46,13 +46,13 @@ class BrokerLifecycle:
         self.failed_directories: set[Uuid] = set()
         self.peers: list[BrokerLifecycle] = []
         self.fenced_as_of_s = -math.inf
-        """The `real_time.monotonic()` at which the heartbeat was sent whose response has set the broker's `fenced`."""
+        """When the heartbeat that last set the broker's `fenced` was sent, in `real_time.monotonic()` seconds."""
         self._previous_epoch = -1
         self.is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
 
     def take_directories(self, directories: Sequence[Uuid]) -> None:
-        """Have the log directories of a recorded registration, if it names any. Call this before the first start."""
+        """Adopt the given log directory ids, if there are any. Call this before the broker starts."""
         if directories:
             self.directory, self.more_directories = directories[0], dict.fromkeys(directories[1:])
 
@@ -113,7 +113,10 @@ class BrokerLifecycle:
             self._heartbeat_due.set()
 
     async def _register_and_heartbeat(self, connection: Connection) -> None:
-        """Return after the shutdown. As in Kafka, only a restart registers again, even if heartbeats are rejected."""
+        """Register, then send heartbeats until the controlled shutdown is complete.
+
+        As in Kafka, only a restart registers again, even if heartbeats are rejected.
+        """
         broker, backoff_s = self._broker, BACKOFF_S_MIN
         while True:
             self._heartbeat_due = trio.Event()

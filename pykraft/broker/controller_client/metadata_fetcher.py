@@ -40,7 +40,7 @@ class MetadataFetcher:
         self._resumed = Wakeup()
 
     def pause(self, *, is_paused: bool) -> None:
-        """Stop following the metadata log, also with a Fetch that is waiting; or go on."""
+        """Pause or resume following the metadata log. A pause also holds back the response to a Fetch in flight."""
         self._broker.is_metadata_stale = is_paused
         self._resumed.notify()
 
@@ -88,7 +88,9 @@ class MetadataFetcher:
                 await trio.sleep(BACKOFF_S_MIN)
 
     def _follow_leader(self, response: FetchResponseData, partition: PartitionData) -> None:
-        """Raise ConnectionError after changing the broker's controller to a new leader that the response names."""
+        """If the response names a new leader, make it the broker's controller and raise
+        ConnectionError to reconnect.
+        """
         broker, leader = self._broker, partition.current_leader
         if self.voters is not None and leader.leader_epoch > self._followed_epoch:
             self._followed_epoch = leader.leader_epoch

@@ -1,4 +1,4 @@
-"""The records of a coordinator's topic: which partition has a key, and messages that begin with their version."""
+"""Helpers for a coordinator's topic: maps keys to partitions, and encodes and decodes version-prefixed messages."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def partition_for(key: str, partitions: int) -> int:
 
 
 def encode_versioned(message: Message, version: int) -> bytes:
-    """Return a record's key or value, after its version. Raises EncodeError."""
+    """Encode a record's key or value with a two-byte version prefix. Raises EncodeError."""
     return _VERSION.pack(version) + message.encode(version)
 
 
@@ -36,5 +36,5 @@ def version_of(data: bytes) -> int:
 
 
 def decode_versioned(kind: type[MessageT], data: bytes) -> MessageT:
-    """Return what `encode_versioned` has encoded; clients cannot write to a coordinator's topic."""
+    """Decode a version-prefixed key or value. It is trusted, since clients cannot write to a coordinator's topic."""
     return kind.decode(data[_VERSION.size :], version_of(data))

@@ -16,7 +16,7 @@ class Unloadable(Protocol):
     """A shard: the state in one partition of a coordinator's topic."""
 
     def unload(self) -> None:
-        """Send the waiting clients to the next coordinator."""
+        """Fail the pending requests, so that their clients look for the new coordinator."""
 
 
 ShardT = TypeVar("ShardT", bound=Unloadable)

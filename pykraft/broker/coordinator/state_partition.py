@@ -12,7 +12,10 @@ from pykraft.broker.coordinator.records import KeyAndValue
 
 
 class StatePartition:
-    """What a shard needs of its broker. After `unload` its tasks are cancelled, and its timers no longer fire."""
+    """Gives a coordinator shard its partition's log, background tasks and timers.
+
+    After `unload`, the tasks are cancelled and the timers no longer fire.
+    """
 
     def __init__(self, services: BrokerServices, topic: str, index: int) -> None:
         self._replicas, self._nursery = services.replicas, services.nursery
@@ -72,7 +75,7 @@ class StatePartition:
     # -- tasks and timers ----------------------------------------------------------------------------------------
 
     def start_soon(self, run: Callable[[], Awaitable[object]]) -> None:
-        """Start a task that ends with the shard at the latest."""
+        """Start a background task that is cancelled when the shard is unloaded."""
 
         async def run_until_unloaded() -> None:
             with scope:
@@ -88,9 +91,9 @@ class StatePartition:
         await trio.sleep(duration_s)
 
     def set_timer(self, key: Hashable, deadline_s: float, on_deadline: Callable[[], object]) -> None:
-        """Call `on_deadline` once at a time of trio's clock; an infinite one cancels the key's timer.
+        """Call `on_deadline` once, at `deadline_s` on trio's clock. An infinite deadline cancels the key's timer.
 
-        If the key has a timer already, only its time changes.
+        If the key has a timer already, only its deadline changes.
         """
 
         async def wait() -> None:

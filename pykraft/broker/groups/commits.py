@@ -1,4 +1,4 @@
-"""What OffsetCommit and TxnOffsetCommit share: the checks of the topics and of the member, and the write."""
+"""The logic shared by OffsetCommit and TxnOffsetCommit: validate the topics and the member, then write the offsets."""
 
 from __future__ import annotations
 
@@ -21,14 +21,17 @@ METADATA_BYTES: Final = "offset.metadata.max.bytes"
 
 
 class Transaction(NamedTuple):
-    """The producer's id and epoch of a commit in a transaction. `verify` raises ApiError unless it may write."""
+    """The transaction of a TxnOffsetCommit: (producer id, epoch), and a check that raises ApiError to reject it."""
 
     producer: tuple[int, int]
     verify: Callable[[Shard], Awaitable[None]]
 
 
 class Committer(NamedTuple):
-    """Who commits. A request with `new_errors` can get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH from Kafka 4."""
+    """The generation or member epoch of a client that commits offsets, and its transaction, if any.
+
+    With `new_errors`, the request's version can get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH from Kafka 4.
+    """
 
     generation: int
     new_errors: bool
@@ -38,7 +41,10 @@ class Committer(NamedTuple):
 async def commit_offsets(
     context: ClientContext, request: Any, committer: Committer, value_of: Callable[[Any], OffsetCommitValue]
 ) -> list[ErrorCode]:
-    """Return the result of each partition of the request, in its order. Raises ApiError GROUP_AUTHORIZATION_FAILED."""
+    """Commit a request's offsets, and return each partition's error code in request order.
+
+    Raises ApiError GROUP_AUTHORIZATION_FAILED.
+    """
     if not context.authorize(AclOperation.READ, AclResourceType.GROUP, request.group_id):
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     entries: list[tuple[PartitionName, OffsetCommitValue]] = []
@@ -59,7 +65,7 @@ async def commit_offsets(
 async def _commit(
     context: ClientContext, request: Any, committer: Committer, entries: list[tuple[PartitionName, OffsetCommitValue]]
 ) -> list[ErrorCode]:
-    """Return the result of each entry."""
+    """Validate the member, write the offsets, and return the error code of each entry."""
     config, transaction = context.services.config, committer.transaction
     errors = [ErrorCode.NONE] * len(entries)
     try:

@@ -1,4 +1,4 @@
-"""What the consumer groups of one broker read: its metadata, its clock, and the settings of each group."""
+"""Gives consumer groups access to their broker's metadata, its clock and each group's settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pykraft.protocol.errors import ErrorCode
 
 
 class BrokerEnvironment:
-    """The `Environment` of groups, as a part of the broker."""
+    """Implements `Environment` for a broker's consumer groups, and caches their settings."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
@@ -38,7 +38,7 @@ class BrokerEnvironment:
         return self._services.replicas.wall_time_ms()
 
     def settings(self, group_id: str | None) -> Settings:
-        """Return the settings of a group: its own configs, else the broker's, which None stands for."""
+        """Return a group's settings, with its configs overriding the broker's. None gives the broker's defaults."""
         own = None if group_id is None else self.image.configs.get(ConfigResource(ResourceType.GROUP, group_id))
         key = group_id if own else None
         if key not in self._settings:

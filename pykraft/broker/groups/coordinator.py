@@ -49,7 +49,7 @@ class GroupCoordinator:
         return [group for shard in self._shards for group in shard.visible_groups()]
 
     def expire_offsets(self, now_ms: int) -> None:
-        """Delete the offsets that are past offsets.retention.minutes at that time, and the groups that end so."""
+        """Delete the offsets that are past offsets.retention.minutes at `now_ms`, and empty groups left without any."""
         for shard in self._shards:
             expire_offsets(shard, now_ms, self._retention_ms)
 
@@ -67,7 +67,7 @@ class GroupCoordinator:
 
 
 def authorized_shard(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> Shard:
-    """Return the shard for a request about a group. The APIs that do not `need` an id take "" for a group's name.
+    """Authorize an operation on a group, and return the group's shard. With `needs_id`, an empty id is invalid.
 
     Raises ApiError GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, NOT_COORDINATOR.
     """
@@ -76,7 +76,7 @@ def authorized_shard(context: ClientContext, operation: AclOperation, group_id: 
 
 
 def authorize_group(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> None:
-    """Raise ApiError GROUP_AUTHORIZATION_FAILED or INVALID_GROUP_ID, as `authorized_shard` does."""
+    """Raise ApiError GROUP_AUTHORIZATION_FAILED if denied, or INVALID_GROUP_ID if `needs_id` and the id is empty."""
     if not context.authorize(operation, AclResourceType.GROUP, group_id):
         raise default_error(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if needs_id and not group_id:

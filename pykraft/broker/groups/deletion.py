@@ -1,4 +1,4 @@
-"""Deletes offsets, and the empty groups that lose their last one: on request, with a topic, and after the retention."""
+"""Deletes committed offsets on request, on topic deletion and on expiry, and empty groups left without offsets."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from pykraft.controller.errors import ApiError
 
 
 def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:
-    """Delete the offsets of deleted topics. They go even if the partition takes no write now, as in Kafka.
+    """Delete the offsets of deleted topics. As in Kafka, they are dropped even if the tombstones cannot be written.
 
-    If it `is_certain` that a topic was deleted, Kafka 3 also ends every other empty group without offsets.
+    `is_certain` means that a topic is known to have been deleted. Kafka 3 then also deletes every other empty group
+    without offsets.
     """
     for group in shard.groups():
         names = {name for name in shard.offsets.current.names(group.id) if is_deleted(name[0])}
@@ -49,9 +50,9 @@ def expire_offsets(shard: Shard, now_ms: int, retention_ms: int) -> None:
 
 
 def delete_offsets(shard: Shard, group_id: str, wanted: Collection[PartitionName] | None) -> None:
-    """Delete some offsets of a group, or all, without waiting for the ISR. Raises ApiError.
+    """Delete a group's `wanted` offsets, or all if None, without waiting for the ISR. Raises ApiError.
 
-    An empty group that has no offsets left is deleted too; by the coordinator of Kafka 4 only with all of them.
+    An empty group that has no offsets left is deleted too. Kafka 4's coordinator does that only if `wanted` is None.
     """
     group, known = shard.group(group_id), shard.offsets.current.names(group_id)
     names = known if wanted is None else known.intersection(wanted)

@@ -155,7 +155,7 @@ class Group:
         self._phase_end_s = math.inf
         """The end of the wait for JoinGroup requests while PREPARING, and for SyncGroup requests after that."""
         self._initial_delay_end_s: float | None = None
-        """While the first rebalance of an empty group waits for more members: how long it may do so."""
+        """The latest time to which the initial rebalance delay can be extended; None outside that delay."""
         self._has_grown = False
         self._effects: list[Effect] = []
 
@@ -178,7 +178,7 @@ class Group:
     def of_consumers(
         cls, group_id: str, settings: GroupSettings, generation: int, members: Iterable[Member], now_s: float
     ) -> Group:
-        """Return a stable group of the classic members that are left of a consumer group."""
+        """Build a stable classic group from the remaining members of a consumer group that is downgraded."""
         group = cls(group_id, settings)
         group.state, group.generation, group.protocol_type = STABLE, generation, CONSUMER_PROTOCOL_TYPE
         for member in members:
@@ -208,12 +208,12 @@ class Group:
 
     @property
     def deadline_s(self) -> float:
-        """When `expire` has work to do; infinite if it has none."""
+        """The time of the next timeout, at which `expire` must be called; infinite if there is none."""
         return min([self._phase_end_s, *self._pending.values(), *(each.deadline_s for each in self.members.values())])
 
     @property
     def is_unused(self) -> bool:
-        """Whether nobody has ever joined the group, or is about to."""
+        """Whether the group has never had a member and has no pending one."""
         return self.state is EMPTY and not self.generation and not self._pending
 
     def take_effects(self) -> list[Effect]:
@@ -276,7 +276,10 @@ class Group:
         return self.error_of(Operation.HEARTBEAT)
 
     def check_commit(self, member_id: str, instance_id: str | None, generation: int, now_s: float) -> ErrorCode:
-        """Return the error of an OffsetCommit, which counts as a heartbeat. Only an empty group takes anybody's."""
+        """Validate an OffsetCommit, which counts as a heartbeat, and return its error code.
+
+        Only an empty group accepts commits from non-members.
+        """
         if generation < 0 and self.state is EMPTY:
             return ErrorCode.NONE
         if error := self._generation_error(member_id, instance_id, generation) or self.error_of(Operation.COMMIT):
@@ -303,7 +306,7 @@ class Group:
         return ErrorCode.NONE
 
     def leave_all(self, identities: Sequence[tuple[str, str | None]], now_s: float) -> list[ErrorCode]:
-        """Handle LeaveGroup, and return the error of each member id with its instance id."""
+        """Handle LeaveGroup, and return an error code for each (member id, instance id)."""
         return [self.leave(*each, now_s) for each in identities]
 
     def force_rebalance(self, now_s: float) -> None:
@@ -326,7 +329,7 @@ class Group:
         self._complete_join_if_all_joined(now_s)
 
     def unload(self, now_s: float, error: ErrorCode = ErrorCode.NOT_COORDINATOR) -> None:
-        """Send the waiting members to the group's next coordinator, or to the consumer group that replaces it."""
+        """Fail the pending JoinGroup and SyncGroup requests, because the group has moved or been replaced."""
         for member in self.members.values():
             self._end_join(member, join_error(error, member.id))
             self._end_sync(member, error, now_s)

@@ -1,4 +1,4 @@
-"""What the groups of a partition were before the changes that are not replicated yet; no IO."""
+"""Keeps the earlier states of groups until their changes are replicated; no IO."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ class History(Generic[GroupT]):
         self._changes: deque[tuple[int, str, GroupT | None]] = deque()
 
     def add(self, end_offset: int, group_id: str, former: GroupT | None, high_watermark: int) -> None:
-        """Note that a group is `former` until the high watermark has reached `end_offset`."""
+        """Record that readers see the state `former` until the high watermark reaches `end_offset`."""
         self._changes.append((end_offset, group_id, former))
         self._advance(high_watermark)
 
     def at(self, high_watermark: int) -> dict[str, GroupT | None]:
-        """Return the groups that have changed since, as they were at the high watermark."""
+        """Return the groups with unreplicated changes, each as it was at the high watermark."""
         self._advance(high_watermark)
         return {group_id: former for _, group_id, former in reversed(self._changes)}
 

@@ -1,4 +1,4 @@
-"""What an injected error says has happened to a member of a group does happen, as it would have in Kafka."""
+"""Raises injected errors for group requests, and changes the group to match the error, as it would be in Kafka."""
 
 from __future__ import annotations
 

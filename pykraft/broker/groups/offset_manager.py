@@ -43,7 +43,7 @@ class OffsetManager:
             each.add(entry)
 
     def load(self, header: BatchHeader, batch: bytes, records: Mapping[int, OffsetRecord]) -> None:
-        """Apply a batch that the log had when this broker became its leader. `records` are by their offsets."""
+        """Replay a batch while loading the partition. `records` has the batch's offset records by log offset."""
         self.on_batch(batch)
         for position, (key, value) in records.items():
             if value is None:
@@ -53,7 +53,7 @@ class OffsetManager:
         self._advance(header.next_offset)
 
     def on_batch(self, batch: bytes) -> None:
-        """Note the markers, which the transaction coordinators write."""
+        """Record the transaction marker in an appended batch, if it has one."""
         if (header := read_header(batch)).is_control and (marker := read_marker(batch)) is not None:
             self._add(Marker(header.base_offset, marker.producer_id, marker.is_commit))
 
@@ -69,9 +69,9 @@ class OffsetManager:
         return self._for_readers.committed(group_id)
 
     async def unstable(self, group_id: str) -> set[PartitionName]:
-        """Return the partitions whose offsets of a group are about to change. Raises ApiError NOT_COORDINATOR.
+        """Return the partitions for which a group has pending offset commits. Raises ApiError NOT_COORDINATOR.
 
-        The coordinator of Kafka 4 waits for the writes that are not replicated, and so names only transactions.
+        Kafka 4's coordinator first waits for unreplicated writes, so it reports only offsets in open transactions.
         """
         if not self._writer.is_new_coordinator:
             return self.current.pending(group_id)

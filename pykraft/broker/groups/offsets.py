@@ -44,7 +44,7 @@ class Deletion(NamedTuple):
 
 
 class Offsets:
-    """Follows the log: an entry counts once the high watermark has passed it.
+    """The groups' offsets in one log partition. An entry takes effect once the high watermark has passed it.
 
     Of two offsets for one partition the later in the log wins, even if the other's transaction commits after it. So
     compaction, which keeps the later one, changes nothing.
@@ -57,7 +57,7 @@ class Offsets:
         self._unreplicated: deque[Commit | Marker | Deletion] = deque()
 
     def add(self, entry: Commit | Marker | Deletion) -> None:
-        """Note the next entry of the log."""
+        """Queue the next log entry until the high watermark passes it."""
         self._unreplicated.append(entry)
 
     def advance(self, high_watermark: int) -> None:
@@ -82,11 +82,11 @@ class Offsets:
             offsets[commit.name] = commit
 
     def withdraw(self, positions: range) -> None:
-        """Never apply the entries at these positions, unless they count already."""
+        """Discard the entries at these log offsets, unless they have been applied already."""
         self._unreplicated = deque(each for each in self._unreplicated if each.position not in positions)
 
     def forget(self, group_id: str, names: Collection[PartitionName]) -> None:
-        """Delete offsets of a group at once, including those that do not count yet."""
+        """Delete a group's offsets for the given partitions at once, including pending commits."""
         self._unreplicated = deque(
             each
             for each in self._unreplicated
@@ -109,15 +109,15 @@ class Offsets:
         yield from (each for each in self._unreplicated if isinstance(each, Commit))
 
     def committed(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
-        """Return the offsets of a group that count."""
+        """Return a group's offsets that are replicated and not part of an open transaction."""
         return {name: commit.value for name, commit in self._committed.get(group_id, {}).items()}
 
     def pending(self, group_id: str) -> set[PartitionName]:
-        """Return the partitions with an offset of a group that is not replicated yet, or in an open transaction."""
+        """Return the partitions for which a group has an offset that is unreplicated or in an open transaction."""
         return {each.name for each in self._pending() if each.group_id == group_id}
 
     def in_transactions(self, group_id: str) -> set[PartitionName]:
-        """Return the partitions with an offset of a group whose transaction has not ended."""
+        """Return the partitions for which a group has an offset in an open transaction."""
         return {each.name for each in self._pending() if each.group_id == group_id and each.producer_id != NO_PRODUCER}
 
     def names(self, group_id: str) -> set[PartitionName]:

@@ -22,18 +22,18 @@ _VERSIONS: Final[Mapping[type[Message], int]] = {
 }
 """The versions that Kafka 3.9 writes. The version of a key also tells its type."""
 _WITH_EXPIRE_TIMESTAMP: Final = 1
-"""The only version of an offset that has room for a client's own retention time."""
+"""The only version of OffsetCommitValue with an expire timestamp, which a client's own retention time needs."""
 
 
 class OffsetRecord(NamedTuple):
-    """A committed offset, or without a value its deletion."""
+    """The record of a committed offset; a tombstone if `value` is None."""
 
     key: OffsetCommitKey
     value: OffsetCommitValue | None
 
 
 class GroupRecord(NamedTuple):
-    """The members and assignments of a group, or without a value its deletion."""
+    """The record of a classic group's members and assignments; a tombstone if `value` is None."""
 
     key: GroupMetadataKey
     value: GroupMetadataValue | None
@@ -43,7 +43,7 @@ Record: TypeAlias = OffsetRecord | GroupRecord
 
 
 def encode_record(record: Record) -> KeyAndValue:
-    """Return the key and the value. Raises EncodeError."""
+    """Encode a record's key and value. Raises EncodeError."""
     return _encode(record.key), _encode(record.value)
 
 
@@ -61,7 +61,7 @@ def is_of_consumer_group(key: bytes) -> bool:
 
 
 def decode_record(key: bytes, value: bytes | None) -> Record:
-    """Return a record that `encode_record` has encoded; clients cannot write to the topic."""
+    """Decode an offset record or a classic group's record. It is trusted, since clients cannot write to the topic."""
     if version_of(key) == _VERSIONS[GroupMetadataKey]:
         group = decode_versioned(GroupMetadataValue, value) if value else None
         return GroupRecord(decode_versioned(GroupMetadataKey, key), group)

@@ -8,5 +8,5 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 
 
 def classic_settings(config: ControllerConfig) -> GroupSettings:
-    """Return the values that the settings had at the broker's start."""
+    """Read the settings of classic groups from the broker's static configuration."""
     return GroupSettings(number(config, "group.max.size"), number(config, "group.initial.rebalance.delay.ms"))

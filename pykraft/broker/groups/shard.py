@@ -39,7 +39,7 @@ from pykraft.protocol.messages.group_metadata_value import GroupMetadataValue
 AnyGroup: TypeAlias = "Group | ConsumerGroup"
 
 EXPIRY_RETRY_S: Final = 0.5
-"""How soon a member of a consumer group is removed again if the partition has not taken the records."""
+"""The delay before retrying to remove an expired consumer group member after a failed write."""
 SETTINGS: Final = ("group.initial.rebalance.delay.ms", "group.max.size", "offsets.commit.timeout.ms")
 
 
@@ -62,7 +62,7 @@ class Shard:
         self._groups: dict[str, AnyGroup] = {}
         """The groups, except those that were loaded with only offsets."""
         self.stored_ms: dict[str, int] = {}
-        """When each group's record was written; for an empty group, that is since when it is empty."""
+        """The time at which each group's record was last written; for an empty group, the time it became empty."""
         self._history: History[AnyGroup] = History()
         self._load(services)
         partition.watch_batches(self.offsets.on_batch)
@@ -92,7 +92,7 @@ class Shard:
                 self._set_timer(group, group.deadline_s)
 
     def unload(self) -> None:
-        """Send the waiting members to the next coordinator."""
+        """Fail the pending JoinGroup and SyncGroup requests with NOT_COORDINATOR."""
         for group in self._groups.values():
             if isinstance(group, Group):
                 group.unload(trio.current_time())
@@ -125,20 +125,23 @@ class Shard:
         self.create(group_id)
 
     def visible(self, group_id: str) -> AnyGroup | None:
-        """Return a group as requests that only read see it: in Kafka 4, as of the high watermark.
+        """Return a group as read-only requests see it, which in Kafka 4 is its state at the high watermark.
 
-        As there, the members of a classic group are always the latest.
+        As in Kafka, the members of a classic group are always the latest.
         """
         latest = self.group(group_id) if self.has_group(group_id) else None
         return self._history.at(self.partition.log.high_watermark).get(group_id, latest)
 
     def visible_groups(self) -> list[AnyGroup]:
-        """Return all groups that are `visible`."""
+        """Return all groups as read-only requests see them; see `visible`."""
         groups = {each.id: each for each in self.groups()} | self._history.at(self.partition.log.high_watermark)
         return [each for each in groups.values() if each is not None]
 
     def _note_change(self, group_id: str, *, is_written: bool = True) -> None:
-        """Keep a group visible as it is stored, until the last write is replicated, or else the next one."""
+        """Keep showing readers a group's previous state until the latest write is replicated (Kafka 4 only).
+
+        If the change was not written, it becomes visible with the next write.
+        """
         if self.is_new_coordinator:
             group, log = self.group(group_id), self.partition.log
             stored = group if isinstance(group, Group) else group.as_stored()
@@ -174,9 +177,9 @@ class Shard:
 
     @contextmanager
     def storing(self, group: ConsumerGroup) -> Iterator[None]:
-        """Write what the block changes in a consumer group, which may be taking the place of a classic one.
+        """Store the changes that the `with` block makes to a consumer group, which may be replacing a classic group.
 
-        Raises ApiError if the partition takes no write. After any ApiError the group is as it was.
+        Raises ApiError if the write fails. Any ApiError rolls the group back.
         """
         former = self.group(group.id)
         try:
@@ -225,7 +228,7 @@ class Shard:
         return waiter.response
 
     def on_topics_changed(self, names: Collection[str] | None) -> None:
-        """Tell the consumer groups of a change of some topics, or of any."""
+        """Tell the consumer groups that the named topics have changed; None means that any topic may have."""
         for group in self._groups.values():
             if not isinstance(group, Group):
                 group.on_topics_changed(names)

@@ -1,4 +1,4 @@
-"""The checks of the topics that the requests for offsets name."""
+"""Resolves and authorizes the topics in requests that commit, fetch or delete offsets."""
 
 from __future__ import annotations
 

@@ -19,12 +19,12 @@ _WRITE_ERRORS: Final = {
     ErrorCode.NETWORK_EXCEPTION: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
 }
-"""The errors that clients get for those of the partition."""
+"""Maps errors from writing `__consumer_offsets` to the errors that clients get."""
 CLASSIC_GROUP_ERRORS: Final = {
     ErrorCode.REQUEST_TIMED_OUT: ErrorCode.REBALANCE_IN_PROGRESS,
     ErrorCode.INVALID_COMMIT_OFFSET_SIZE: ErrorCode.UNKNOWN_SERVER_ERROR,
 }
-"""Those that differ for the record of a classic group."""
+"""Further error translations for a failed write of a classic group's metadata."""
 CONSUMER_GROUP_ERRORS: Final = _WRITE_ERRORS | {
     ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
@@ -54,7 +54,10 @@ class Writer(NamedTuple):
             await self.partition.wait_replicated(end_offset, self.timeout_s)
 
     async def wait_stored(self) -> None:
-        """In Kafka 4, wait for the partition's last write, as every operation does that may write, unless it fails."""
+        """Wait until the partition's last write is replicated, if the coordinator is Kafka 4's.
+
+        There, every successful operation that may write waits like this.
+        """
         if self.is_new_coordinator and (log := self.partition.log).high_watermark < log.end_offset:
             await self.wait_replicated(log.end_offset)
 

@@ -32,7 +32,7 @@ Subscriber: TypeAlias = Callable[[MetadataImage, MetadataDelta | None], None]
 """Called with the image and its change; the change is None after a snapshot has replaced the image."""
 
 _KEY_AT: Final = 1
-"""The position of a record's key, which is below 128 in all records so far."""
+"""The index of the record type in an encoded metadata record. All types so far fit in one varint byte."""
 _MARKERS: Final = (BeginTransactionRecord.API_KEY, EndTransactionRecord.API_KEY, AbortTransactionRecord.API_KEY)
 
 
@@ -53,7 +53,7 @@ class FollowedLog:
         self.subscriber: Subscriber | None = None
         self._is_replaced = False
         self._pending: deque[tuple[int, bytes, int]] = deque()
-        """(offset after it, fetched bytes, position in them) of each batch that the image does not have."""
+        """The batches not yet replayed, each as (next offset, fetched bytes, position in those bytes)."""
         self._transaction: list[bytes] | None = None
         """The records of the open transaction."""
         self._lock = threading.Lock()
@@ -137,7 +137,7 @@ class FollowedLog:
                 self.kraft_version = KRaftVersionRecord.decode(value, 0).kraft_version
 
     def _apply(self, image: MetadataImage, values: Sequence[bytes], base_offset: int, epoch: int) -> None:
-        """Add records to the metadata; those of a transaction once it has ended, unless it was aborted (KIP-868)."""
+        """Apply records to the image. A transaction's records are held until it ends, or dropped on abort (KIP-868)."""
         if self._transaction is None and not any(value[_KEY_AT] in _MARKERS for value in values):
             apply_values(image, values, range(base_offset, base_offset + len(values)), epoch)
             return

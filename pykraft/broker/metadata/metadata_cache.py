@@ -33,7 +33,10 @@ def nodes(image: MetadataImage, listener: str, *, with_fenced: bool = False) -> 
 def controller_id(
     alive: Collection[int], own_id: int, draw: Callable[[Collection[int]], int | None] | None = None
 ) -> int:
-    """Return the broker to which clients send admin requests: a drawn one, or else this one, which is known to run."""
+    """Return the broker id to report to clients as the controller, to which they send admin requests.
+
+    That is the choice of `draw`, else this broker if it is alive, else the lowest live id or -1.
+    """
     if draw is not None and (drawn := draw(alive)) is not None:
         return drawn
     return own_id if own_id in alive else min(alive, default=-1)

@@ -20,7 +20,7 @@ UNKNOWN_BROKER_EPOCH: Final = -1
 
 @dataclass(slots=True)
 class ReplicaRules:
-    """The rules of one incarnation of a broker. `knows_full_requests` is true from Kafka 3.6.1 on."""
+    """Validates control requests for one broker incarnation. `knows_full_requests` is true from Kafka 3.6.1 on."""
 
     broker_id: int
     knows_full_requests: bool = True
@@ -28,7 +28,7 @@ class ReplicaRules:
     controller_epoch: int = -1
 
     def admit(self, request: ControlRequest) -> ErrorCode:
-        """Return the error of a whole request. Without an error, its controller is the broker's from now on."""
+        """Check a request's broker and controller epochs. Return the error, or adopt the controller epoch if valid."""
         if UNKNOWN_BROKER_EPOCH != request.broker_epoch < self.broker_epoch():
             return ErrorCode.STALE_BROKER_EPOCH
         if request.controller_epoch < self.controller_epoch:
@@ -51,6 +51,6 @@ class ReplicaRules:
         return ErrorCode.NONE if self.broker_id in state.replicas else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def stop_error(self, leader_epoch: int, held: LeaderAndIsrPartitionState | None) -> ErrorCode:
-        """Return the error of a partition in StopReplica. A negative epoch, as of a deleted topic, always applies."""
+        """Return a partition's error in StopReplica. A negative epoch, as for a deleted topic, is always accepted."""
         is_stale = held is not None and 0 <= leader_epoch < held.leader_epoch
         return ErrorCode.FENCED_LEADER_EPOCH if is_stale else ErrorCode.NONE

@@ -39,11 +39,11 @@ _WHILE_LOADING: Final = {
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ),
 }
-"""The errors of a coordinator that loads a group's partition. A classic Heartbeat succeeds, as in Kafka."""
+"""The error for each API while the coordinator loads a group's partition. As in Kafka, Heartbeat succeeds."""
 
 
 def follower_of(client_id: str | None) -> int | None:
-    """Return the broker whose replica fetcher, or sender of transaction requests, has this client id."""
+    """Return the broker id in the client id of a replica fetcher or inter-broker transaction client, else None."""
     found = _FOLLOWER.fullmatch(client_id or "")
     return None if found is None else int(found[1])
 
@@ -65,7 +65,7 @@ class Conditions:
     loading: frozenset[int] = frozenset()
 
     def __or__(self, other: Conditions) -> Conditions:
-        """Return the conditions of two faults that overlap."""
+        """Combine the conditions of two faults that are active at the same time."""
         return Conditions(
             is_frozen=self.is_frozen or other.is_frozen,
             delay_s=self.delay_s + other.delay_s,
@@ -82,14 +82,14 @@ HEALTHY: Final = Conditions()
 
 
 class ListenerFaults:
-    """Applies the `current` conditions. A listener calls the methods only while these are not HEALTHY."""
+    """Applies a listener's `current` faults to its requests. The listener skips this while they are HEALTHY."""
 
     def __init__(self, broker: BrokerState, on_change: Callable[[], None]) -> None:
         self.current = HEALTHY
         self.changed = Wakeup()
         self.has_held_fetch = False
         self.has_sent_empty_metadata = False
-        """These two say whether a current condition has met a client's request."""
+        """Whether the current fault has sent a client empty metadata; likewise `has_held_fetch` for a held Fetch."""
         self._broker, self._on_change = broker, on_change
 
     def set(self, conditions: Conditions) -> None:
@@ -101,12 +101,12 @@ class ListenerFaults:
         self._on_change()
 
     async def admit(self, frame: bytes) -> None:
-        """Return when a request may be handled."""
+        """Wait for the injected delay, and then until no fault holds the request back."""
         await trio.sleep(self.current.delay_s)
         await self.release(frame)
 
     async def release(self, frame: bytes) -> None:
-        """Return when the response to a request may be sent."""
+        """Wait until no fault holds back the request in `frame` or its response."""
         while self._holds(frame):
             await self.changed.wait()
 

@@ -9,7 +9,7 @@ from pykraft.broker.state import BrokerState
 
 
 class Exchange(NamedTuple):
-    """A request that has ended. `response` is None unless a whole response goes to a client that is still there.
+    """A finished request and its response. `response` is None unless all of it is sent to a connected client.
 
     `was_abandoned` says that the client had closed the connection before the broker read the request.
     """

@@ -18,11 +18,11 @@ from pykraft.server.network.connection import Connection
 
 CONNECTION_RATE: Final = "connection_creation_rate"
 FIRST_BYTE_WAIT_S: Final = 0.1
-"""A broker lists its connection in OWN_CONNECTIONS before it sends anything."""
+"""How long to wait for a connection's first byte. By then, a connecting broker has listed it in OWN_CONNECTIONS."""
 
 
 class ConnectionQuota:
-    """Measures the addresses that have the quota, for one incarnation of a broker."""
+    """Enforces connection_creation_rate per IP address, for one incarnation of a broker."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services

@@ -1,4 +1,4 @@
-"""Passes a client's request to its handler or to the controller, and places errors. Source: KafkaApis.scala."""
+"""Routes a client's request to its handler or the controller, and builds error responses. Source: KafkaApis.scala."""
 
 from __future__ import annotations
 
@@ -49,7 +49,9 @@ class Dispatcher:
         return key not in registry.handled_apis() or key in self._services.forwarder.forwardable
 
     def versions(self, api: ApiSpec, *, for_librdkafka: bool) -> range:
-        """Return the versions that Kafka lists: the release's stable ones, for forwarding within the controller's."""
+        """Return an API's versions for ApiVersions: the release's stable ones, capped by the
+        controller's if forwarded.
+        """
         broker, forwarder = self._services.broker, self._services.forwarder
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable
         if ("zkBroker" if broker.is_zk_broker else "broker") not in api.listeners:
@@ -64,7 +66,7 @@ class Dispatcher:
         return range(lowest, highest + 1)
 
     async def admit(self, connection: Connection) -> bool:
-        """Return whether a new connection is within the quota of its address; otherwise after the throttle time."""
+        """Return True if a new connection is within its address's quota, or False after the throttle time."""
         if not self._quotas.is_active:
             return True
         return await self._services.part(ConnectionQuota).admit(connection)
@@ -72,7 +74,10 @@ class Dispatcher:
     def respond(
         self, key: ApiKey, request: KafkaRequest, decoded: Frame[RequestHeaderData], connection: Connection
     ) -> Awaitable[Message | bytes]:
-        """Return the response, or the controller's frame. Raises NoResponseError, OneWayRequestError."""
+        """Handle a request, and return its response message or the controller's raw response frame.
+
+        Raises NoResponseError, OneWayRequestError.
+        """
         header, _, body = decoded
         context = ClientContext(
             self._services,
@@ -134,7 +139,7 @@ class Dispatcher:
         return response
 
     def _reject(self, context: ClientContext, request: Message, error: RequestError) -> Message:
-        """Return the response with an error of the whole request. Raises NoResponseError if there is none."""
+        """Build the response for a request that fails as a whole. Raises NoResponseError if none can be built."""
         try:
             response: Message = self._placement(context.api_key)(context, request, error)
         except NoResponseError:

@@ -1,4 +1,4 @@
-"""An in-memory broker's listeners: each request passes the faults and the gate, and goes to its API's handler."""
+"""An in-memory broker's listeners: each request passes the injected faults and rules, then goes to its handler."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class BrokerListener:
         self.securities: Mapping[str, ListenerSecurity] = {}
         """The TLS and SASL of the listeners that have any, by name."""
         self.principals = {NODE_LISTENER: NODE_PRINCIPAL}
-        """The principal of all peers of a PLAINTEXT listener, where that is not ANONYMOUS."""
+        """Maps a PLAINTEXT listener's name to the principal of all its peers, where that is not ANONYMOUS."""
         self.faults = ListenerFaults(broker, self._limit_idle_time)
         self.observer: Observer | None = None
         self.expired_sessions = Counter[str]()
@@ -78,7 +78,7 @@ class BrokerListener:
         self.network = Listener(self, plain_stream=LeanSocketStream)
         self._broker = broker
         self._served: dict[ApiKey, range] = {}
-        """The versions that do not depend on the controller, and so last until the next start."""
+        """The served versions of the APIs that are not forwarded, cached until the broker's next start."""
         self._bound: list[BoundListener] = []
 
     async def bind(self, stack: ExitStack) -> None:
@@ -101,7 +101,7 @@ class BrokerListener:
         await self.network.serve(self._bound)
 
     async def serve_connection(self, stream: trio.SocketStream) -> None:
-        """Serve a connection that was accepted elsewhere, as one of the first listener."""
+        """Serve a connection that was accepted elsewhere as if it had arrived on the broker's first listener."""
         await self.network.serve_connection(self._bound[0], stream)
 
     def expire_sessions(self) -> int:
@@ -139,7 +139,7 @@ class BrokerListener:
         log.log(level, "Broker %d closes the connection of %s: %s", self._broker.broker_id, connection.peer, error)
 
     async def respond(self, connection: Connection, frame: bytes) -> bytes:
-        """Return the response to a request once the listener's faults and the gate let it pass."""
+        """Handle a request frame, applying the listener's faults and the fault rules, and return the response frame."""
         broker, faults, peer, arrived_s, sent = self._broker, self.faults, connection.peer, real_time.monotonic(), None
         was_abandoned = self.observer is not None and connection.is_closed
         try:
@@ -169,7 +169,10 @@ class BrokerListener:
     async def _handle(
         self, connection: Connection, frame: bytes, head: RequestHead | None, request: KafkaRequest
     ) -> bytes:
-        """Handle a request that has arrived as `frame` with `head`, and that a rule may have changed since."""
+        """Decode and handle a request, and return the encoded response.
+
+        `head` is the decoded header of the original `frame`; it is reused unless a fault rule has changed the request.
+        """
         if head is None or request.frame is not frame:
             head = decode_request_header(request.frame)
         broker, header = self._broker, head[0]
@@ -214,7 +217,7 @@ class BrokerListener:
         return encode_response(key, version, header.correlation_id, response)
 
     def _versions(self, key: ApiKey) -> range:
-        """Return the versions that get a response."""
+        """Return the versions of an API that the broker accepts without closing the connection."""
         versions = self._listed_versions(key, for_librdkafka=True)
         if key is ApiKey.PRODUCE and versions:  # As in Kafka 4, the old versions close the connection.
             versions = range(served_versions(key, versions)[0], versions.stop)

@@ -15,7 +15,7 @@ from pykraft.server.network.listener_security import ListenerSecurity
 
 
 def listener_protocols(properties: KafkaConfig) -> dict[str, SecurityProtocol]:
-    """Return the protocol of each of `listeners`. Raises ConfigError, also for a setting of another listener."""
+    """Return each listener's security protocol. Raises ConfigError, also if a setting names an unknown listener."""
     names, protocols = list(properties.listeners), properties.protocol_map
     if not names:
         raise ConfigError("listeners is empty: give at least one, such as SASL_SSL://:0")
@@ -37,7 +37,7 @@ def listener_protocols(properties: KafkaConfig) -> dict[str, SecurityProtocol]:
 
 
 def set_up_listeners(broker: BrokerState, config: ControllerConfig) -> dict[str, ListenerSecurity]:
-    """Give a broker the `listeners` of its settings, and return the security of those that have any.
+    """Configure a broker's listeners from its settings, and return the security of each one with TLS or SASL.
 
     The broker's own host, port and advertised host fill in what the settings leave empty or 0. Raises ConfigError,
     SecurityError.

@@ -1,4 +1,4 @@
-"""The sets of characters that a pattern can name."""
+"""The character classes of regular expressions, as predicates on a character."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _THIRD_CASES: Final = {"k": "\u212a", "s": "\u017f", "\xe5": "\u212b", "\u03c3":
 
 
 def in_ranges(bounds: str) -> CharacterSet:
-    """Return the set of some ranges. `bounds` has the first and the last character of each."""
+    """Return a character set made of ranges. `bounds` has the first and the last character of each range."""
     pairs = list(zip(bounds[::2], bounds[1::2], strict=True))
     return lambda character: any(first <= character <= last for first, last in pairs)
 
@@ -46,7 +46,7 @@ def complement(members: CharacterSet) -> CharacterSet:
 
 
 def in_any_case(members: CharacterSet) -> CharacterSet:
-    """Return a set that also has the other cases of its letters."""
+    """Return a case-insensitive version of a character set."""
 
     def contains(character: str) -> bool:
         folded = character.casefold()
@@ -68,7 +68,7 @@ def unicode_class(name: str) -> CharacterSet | None:
 
 @cache
 def scripts() -> dict[str, str]:
-    """Return the bounds of the ranges of each script."""
+    """Return the character ranges of each Unicode script, in the form that `in_ranges` takes."""
     lines = Path(__file__).with_name("scripts.txt").read_text("ascii").splitlines()[1:]
     rows = (line.replace("-", " ").split() for line in lines)
     return {name: "".join(chr(int(each, 16)) for each in bounds) for name, *bounds in rows}

@@ -12,13 +12,13 @@ from pykraft.broker.patterns.characters import PERL, in_ranges
 from pykraft.broker.patterns.syntax import Anchor, Program, compile_pattern
 
 STEPS_IN_PART: Final = 10_000
-"""The work between two pauses, in instructions and characters; a few milliseconds."""
+"""The number of matching steps (instructions and characters) between yields to the event loop; a few ms."""
 _REMEMBERED_STEPS_MAX: Final = 200_000
 _is_word: Final = in_ranges(PERL["w"])
 
 
 async def matched(pattern: str, names: Iterable[str]) -> list[str]:
-    """Return the names that a pattern matches as a whole, while the broker goes on serving. Raises ApiError."""
+    """Return the names that fully match a pattern, yielding to the event loop regularly. Raises ApiError."""
     found = []
     for part in matching(pattern, list(names)):
         found += part
@@ -27,7 +27,7 @@ async def matched(pattern: str, names: Iterable[str]) -> list[str]:
 
 
 def matching(pattern: str, names: Iterable[str]) -> Iterator[list[str]]:
-    """Yield the names that a pattern matches as a whole, in parts of which none takes long. Raises ApiError."""
+    """Yield the names that fully match a pattern, in lists that each take little time to find. Raises ApiError."""
     program = compile_pattern(pattern)
     moves: dict[tuple[frozenset[int], str, str], frozenset[int]] = {}
     part: list[str] = []
@@ -65,7 +65,7 @@ def _anchors(before: str, after: str) -> Collection[Anchor]:
 
 
 def _reachable(program: Program, positions: Collection[int], anchors: Collection[Anchor]) -> set[int]:
-    """Return the positions that can be reached without taking a character."""
+    """Return the program positions that can be reached without consuming a character (the epsilon closure)."""
     reached, waiting = set(positions), list(positions)
     while waiting:
         position = waiting.pop()
@@ -80,7 +80,7 @@ def _reachable(program: Program, positions: Collection[int], anchors: Collection
 
 
 def _take(program: Program, positions: set[int], character: str) -> frozenset[int]:
-    """Return the positions after a character. Only the end of the program survives the end of the name."""
+    """Return the program positions after consuming a character. For "", the end of the name, only a match remains."""
     end = {len(program)}
     if not character:
         return frozenset(positions & end)

@@ -34,7 +34,7 @@ _COMPILED_MAX: Final = 32
 
 
 class Anchor(Enum):
-    """A kind of place between two characters."""
+    """A zero-width assertion in a regular expression, such as `^` or a word boundary."""
 
     TEXT_START = auto()
     TEXT_END = auto()
@@ -45,7 +45,11 @@ class Anchor(Enum):
 
 
 Program: TypeAlias = list[CharacterSet | Anchor | tuple[int, ...]]
-"""An instruction takes a character, requires a place, or jumps by each of some distances. The end is the match."""
+"""A compiled pattern.
+
+An instruction consumes a character, checks an anchor, or branches to relative positions; reaching the end means a
+match.
+"""
 
 _ANCHORS: Final = {
     "^": Anchor.TEXT_START,
@@ -198,7 +202,7 @@ class _Parser:
         return complement(members) if is_negated else members
 
     def _read_class(self) -> CharacterSet:
-        """Read what follows an opening bracket. The first character may be a closing one."""
+        """Parse a character class after its `[`. A `]` in the first position is a literal."""
         sets: dict[str, CharacterSet] = {}
         while not (sets and self._take("]")):
             start = self._position

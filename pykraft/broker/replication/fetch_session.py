@@ -1,7 +1,7 @@
-"""A fetch session at the broker that is fetched from (KIP-227); no IO. Source: FetchSession.scala.
+"""The server side of a fetch session (KIP-227); no IO. Source: FetchSession.scala.
 
-A request costs in proportion to the partitions that it lists or that have changed. A Fetch without a session has one
-that ends with its response.
+A request costs time only for the partitions that it lists or that have changed. A sessionless Fetch gets a temporary
+session that ends with its response.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ Result: TypeAlias = tuple[PartitionRead, m.PartitionData]
 
 _LISTINGS_KEPT_MIN: Final = 100
 _EMPTY_RESPONSE_BYTES: Final = 16
-"""Kafka counts these against a leader's throttle with every response to a follower, so a rate of 1 stops all moves."""
+"""The bytes that Kafka charges to the leader's throttle for every follower response, so a rate of 1 stops moves."""
 _POSITION: Final = attrgetter("position")
 
 
 class SessionContent(NamedTuple):
-    """The partitions that a session had at some moment: those that the first `length` of `requests` add up to."""
+    """A lazy snapshot of a session's partitions: the result of applying the first `length` of `requests`."""
 
     requests: list[FetchRequestData]
     length: int
@@ -86,7 +86,7 @@ class FetchSession:
         self._replicas = replicas
         self._reads: dict[_Key, PartitionRead] = {}
         self._unsettled: dict[PartitionRead, int] = {}
-        """The partitions that may have news, each with the bytes that it adds to the waiting request."""
+        """The partitions that may have changed, each with the bytes that it contributes to the request's MinBytes."""
         self._missing_bytes = 0
         self._on_ready: Callable[[], object] | None = None
         self._positions = count()
@@ -133,9 +133,9 @@ class FetchSession:
     def begin(
         self, fetcher: Fetcher, min_bytes: int, check: Callable[[str | None, int], None], *, is_complete: bool = False
     ) -> None:
-        """Begin a request. `check` rejects a topic's partition with ApiError.
+        """Start serving a Fetch request. `check(topic, partition)` raises ApiError to reject a partition.
 
-        A request that `is_complete` checks and returns all partitions, and not only those that may have news.
+        With `is_complete`, all partitions are checked and returned, not only those that may have changed.
         """
         self.stop_waiting()
         if is_complete or fetcher != self.fetcher:
@@ -180,7 +180,10 @@ class FetchSession:
         return results + unread
 
     def note_sent(self, results: list[Result]) -> list[Result]:
-        """Return the results with news. Those with records go to the end of the session, so that none starves."""
+        """Mark results as sent, and return those that an incremental response must include.
+
+        Partitions that returned records move to the end of the session, so that no partition starves.
+        """
         fetcher, news = self.fetcher, []
         if fetcher.follower_id >= 0:
             self._replicas.leader_throttle.record(_EMPTY_RESPONSE_BYTES, self.presence.seen_s)

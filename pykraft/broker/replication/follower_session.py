@@ -1,4 +1,4 @@
-"""What a follower fetches from one leader, in a fetch session (KIP-227); no IO.
+"""The follower's side of a fetch session with one leader (KIP-227); no IO.
 
 Sources: AbstractFetcherThread.scala, FetchSessionHandler.java.
 """
@@ -19,8 +19,11 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import Uuid
 
 IDLE_WAIT_MS: Final = 10_000
-"""The wait of a follower that has nothing to learn from an empty response, unless replica.fetch.wait.max.ms is set.
-pykraft's leaders count a waiting follower as caught up, and respond as soon as they have news."""
+"""The MaxWaitMs of a fully caught-up follower, unless replica.fetch.wait.max.ms is set.
+
+It can be long, because pykraft's leaders count a waiting follower as caught up and respond as soon as they have
+records.
+"""
 BACKOFF_S_MIN: Final = 0.01
 """The first backoff is short: usually the leader is only a moment behind in the metadata log."""
 THROTTLED_BACKOFF_S: Final = 0.1
@@ -65,25 +68,25 @@ class FollowerSession:
         self.settings = settings
         self.on_news: Callable[[], object] = lambda: None
         self.leaders_replicas: Mapping[TopicPartition, SimulatedPartition] = {}
-        """Of a leader in the same thread, with which the followers share the memory of their batches."""
+        """The leader's replicas, if it runs in the same thread, so that followers can share its batches' memory."""
         self._host = host
         self._id = self._epoch = 0
         self._names: dict[Uuid, str] = {}
         self._ids: dict[str, Uuid] = {}
-        """Of the topics in the session. Requests before version 13 have only the names."""
+        """The ids of the session's topics by name. Fetch versions before 13 have only the names."""
         self._listed: set[TopicPartition] = set()
         """The partitions that the leader has in the session."""
         self._changed: dict[TopicPartition, None] = {}
-        """The partitions that the next request lists or forgets. A response that is under way is not for them."""
+        """The partitions that the next request must list or forget. Their results in a pending response are ignored."""
         self._busy: set[TopicPartition] = set()
-        """The partitions that can learn something from an empty response, such as a high watermark."""
+        """The partitions that still await a high watermark or ISR membership, and so need the short fetch wait."""
         self._delayed_until_s: dict[TopicPartition, float] = {}
         self._backoffs_s: dict[TopicPartition, float] = {}
         self.retry_s = math.inf
         """The time when the next delayed partition is due."""
 
     def add(self, key: TopicPartition, replica: SimulatedPartition) -> None:
-        """Fetch a replica, in its current leader epoch."""
+        """Add a replica to the session, to be fetched in its current leader epoch."""
         self.replicas[key], self._changed[key] = replica, None
         self._names[key.topic_id], self._ids[replica.topic] = replica.topic, key.topic_id
         self._delayed_until_s.pop(key, None)
@@ -103,11 +106,11 @@ class FollowerSession:
         self._backoffs_s.pop(key, None)
 
     def reset(self) -> None:
-        """Begin a new session with the next request, because a response is lost or the session is."""
+        """Start a new session with the next request, after losing a response or the session."""
         self._epoch = 0
 
     def next_request(self) -> FetchRequestData | None:
-        """Build the next request, without its sender; None while no partition is due."""
+        """Build the next Fetch request, without the replica id; None while no partition is due."""
         now_s, settings = self._host.now_s(), self.settings
         if self.retry_s <= now_s:
             due = [key for key, until_s in self._delayed_until_s.items() if until_s <= now_s]
@@ -186,7 +189,7 @@ class FollowerSession:
         return out_of_range
 
     def on_start_offset(self, key: TopicPartition, leader_epoch: int, start_offset: int) -> None:
-        """Apply the start offset that the leader had in an epoch to a replica that is out of range."""
+        """Reset an out-of-range replica to the leader's log start offset, unless the leader epoch has changed."""
         replica = self.replicas.get(key)
         if replica is not None and replica.state.leader_epoch == leader_epoch:
             replica.restart_at(start_offset)

@@ -45,7 +45,7 @@ class LogDirs:
 
     @property
     def needs_assignments(self) -> bool:
-        """Whether the controller cannot know by itself which directory has a replica."""
+        """Whether the broker must send AssignReplicasToDirs, because it has several directories or replaced ones."""
         return self._is_replaced or bool(self._lifecycle.more_directories)
 
     def placement(self) -> dict[TopicPartition, Uuid]:
@@ -64,7 +64,7 @@ class LogDirs:
         return placed
 
     def move(self, directories: dict[TopicPartition, Uuid]) -> None:
-        """Put replicas into other directories, which takes no time."""
+        """Move replicas to other log directories instantly."""
         self._placed = self.placement() | directories
         self._replicas.changed.notify()
 

@@ -28,7 +28,10 @@ from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import EpochEndOffset, PartitionData
 
 INTERNAL_SEGMENT_BYTES_MAX: Final = 256 * 1024
-"""The active segment is never compacted, and Kafka's 100 MiB for each partition would fill a broker's memory."""
+"""The segment size limit of internal topics.
+
+The active segment is never compacted, and Kafka's 100 MiB for each partition would fill a broker's memory.
+"""
 _DEFAULT_CONFIG: Final = LogConfig()
 _NOT_ATTEMPTED: Final = (ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA)
 """AlterPartition errors after which the ISR is known to be unchanged."""
@@ -44,7 +47,7 @@ _OUTDATED: Final = (
 
 
 class ReplicaHost(Protocol):
-    """The broker of a replica."""
+    """The interface through which a replica uses its broker."""
 
     broker_id: int
     release: Release
@@ -56,7 +59,7 @@ class ReplicaHost(Protocol):
     """Returns the monotonic time."""
 
     def wall_time_ms(self) -> int:
-        """Return the time since 1970."""
+        """Return the Unix time in ms."""
 
     def check_room(self, topic: str, size: int) -> None:
         """Raise ApiError if the broker has no room for that many bytes of a topic."""
@@ -68,19 +71,19 @@ class ReplicaHost(Protocol):
         """Return whether a broker has registered again since it had this broker epoch."""
 
     def check_isr_by(self, replica: SimulatedPartition, deadline_s: float) -> None:
-        """Have `check_isr` of a leader called, and its proposal sent, no later than that time."""
+        """Schedule a leader's `check_isr`, and the sending of its proposed ISR, for `deadline_s` at the latest."""
 
 
 @dataclass(slots=True, eq=False)
 class Presence:
-    """When a fetch session was last used, and whether its request waits now. That holds for all its partitions."""
+    """A fetch session's activity, shared by its partitions: when it was last used, and whether a request is waiting."""
 
     seen_s: float
     is_waiting: bool = False
 
 
 class Follower(msgspec.Struct, gc=False):
-    """A follower as its leader sees it. `presence` is of the session in which it fetches in this leader epoch."""
+    """A follower's state on its leader. `presence` is the activity of its fetch session in this leader epoch."""
 
     caught_up_s: float
     end_offset: int = -1
@@ -119,7 +122,7 @@ class SimulatedPartition:
         self.is_leader_throttled = self.is_follower_throttled = False
         self.is_leader = False
         self._is_lagging = True
-        """Whether the follower's log has ended before the leader's high watermark, or it does not know yet."""
+        """Whether this follower's log ended below the leader's high watermark at its last fetch; True until then."""
         self._host = host
         self._epoch_start_offset = 0
         self.stop()
@@ -190,7 +193,10 @@ class SimulatedPartition:
     # -- the leader's log ----------------------------------------------------------------------------------------
 
     def append(self, batch: bytes, *, needs_min_isr: bool, is_from_client: bool = True) -> Appended:
-        """Append a batch. A client's has sequence numbers, and gets its first offsets if repeated. Raises ApiError."""
+        """Validate and append a batch as the leader.
+
+        A client's duplicate gets its original offsets. Raises ApiError.
+        """
         self._check_writable(needs_min_isr=needs_min_isr)
         now_ms = self._host.wall_time_ms()
         log, append_time_ms, name = self.log, now_ms if self.config.has_log_append_time else -1, str(self)
@@ -335,7 +341,10 @@ class SimulatedPartition:
             self._host.check_isr_by(self, -math.inf)
 
     def _propose(self, isr: tuple[int, ...]) -> None:
-        """Fix the broker epochs now: by the time of a retry, a member may be back with an empty disk (KIP-903)."""
+        """Propose a new ISR, recording each member's broker epoch as of now.
+
+        By the time of a retry, a member may have restarted with an empty disk (KIP-903).
+        """
         self.proposed = {each: self.followers[each].broker_epoch if each in self.followers else -1 for each in isr}
 
     def check_isr(self) -> float:
@@ -354,7 +363,7 @@ class SimulatedPartition:
         return min((each for each in deadlines.values() if each > now_s), default=math.inf)
 
     def expand_isr(self) -> None:
-        """Propose a follower for the ISR that waits at the end of the log, and may have become eligible."""
+        """Propose adding a follower to the ISR if it is waiting in a Fetch, has caught up and is now eligible."""
         for broker_id, follower in self.followers.items():
             if broker_id not in self.state.isr and follower.presence is not None and follower.presence.is_waiting:
                 self._expand_isr(broker_id)
@@ -433,7 +442,10 @@ class SimulatedPartition:
         return diverging.end_offset >= 0 or before != (log.start_offset, log.end_offset)
 
     def restart_at(self, start_offset: int) -> None:
-        """Continue at the leader's start offset, unless the log reaches into the leader's, and so is no cause."""
+        """Empty this follower's log and restart it at the leader's start offset, after OFFSET_OUT_OF_RANGE.
+
+        A log that reaches into the leader's log did not cause the error, and is kept.
+        """
         log = self.log
         if log.end_offset < start_offset or (log.last_epoch < 0 and log.end_offset != start_offset):
             log.restart_at(start_offset)

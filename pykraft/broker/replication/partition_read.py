@@ -20,7 +20,7 @@ from pykraft.protocol.uuids import Uuid
 
 FOLLOWER_READS_SINCE: Final = 11
 TOPIC_IDS_SINCE: Final = 13
-"""Versions of Fetch. Source: FetchRequest.json."""
+"""The first Fetch version that identifies topics by id. Source: FetchRequest.json."""
 _STORAGE_ERROR_SINCE: Final = 6
 _ZSTD_SINCE: Final = 10
 _BEFORE_READING: Final = (
@@ -28,14 +28,14 @@ _BEFORE_READING: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
 )
-"""The errors that Kafka finds before it reads: they end no consumer's wait, and come last in the response."""
+"""The errors that Kafka detects before reading. They do not end a consumer's wait, and come last in the response."""
 _NO_ERROR: Final = ErrorCode.NONE
 
 
 class Fetcher(NamedTuple):
-    """The sender of a Fetch, with all that its results depend on. `follower_id` is negative for a consumer.
+    """The properties of a Fetch's sender that affect the results. `follower_id` is negative for a consumer.
 
-    `access` stands for its permissions: it differs whenever they may differ.
+    `access` is an opaque value that changes whenever the sender's permissions may have changed.
     """
 
     version: int
@@ -133,7 +133,7 @@ class PartitionRead:
             self.watch()
 
     def _check_deleted(self, replicas: ReplicaManager, check: Callable[[str | None, int], None]) -> None:
-        """Raise ApiError if the session has known the topic: as in Kafka, it then goes by the name that it knew."""
+        """Raise the ApiError for an unknown topic id, using the name that the session knew for it, as Kafka does."""
         check(self.name or None, self.wanted.partition)  # An injected error also hits a topic whose id is unknown.
         if self.name:
             replicas.find(self.name, self.wanted.partition)
@@ -147,7 +147,7 @@ class PartitionRead:
         return compression is Compression.ZSTD and replicas.release.refuses_zstd_to_old_consumers
 
     def watch(self) -> None:
-        """Report the replica's changes."""
+        """Subscribe to the replica's changes."""
         if self.replica is not None:
             self.replica.watchers[self] = None
 
@@ -157,7 +157,7 @@ class PartitionRead:
             self.replica.watchers.pop(self, None)
 
     def end(self, fetcher: Fetcher) -> None:
-        """Leave the replica: the fetcher no longer fetches it."""
+        """Detach from the replica, because the fetcher no longer fetches it."""
         if self.replica is not None:
             self.unwatch()
             self.replica.on_follower_left(fetcher.follower_id, self._presence)
@@ -249,15 +249,15 @@ class PartitionRead:
         )
 
     def note_sent(self, result: m.PartitionData) -> None:
-        """Remember what the fetcher knows from now on."""
+        """Remember the high watermark and the log start offset that were sent to the fetcher."""
         self._sent = None if result.error_code else (result.high_watermark, result.log_start_offset)
 
     def forget_sent(self) -> None:
-        """Put the partition into the next response, with news or without."""
+        """Force the partition into the next response, even if it has not changed."""
         self._sent = None
 
     def is_at_rest(self, fetcher: Fetcher, result: m.PartitionData) -> bool:
-        """Return whether the next result has no news, unless the request or the replica changes."""
+        """Return whether the session can skip this partition until the request or the replica changes."""
         replica, follower_id = self.replica, fetcher.follower_id
         if replica is None or result.error_code or result.diverging_epoch.end_offset >= 0:
             return False

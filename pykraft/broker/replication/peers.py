@@ -71,7 +71,7 @@ class PeerConnection:
         """Sends a request without a timeout."""
 
     async def _ask_in_session(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
-        """Authenticate before the first request, and again before the session expires."""
+        """Send a request, first authenticating with SASL if there is no session yet or it is about to expire."""
         assert self._sasl is not None
         if (now_s := trio.current_time()) >= self._log_in_at_s:
             session_ms = await log_in(self._connection, self._sasl, self._host, self._stream.socket.getpeername()[0])
@@ -128,7 +128,7 @@ async def connect_to_broker(
 async def _with_tls(
     broker: BrokerState, peer_id: int, stream: trio.SocketStream, context: ssl.SSLContext, host: str
 ) -> trio.abc.Stream:
-    """The certificate has to name the advertised host, even if the connection goes to the bound address."""
+    """Wrap a stream in TLS. The certificate must name the peer's advertised host, whichever address was dialled."""
     known = broker.metadata_log.image.brokers.get(peer_id)
     endpoint = known and known.listener(broker.listener_setup.inter_broker_name or broker.listener_name)
     return await connect_tls(stream, context, endpoint.host if endpoint else host)

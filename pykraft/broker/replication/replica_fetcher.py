@@ -23,7 +23,7 @@ from pykraft.protocol.messages import list_offsets_request as offsets
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 
 INTERRUPTED_WAIT_S: Final = 1.0
-"""How long a follower with a new partition still waits for its Fetch, which a fault rule may hold."""
+"""How long a follower still waits for a Fetch that it interrupted to add a partition; a fault rule may hold it."""
 METADATA_WAIT_S: Final = 0.5
 """While more of the metadata log is on its way, new partitions wait up to this long, to be fetched together."""
 _EARLIEST_TIMESTAMP: Final = -2
@@ -38,7 +38,7 @@ class ReplicaFetcher:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether the broker replicates. From the moment that it does not, it appends no fetched record."""
+        """Whether the broker replicates. Once this is False, no fetched record is appended."""
         return not self._broker.is_replication_paused
 
     @is_enabled.setter

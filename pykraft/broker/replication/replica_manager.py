@@ -32,7 +32,7 @@ from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.uuids import Uuid
 
 RESERVED_BYTES: Final = 64 * 1024 * 1024
-"""The broker's own records may exceed the limit by this much, so that consumers still commit when it is reached."""
+"""How far internal topics may exceed the broker's storage limit, so that consumers can still commit offsets."""
 AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
 """The errors that Kafka returns for a batch that the leader has stored."""
 
@@ -55,7 +55,7 @@ class ReplicaManager:
         self.storage, self.stored_bytes_max = Storage(), STORED_BYTES_MAX
         self.partitions: dict[TopicPartition, SimulatedPartition] = {}
         self.sessions: dict[int, FollowerSession] = {}
-        """What the followers fetch, by leader."""
+        """This broker's fetch sessions as a follower, by the leader's id."""
         self.held: set[TopicPartition] = set()
         """The replicas that do not fetch, so that they stay out of sync. The hold ends when one leads or is removed."""
         self.topic_ids: dict[str, Uuid] = {}
@@ -74,7 +74,7 @@ class ReplicaManager:
         self.reconfigure(config)
 
     def reconfigure(self, config: ControllerConfig) -> None:
-        """Take the settings and the release of a broker that is not running."""
+        """Apply a new configuration and Kafka release while the broker is stopped."""
         self.config, self.release = config, config.release
         self.lag_time_max_s = number(config, "replica.lag.time.max.ms") / 1000
         self._fetch_settings = FetchSettings.of(config)
@@ -143,7 +143,7 @@ class ReplicaManager:
     # -- following the metadata ----------------------------------------------------------------------------------
 
     def watch_leadership(self, watcher: LeadershipWatcher) -> None:
-        """Call `watcher` for each change of a leadership of this broker, until the broker stops."""
+        """Call `watcher` whenever this broker gains, renews or loses a partition's leadership, until it stops."""
         self._leadership_watchers.append(watcher)
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
@@ -227,7 +227,7 @@ class ReplicaManager:
         self._stop(key, self.partitions[key])
 
     def hold(self, keys: Collection[TopicPartition]) -> None:
-        """Add followers to the `held` replicas; the broker need not have them yet."""
+        """Stop the given follower replicas from fetching, including ones that the broker does not have yet."""
         for key in keys:
             replica = self.partitions.get(key)
             if replica is None or not replica.is_leader:
@@ -238,7 +238,7 @@ class ReplicaManager:
         self.changed.notify()
 
     def release_held(self, keys: Collection[TopicPartition] | None = None) -> None:
-        """Let some `held` replicas fetch, or all."""
+        """Let the given `held` replicas fetch again, or all of them if `keys` is None."""
         held = set(self.held) if keys is None else self.held.intersection(keys)
         self.held -= held
         for key in held:
@@ -308,7 +308,7 @@ class ReplicaManager:
     # -- changing ISRs -------------------------------------------------------------------------------------------
 
     def isr_proposals(self) -> dict[TopicPartition, SimulatedPartition]:
-        """Check the leaders that asked for it, and return those with an ISR to send to the controller."""
+        """Run the scheduled ISR checks, and return the leader replicas that have an ISR change for the controller."""
         replicas, self._isr_checks, self.isr_check_s = self._isr_checks, {}, math.inf
         proposals = {}
         for replica in replicas:
@@ -324,7 +324,7 @@ class ReplicaManager:
     # -- the host of the replicas --------------------------------------------------------------------------------
 
     def wall_time_ms(self) -> int:
-        """Return the time since 1970."""
+        """Return the Unix time in ms."""
         return self.storage.wall_time_ms()
 
     def check_room(self, topic: str, size: int) -> None:
@@ -352,7 +352,7 @@ class ReplicaManager:
         return known is not None and 0 <= broker_epoch < known.epoch
 
     def check_isr_by(self, replica: SimulatedPartition, deadline_s: float) -> None:
-        """Have `isr_proposals` check a leader, and `isr_check_s` no later than that time."""
+        """Schedule an ISR check of a leader replica for `deadline_s` at the latest; `isr_proposals` runs it."""
         if replica.is_leader:
             self._isr_checks[replica] = None
             if deadline_s < self.isr_check_s:
@@ -380,7 +380,7 @@ async def wait_for(replicas: Collection[SimulatedPartition], condition: Callable
 
 
 async def wait_for_commits(appends: Sequence[tuple[SimulatedPartition, int]], timeout_s: float) -> list[ErrorCode]:
-    """Return the result of each (replica, end offset) that was just appended with acks=all."""
+    """Wait until each (replica, end offset) is replicated, as for acks=all, and return their error codes."""
     results = [replica.commit_result(end_offset) for replica, end_offset in appends]
     watchers: dict[int, Callable[[], None]] = {}
 

@@ -19,11 +19,11 @@ from pykraft.transport import Connection
 
 RETRY_BACKOFF_S: Final = 0.05
 ISR_CHANGES_MAX: Final = 5_000
-"""In one request: a controller rejects one that would write more than 10,000 records."""
+"""The most ISR changes in one AlterPartition. A controller rejects requests that write over 10,000 records."""
 
 
 class IsrChanges:
-    """The proposals of a broker's leaders that are due: `sent` has the state and the new ISR of each partition."""
+    """The ISR changes of one AlterPartition request. `sent` has each partition's state and proposed ISR."""
 
     def __init__(self, replicas: ReplicaManager) -> None:
         self._replicas, self._leaders = replicas, dict(islice(replicas.isr_proposals().items(), ISR_CHANGES_MAX))

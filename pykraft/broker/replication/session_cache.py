@@ -14,7 +14,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 
 NEW_SESSION: Final = 0
 NO_SESSION: Final = -1
-"""The session epochs of a full request."""
+"""The session epoch of a full Fetch that wants no session."""
 EVICTION_AGE_S: Final = 120.0
 _INT32_MAX: Final = 2**31 - 1
 
@@ -33,9 +33,10 @@ class FetchSessionCache:
         self._of_followers: dict[tuple[int, str | None], FetchSession] = {}
 
     def open(self, request: FetchRequestData, fetcher: Fetcher, client_id: str | None = None) -> FetchSession:
-        """Return the session of a request, with the request's changes; one without an id is to be closed after it.
+        """Find or create a request's fetch session, and apply the request's changes to it.
 
-        Raises ApiError with an error of the session.
+        If the session's id is 0, it is not cached, and the caller must close it. Raises ApiError for a fetch session
+        error.
         """
         session = self.sessions.get(request.session_id)
         if request.session_epoch in (NEW_SESSION, NO_SESSION):
@@ -73,7 +74,10 @@ class FetchSessionCache:
                 self._of_followers[follower_id, client_id] = session
 
     def _evictable(self, new: FetchSession) -> FetchSession | None:
-        """Return a session that is no longer used, or else one of less value than the new one."""
+        """Return a session to evict for `new`: a stale one, else one of lower priority, else None.
+
+        Followers' sessions rank above consumers', and larger ones above smaller ones.
+        """
         old_s = self._replicas.now_s() - EVICTION_AGE_S
         oldest = min(self.sessions.values(), key=lambda each: each.presence.seen_s, default=None)
         if oldest is None or oldest.presence.seen_s < old_s:

@@ -13,7 +13,7 @@ _ALL = range(2**31)
 
 
 class ReplicationThrottle:
-    """Counts the bytes of the throttled replicas. While they exceed the rate, those that are not in sync get none."""
+    """Measures the traffic of throttled replicas. While it exceeds the rate, out-of-sync replicas get no records."""
 
     def __init__(self, side: Literal["leader", "follower"], broker_id: int, rate: Rate) -> None:
         self._prefix, self._broker_id, self._rate = f"{side}.replication.throttled", broker_id, rate

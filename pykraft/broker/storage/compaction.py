@@ -57,7 +57,7 @@ def _cleanable_offset(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
 def compact_now(
     log: SimulatedLog, config: LogConfig, now_ms: int, others: Sequence[SimulatedLog] = ()
 ) -> Iterator[None]:
-    """Like `compact`, for as much as Kafka could ever compact at that time, also of the active segment."""
+    """Run `compact` on everything that Kafka could compact at `now_ms`, including the active segment."""
     while (end_offset := _cleanable_offset(log, config, now_ms)) > log.start_offset:
         log.split_segment(end_offset)
         if (yield from compact(log, config, end_offset, now_ms, others)):
@@ -71,10 +71,10 @@ def _dirty_offset(log: SimulatedLog) -> int:
 def compact(
     log: SimulatedLog, config: LogConfig, end_offset: int, now_ms: int, others: Sequence[SimulatedLog] = ()
 ) -> Generator[None, None, bool]:
-    """Compact a log before `end_offset`, at which a segment begins and which is stable, in steps.
+    """Compact a log up to `end_offset`, a stable offset at a segment boundary, yielding between steps.
 
-    The log changes in the last step, unless something else has removed batches or moved segments in between; the
-    result tells which. New batches share their memory with those in the logs of `others`.
+    The log changes only in the last step. Returns False, and changes nothing, if batches were removed or segments moved
+    in the meantime. New batches share their memory with those in the logs of `others`.
     """
     version, batches = log.segments.version, list(log.batches(log.start_offset, end_offset))
     cleaning = _Round(log, config, end_offset, now_ms)
@@ -111,7 +111,7 @@ def _steps(batches: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
 
 
 def _merged(old: Sequence[Segment], batches: Sequence[BatchHeader], end_offset: int, bytes_max: int) -> list[Segment]:
-    """Return the segments of the compacted batches: one for each run of `old` ones that had at most `bytes_max`."""
+    """Build the compacted batches' segments, merging adjacent `old` segments that totalled at most `bytes_max`."""
     merged, first, size_bytes, start = [], 0, 0, 0
     for index, segment in enumerate(old):
         size_bytes += segment.size_bytes
@@ -153,7 +153,7 @@ class _Round:
                 self._latest_offsets[record.key] = record.offset
 
     def cleaned(self, batch: bytes) -> bytes | None:
-        """Return what stays of a batch: the same object, another batch with its offsets, or nothing."""
+        """Compact one batch. Return it unchanged, rebuilt with the same offsets, or None if it is dropped."""
         header = read_header(batch)
         has_horizon = bool(header.attributes & DELETE_HORIZON_ATTRIBUTE)
         is_past_horizon = has_horizon and header.base_timestamp_ms <= self._now_ms
@@ -193,7 +193,10 @@ class _Round:
         return index < len(aborted) and aborted[index][1] < batch.next_offset
 
     def _is_last(self, batch: BatchHeader) -> bool:
-        """Return whether a batch ends the round. As since Kafka 4.0 it stays, or readers might never reach the end."""
+        """Return whether a batch is the last of this compaction.
+
+        As in Kafka 4.0 and later, that batch is kept even if empty, or readers might never reach the end.
+        """
         return batch.next_offset == self._end_offset
 
     def _is_last_of_producer(self, batch: BatchHeader) -> bool:
@@ -207,7 +210,7 @@ class _Round:
 
 
 def _walk(header: BatchHeader, records: bytes) -> Iterator[tuple[batch_walk.RawRecord, slice]]:
-    """Yield each record in the result of `records_of`, and its place there."""
+    """Yield each record in a batch's decompressed bytes, with the slice that it occupies."""
     start = 0
     for record, end in batch_walk.records(
         records, header._replace(attributes=header.attributes & ~COMPRESSION_MASK), 0

@@ -16,7 +16,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 DECOMPRESSED_BYTES_MAX: Final = 256 * 1024 * 1024
-"""The size of the records of one batch."""
+"""The limit on the decompressed size of one batch's records."""
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER: Final = _XERIAL_MAGIC + b"\0\0\0\1\0\0\0\1"
 _XERIAL_BLOCK_BYTES: Final = 32 * 1024
@@ -38,7 +38,7 @@ class Compression(IntEnum):
 
 
 def compress(codec: Compression, records: bytes) -> bytes:
-    """Return the records of a batch as Java's producer frames them."""
+    """Compress a batch's records, with the framing that Kafka's Java producer uses."""
     if codec is Compression.NONE:
         return records
     if codec is Compression.GZIP:
@@ -55,9 +55,9 @@ def compress(codec: Compression, records: bytes) -> bytes:
 
 
 def decompress(codec: Compression, data: bytes) -> bytes:
-    """Return the records of a batch.
+    """Decompress a batch's records.
 
-    Raises ApiError: UNKNOWN_SERVER_ERROR for data that Kafka cannot read, as it does, and MESSAGE_TOO_LARGE past
+    Raises ApiError: UNKNOWN_SERVER_ERROR for unreadable data, as Kafka does, and MESSAGE_TOO_LARGE past
     DECOMPRESSED_BYTES_MAX.
     """
     if codec is Compression.NONE:
@@ -88,7 +88,7 @@ def _decompress_with_cramjam(codec: Compression, data: bytes) -> bytes:
 
 
 def _gunzip(data: bytes) -> bytes:
-    """Like Java, read one member after the other, and ignore other bytes behind them."""
+    """Decompress concatenated gzip members, ignoring any trailing bytes, as Java does."""
     records = bytearray()
     for _ in range(_GZIP_MEMBERS_MAX):
         stream = zlib.decompressobj(_GZIP_WINDOW_BITS)

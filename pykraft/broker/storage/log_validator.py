@@ -27,12 +27,12 @@ from pykraft.protocol.errors import ErrorCode
 
 _UNLIMITED_MS: Final = 2**63 - 1
 _ZSTD_SINCE: Final = 7
-"""The version of Produce. Source: ProduceRequest.json."""
+"""The first Produce version that allows zstd. Source: ProduceRequest.json."""
 _COMPRESSION_TYPES: Final = {"uncompressed": Compression.NONE, **{each.name.lower(): each for each in Compression}}
 _NO_TIMESTAMP: Final = -1
 _MAGIC_POSITION: Final = 16
 _LENGTH_MIN: Final = 14
-"""That of a message in format 0."""
+"""The smallest valid value of a batch's length field, which is the overhead of a message in format 0."""
 
 
 class LogConfig(NamedTuple):
@@ -47,12 +47,12 @@ class LogConfig(NamedTuple):
     allows_deletion: bool = True
     segment_bytes: int = 1 << 30
     compression: Compression | None = None
-    """None keeps the producer's."""
+    """The codec for stored batches; None keeps the producer's codec."""
     segment_ms: int = 604_800_000
-    """For a compacted topic, at most its `max_compaction_lag_ms`."""
+    """The topic's segment.ms, capped at `max_compaction_lag_ms` if the topic is compacted."""
     retention_ms: int = 604_800_000
     retention_bytes: int = -1
-    """Both are negative for no limit, which includes a cleanup.policy without `delete`."""
+    """Negative for no limit, as with a cleanup.policy without `delete`. The same holds for `retention_ms`."""
     delete_retention_ms: int = 86_400_000
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int = _UNLIMITED_MS
@@ -142,10 +142,10 @@ def only_batch(records: bytes, version: int) -> bytes:
 
 
 def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> bytes:
-    """Return a batch as a leader appends it to `partition`, such as `orders-0`, but for its offset and leader epoch.
+    """Validate a producer's batch, and return it ready to append except for its base offset and leader epoch.
 
-    It then has the largest timestamp of its records or the log append time, and the topic's compression. Raises
-    ApiError.
+    The result has the largest timestamp of its records or the log append time, and the topic's compression. `partition`
+    is a name such as `orders-0`, for error messages. Raises ApiError.
     """
     header = read_header(batch)
     if header.base_offset:
@@ -200,7 +200,10 @@ def _codec(header: BatchHeader) -> Compression:
 
 
 def _check_producer(header: BatchHeader) -> None:
-    """Kafka makes these checks only when it builds a batch anew. Source: MemoryRecordsBuilder.validateProducerState."""
+    """Raise ApiError for a missing producer id or epoch. Kafka checks this only when it rebuilds a batch.
+
+    Source: MemoryRecordsBuilder.validateProducerState.
+    """
     if header.producer_id == -1 and header.attributes & TRANSACTIONAL_ATTRIBUTE:
         raise ApiError(
             ErrorCode.UNKNOWN_SERVER_ERROR, "Cannot write transactional messages without a valid producer ID"
@@ -236,7 +239,7 @@ def _header_problem(header: BatchHeader) -> str | None:
 def _check_records(
     header: BatchHeader, records: bytes, config: LogConfig, partition: str, now_ms: int
 ) -> tuple[int, bool]:
-    """Return the largest timestamp of the records, and whether their offsets are consecutive. Raises ApiError."""
+    """Validate each record, and return (largest timestamp, whether the offsets are consecutive). Raises ApiError."""
     earliest_ms, latest_ms = now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms
     claims_append_time, base_ms = header.attributes & LOG_APPEND_TIME_ATTRIBUTE, header.base_timestamp_ms
     summary = None if claims_append_time else summarize(records, header.record_count)
@@ -249,7 +252,7 @@ def _check_records(
         return max(_NO_TIMESTAMP, base_ms + summary.latest_delta_ms), True
     invalid, code, largest_ms, are_consecutive = [], ErrorCode.INVALID_RECORD, _NO_TIMESTAMP, True
     for index, (offset, unwrapped_ms, key, _) in enumerate(read_records(header, records)):
-        timestamp_ms = (unwrapped_ms + 2**63) % 2**64 - 2**63  # As Java adds.
+        timestamp_ms = (unwrapped_ms + 2**63) % 2**64 - 2**63  # Overflow as a Java long does.
         largest_ms, are_consecutive = max(largest_ms, timestamp_ms), are_consecutive and offset == index
         if config.is_compacted and key is None:
             invalid.append((index, f"Compacted topic cannot accept message without key in topic partition {partition}"))

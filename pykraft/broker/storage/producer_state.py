@@ -1,4 +1,4 @@
-"""What a log knows of each idempotent or transactional producer, and what it therefore accepts next; no IO.
+"""Tracks the idempotent and transactional producers of a log, and validates their next batches; no IO.
 
 Sources: ProducerStateEntry.java, ProducerAppendInfo.java, VerificationStateEntry.java.
 """
@@ -17,9 +17,9 @@ from pykraft.log.batch import CONTROL_ATTRIBUTE, TRANSACTIONAL_ATTRIBUTE, BatchH
 from pykraft.protocol.errors import ErrorCode
 
 BATCHES_KEPT: Final = 5
-"""For each producer: that many requests may be in flight."""
+"""The number of batches remembered per producer to detect duplicates; that many requests may be in flight."""
 PRODUCERS_KEPT_MAX: Final = 100_000
-"""For each log; the producer that has been idle longest is forgotten, as after producer.id.expiration.ms."""
+"""The most producers tracked per log. Beyond that, the longest idle one is dropped as if it had expired."""
 EPOCH_MAX: Final = 2**15 - 1
 _SEQUENCES: Final = 2**31
 
@@ -31,7 +31,7 @@ def last_sequence(batch: BatchHeader) -> int:
 
 @dataclass(slots=True)
 class ProducerState:
-    """A producer. `batches` are its latest ones with data in this `epoch`; `last` is its last batch or marker."""
+    """A producer's state in a log: its latest data `batches` in this `epoch`, and its `last` batch or marker."""
 
     epoch: int
     last: BatchHeader
@@ -46,10 +46,11 @@ class ProducerState:
 
 @dataclass(slots=True, eq=False)
 class Verification:
-    """A producer's wait for its coordinator to confirm a transaction (KIP-890). The next marker makes it void.
+    """A pending verification of a transaction with its coordinator (KIP-890). The next marker invalidates it.
 
-    `sequence` is the lowest that has waited in this `epoch`, which later batches must not overtake. `bumps_epoch` is
-    true in version 2 of the protocol, in which some releases require that a new producer `begins_at_0`.
+    `sequence` is the lowest sequence number that has waited in this `epoch`; later batches must not overtake it.
+    `bumps_epoch` is true in transaction version 2. With `begins_at_0`, a new producer must start at sequence 0, as some
+    releases require in that version.
     """
 
     epoch: int
@@ -63,14 +64,14 @@ class ProducerStates:
 
     def __init__(self) -> None:
         self.by_id: dict[int, ProducerState] = {}
-        """From the producer that has been idle longest to the latest."""
+        """The producers by id, ordered from the least to the most recently active."""
         self.transactions = TransactionIndex()
         self._verifications: dict[int, Verification] = {}
 
     # -- what the leader accepts ---------------------------------------------------------------------------------
 
     def check(self, batch: BatchHeader, partition: str) -> BatchHeader | None:
-        """Return the stored batch that a client's `batch` repeats, or None if it is the next one. Raises ApiError."""
+        """Validate a client's batch. Return the stored header if it is a duplicate, else None. Raises ApiError."""
         if batch.producer_id < 0:
             return None
         known, sequence = self.by_id.get(batch.producer_id), batch.base_sequence
@@ -111,7 +112,10 @@ class ProducerStates:
             )
 
     def check_marker(self, marker: Marker, partition: str, *, bumps_epoch: bool) -> None:
-        """Raise ApiError for a late marker. If its coordinator `bumps_epoch`, it has a later epoch than its records."""
+        """Raise ApiError if a marker has a stale producer epoch or coordinator epoch.
+
+        With `bumps_epoch`, the marker's epoch must be higher than that of the open transaction.
+        """
         producer_id, epoch, _, coordinator_epoch = marker
         self.check_epoch(producer_id, epoch, partition)
         if (known := self.by_id.get(producer_id)) is None:

@@ -32,13 +32,13 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.varint import long_varint, read_varint, varint
 
 RECORDS_READ_MAX: Final = 1_000_000
-"""The number of records in a batch: the most that librdkafka can be told to send."""
+"""The limit on records per batch, which is the most that librdkafka can be configured to send."""
 _TIMESTAMP_SPAN_MS: Final = 2**31
-"""More than any delta that `summarize` reads."""
+"""The initial bound with which `summarize` searches for the smallest and the largest timestamp delta."""
 _STAMP: Final = struct.Struct(">qii")
 """The base offset, the length and the leader epoch, with which a batch begins."""
 _MARKER_KEY, _MARKER_VALUE = struct.Struct(">hh"), struct.Struct(">hi")
-"""A version, and then the type of the control record or the coordinator epoch."""
+"""The layouts of a marker's key (version, control record type) and value (version, coordinator epoch)."""
 
 
 class Record(NamedTuple):
@@ -123,7 +123,7 @@ def with_crc(header: BatchHeader, body: bytes) -> bytes:
 
 
 def stamped(batch: bytes, base_offset: int, leader_epoch: int) -> bytes:
-    """Return a validated batch as the leader stores it. The CRC covers neither field."""
+    """Return the batch with its base offset and leader epoch set. The CRC covers neither field."""
     return _STAMP.pack(base_offset, len(batch) - LENGTH_OVERHEAD, leader_epoch) + memoryview(batch)[_STAMP.size :]
 
 
@@ -159,7 +159,7 @@ def records_of(header: BatchHeader, batch: bytes) -> bytes:
 
 
 def read_records(header: BatchHeader, records: bytes) -> Iterator[Record]:
-    """Yield the records in the result of `records_of`. Raises ApiError INVALID_RECORD."""
+    """Yield the records in a batch's decompressed bytes. Raises ApiError INVALID_RECORD."""
     return (Record(*each[:4]) for each in _walk(header, records))
 
 
@@ -173,7 +173,7 @@ def _walk(header: BatchHeader, records: bytes) -> Iterator[batch_walk.RawRecord]
 
 
 class Summary(NamedTuple):
-    """What validation has to know of all records of a batch; timestamps are relative to its base timestamp."""
+    """A batch's range of timestamp deltas and whether any record lacks a key, which is all that validation needs."""
 
     earliest_delta_ms: int
     latest_delta_ms: int
@@ -181,9 +181,9 @@ class Summary(NamedTuple):
 
 
 def summarize(records: bytes, count: int) -> Summary | None:  # noqa: C901 - calls would double its time
-    """Check the structure of every record, several times as fast as `read_records`, which has the last word.
+    """Check the structure of every record and summarize them, several times as fast as `read_records`.
 
-    Returns None unless the records are well-formed and have consecutive offsets.
+    Returns None unless the records are well-formed and have consecutive offsets. The caller then uses `read_records`.
     """
     at, earliest, latest, lacks_keys, seen = 0, _TIMESTAMP_SPAN_MS, -_TIMESTAMP_SPAN_MS, False, -1
     try:
@@ -257,7 +257,7 @@ def _after_headers(records: bytes, at: int) -> int:
 
 
 def renumbered(records: bytes, *, keeps_times: bool) -> bytes:
-    """Return well-formed records with the offsets 0, 1, 2 and so on; unless it `keeps_times`, at the base timestamp."""
+    """Rewrite valid records with offset deltas 0, 1, 2 and so on. Without `keeps_times`, timestamp deltas become 0."""
     parts, at = list[bytes](), 0
     while at < len(records):
         size, start = batch_walk.varint(records, at)

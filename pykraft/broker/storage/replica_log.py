@@ -34,7 +34,7 @@ class EpochStart(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(slots=True)
 class Storage:
-    """Counts the bytes in all logs of a broker, and tells the time since 1970 at which they are written."""
+    """State shared by all logs of a broker: their total size, and the wall clock for their writes."""
 
     used_bytes: int = 0
     wall_time_ms: Callable[[], int] = real_time.time_ms
@@ -55,7 +55,7 @@ class SimulatedLog:
         self._next_offsets = array("q")
         """The offset after each batch."""
         self._positions = array("q", [0])
-        """Where each batch begins, and where the last one ends, in bytes from any origin."""
+        """The byte position of each batch and of the log's end. Only differences matter: the first need not be 0."""
         self._epochs: list[EpochStart] = []
 
     # -- reading -------------------------------------------------------------------------------------------------
@@ -90,13 +90,14 @@ class SimulatedLog:
             yield self._batches[index]
 
     def headers(self, offset: int, end_offset: int) -> Iterator[BatchHeader]:
-        """Yield the headers of `batches`."""
+        """Yield the headers of the batches from the one containing `offset` up to `end_offset`."""
         return map(read_header, self.batches(offset, end_offset))
 
     def read(self, offset: int, end_offset: int, bytes_max: int, *, has_one_batch: bool) -> bytes:
-        """Return `batches`, cut off at `bytes_max` even inside a batch, as Kafka does.
+        """Return the batches between two offsets, cut off at `bytes_max` even inside a batch, as Kafka does.
 
-        If the first batch is larger than that, the result is empty, unless it `has_one_batch` in any case.
+        If the first batch exceeds `bytes_max`, the result is that whole batch with `has_one_batch`, and otherwise
+        empty.
         """
         first, end, positions = self._index(offset), self._index(end_offset), self._positions
         if first >= end:
@@ -217,7 +218,7 @@ class SimulatedLog:
                 self._epochs = [EpochStart(epoch, offset), *(each for each in self._epochs if each.epoch > epoch)]
 
     def split_segment(self, offset: int) -> None:
-        """Let a segment begin at an offset between two batches, or an empty one at the end."""
+        """Split a segment at an offset between two batches. At the log's end, this starts an empty segment."""
         segments = self.segments
         index = segments.index(offset)
         if segments.all and (whole := segments.all[index]).base_offset < offset:
@@ -226,7 +227,7 @@ class SimulatedLog:
             segments.replace(index, index + 1, [Segment.of(each[0], self.headers(*each), whole) for each in parts])
 
     def replace_before(self, offset: int, batches: Sequence[bytes], next_offsets: Sequence[int]) -> None:
-        """Put compacted batches, each with the offset after it, in the place of the batches before an offset."""
+        """Replace the batches before `offset` with compacted ones; `next_offsets` has the offset after each."""
         replaced = self._index(offset)
         # The positions of the later batches stay, so the first position may be negative.
         first_position = self._positions[replaced] - sum(map(len, batches))

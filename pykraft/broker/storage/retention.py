@@ -1,4 +1,4 @@
-"""How much of a log retention.ms and retention.bytes delete; no IO. Source: UnifiedLog.deleteOldSegments."""
+"""Computes the log start offset under retention.ms and retention.bytes; no IO. Source: UnifiedLog.deleteOldSegments."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def retained_offset(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
 
 
 def retained_offset_by_batch(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
-    """Like `retained_offset`, if each batch were a segment: as much as Kafka could ever delete at that time."""
+    """Return the start offset after retention, treating each batch as a segment: the most that Kafka could delete."""
     return _retained_offset(log, list(batch_segments(log, log.start_offset, log.end_offset)), config, now_ms)
 
 
@@ -26,7 +26,7 @@ def batch_segments(log: SimulatedLog, offset: int, end_offset: int) -> Iterator[
 
 
 def _retained_offset(log: SimulatedLog, segments: Sequence[Segment], config: LogConfig, now_ms: int) -> int:
-    """Only whole segments go, the active one included, and only those whose records are committed."""
+    """Return the start offset after retention, which deletes only whole, committed segments, even the active one."""
     ends = [*(each.base_offset for each in segments[1:]), log.end_offset]
     committed = sum(end <= log.high_watermark for end in ends) if segments else 0
     deleted = 0

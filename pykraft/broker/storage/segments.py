@@ -1,4 +1,4 @@
-"""Where Kafka would begin a new file in a log: compaction and retention work on whole segments; no IO.
+"""Tracks segment boundaries in an in-memory log, since compaction and retention work on whole segments; no IO.
 
 Sources: LogSegment.java, LogSegments.java.
 """
@@ -23,11 +23,11 @@ class Segment(msgspec.Struct, gc=False):
     largest_ms: int = -1
     created_ms: int = -1
     modified_ms: int = -1
-    """Stands for the time of the file: the timestamp of the last batch, or without one the time of its append."""
+    """Stands in for the file's modification time: the last batch's timestamp, or else the time of its append."""
 
     @classmethod
     def of(cls, base_offset: int, batches: Iterable[BatchHeader], like: Segment) -> Segment:
-        """Return a segment of these batches, with the times that the file of another one has."""
+        """Build a segment from batch headers, with the creation and modification times of `like`."""
         segment = cls(base_offset, created_ms=like.created_ms, modified_ms=like.modified_ms)
         for each in batches:
             if not segment.size_bytes:
@@ -64,7 +64,7 @@ class Segments:
         return max(0, bisect_right(self.all, offset, key=lambda each: each.base_offset) - 1)
 
     def add(self, batch: BatchHeader, size_bytes: int) -> None:
-        """Count a batch that is appended."""
+        """Account for an appended batch, rolling a new segment if necessary."""
         time_ms, active = batch.max_timestamp_ms, self.all[-1] if self.all else None
         if (
             active is None
@@ -88,6 +88,6 @@ class Segments:
         return active
 
     def replace(self, start: int, end: int, segments: Iterable[Segment] = ()) -> None:
-        """Put other segments, or none, in the place of those from position `start` to before `end`."""
+        """Replace the segments at the list positions `start:end` with the given ones."""
         self.all[start:end] = segments
         self.version += 1

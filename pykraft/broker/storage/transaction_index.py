@@ -16,7 +16,10 @@ _MARKER_OFFSET: Final = attrgetter("marker_offset")
 
 
 class EndedTransaction(msgspec.Struct, frozen=True, gc=False):
-    """A transaction with records and a marker. No transaction that its marker found open began before `open_from`."""
+    """A transaction with records and a marker.
+
+    `open_from` is the first offset of the oldest transaction that was open when the marker was appended.
+    """
 
     producer_id: int
     first_offset: int
@@ -26,7 +29,7 @@ class EndedTransaction(msgspec.Struct, frozen=True, gc=False):
 
 
 class TransactionIndex:
-    """Follows from the log alone, so that leaders and followers have the same.
+    """A log's open and ended transactions. It is derived from the log alone, so leaders and followers agree.
 
     `open` has the first offset of each producer's transaction without a marker, in ascending order.
     """

@@ -61,5 +61,5 @@ def authorize_transactional_id(context: ClientContext, operation: AclOperation, 
 
 
 def for_version(code: ErrorCode, version: int, fenced_since: int) -> ErrorCode:
-    """Return an error as a version of an API has it that may be from before PRODUCER_FENCED (KIP-588)."""
+    """Replace PRODUCER_FENCED with INVALID_PRODUCER_EPOCH for API versions before `fenced_since` (KIP-588)."""
     return ErrorCode.INVALID_PRODUCER_EPOCH if code is ErrorCode.PRODUCER_FENCED and version < fenced_since else code

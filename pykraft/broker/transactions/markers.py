@@ -22,13 +22,13 @@ from pykraft.protocol.messages import write_txn_markers_request as m
 
 BACKOFF_S_MIN: Final = 0.01
 BACKOFF_S_MAX: Final = 0.5
-"""The backoff doubles with each attempt. A change of the metadata ends it."""
+"""The limit of the retry backoff, which doubles with each attempt. A metadata change ends the wait early."""
 FINAL_ERRORS: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
-"""A partition with a later epoch of the producer never takes the marker. Every other error is retried."""
+"""The results after which a marker is not retried. A partition with a later producer epoch will never accept it."""
 
 
 class MarkerSender:
-    """The markers of all shards of a broker share its connections."""
+    """Sends the transaction markers of all of a broker's shards over shared connections."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
@@ -41,7 +41,7 @@ class MarkerSender:
         partitions: Collection[PartitionName],
         on_written: Callable[[Collection[PartitionName]], None],
     ) -> None:
-        """Return once each partition has the marker or is deleted. `version` is that of the transaction's protocol."""
+        """Send a marker until each partition has it or is deleted. `version` is the transaction protocol's version."""
 
         async def deliver(leader: int, wanted: list[PartitionName], backoff_s: float) -> None:
             written = await self._send(leader, marker(), version, wanted)
@@ -70,7 +70,7 @@ class MarkerSender:
         return None if state is None else state.leader
 
     async def _send(self, leader: int, marker: Marker, version: int, wanted: list[PartitionName]) -> set[PartitionName]:
-        """Return the partitions that need no further attempt."""
+        """Send one WriteTxnMarkers request to a leader, and return the partitions that need no retry."""
         if leader == NO_LEADER:
             return set()
         topics = [m.WritableTxnMarkerTopic(*each) for each in by_topic(wanted).items()]

@@ -20,7 +20,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 
 PEER_CONNECTIONS_MAX: Final = 16
-"""From one broker to another, for each purpose. Further requests wait."""
+"""The most connections that one pool opens to one broker. Further requests wait."""
 
 
 class _Open(NamedTuple):
@@ -29,7 +29,7 @@ class _Open(NamedTuple):
 
 
 class PeerPool:
-    """Sends requests that may be repeated, with the client id `broker-ID-PURPOSE`, until the broker stops."""
+    """A pool of connections to brokers, with the client id `broker-ID-PURPOSE`. Requests must be safe to repeat."""
 
     def __init__(self, services: BrokerServices, purpose: str) -> None:
         self._broker, self._purpose = services.broker, purpose
@@ -41,7 +41,7 @@ class PeerPool:
         services.nursery.start_soon(self._close_at_the_end)
 
     async def send(self, peer_id: int, request: Message, leads: Callable[[], bool], version_min: int = 0) -> Any:
-        """Return a broker's response. The wait ends once the broker no longer `leads` what the request concerns.
+        """Send a request to a broker and return the response. Give up if `leads()` is false after a metadata change.
 
         Raises ApiError NETWORK_EXCEPTION without a response, and UNSUPPORTED_VERSION for a broker that is too old.
         """

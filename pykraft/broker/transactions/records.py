@@ -19,7 +19,7 @@ def by_topic(partitions: Iterable[PartitionName]) -> dict[str, list[int]]:
 
 
 def encode_record(transactional_id: str, transaction: Transaction, feature_level: int) -> KeyAndValue:
-    """Return the record of a state, in the format of a level of transaction.version. Dead is a deletion."""
+    """Encode a transaction's state for a transaction.version level. The state Dead becomes a tombstone."""
     key = encode_versioned(TransactionLogKey(transactional_id), 0)
     if transaction.state is State.Dead:
         return key, None

@@ -25,7 +25,10 @@ from pykraft.protocol.errors import ErrorCode
 RETRY_S: Final = 0.1
 """The pause before the coordinator repeats a write of its own."""
 WRITE_TIMEOUT_S_MIN: Final = 1.0
-"""A write waits for the ISR as long as its transaction may last, but no less: or a short one would never end."""
+"""The minimum time that a write waits for the ISR.
+
+The wait is normally the transaction's timeout, but with a very short timeout the transaction could never end.
+"""
 _WRITE_ERRORS: Final = {
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -34,7 +37,7 @@ _WRITE_ERRORS: Final = {
     ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
     ErrorCode.RECORD_LIST_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,
 }
-"""The errors that clients get for those of the partition."""
+"""Maps errors from writing the transaction log to the errors that clients get."""
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +60,7 @@ class Shard:
             partition.start_soon(partial(self._end_loading, partition.log.end_offset))
 
     def unload(self) -> None:
-        """Nothing is left to do: the requests that wait for a write have got NOT_COORDINATOR from it."""
+        """Do nothing: the requests that were waiting for a write have already failed with NOT_COORDINATOR."""
 
     async def _end_loading(self, end_offset: int) -> None:
         await self._wait_until_replicated(end_offset)
@@ -77,7 +80,10 @@ class Shard:
     # -- requests, which raise ApiError --------------------------------------------------------------------------
 
     async def init_producer(self, transactional_id: str, timeout_ms: int, producer_id: int, epoch: int) -> Producer:
-        """Fence the id's earlier producers, and return the new one. One that recovers from an error gives its own."""
+        """Fence the transactional id's earlier producers, and return the new producer id and epoch.
+
+        A producer that recovers from an error passes its current id and epoch; a new one passes -1.
+        """
         expected = None if producer_id == -1 else Producer(producer_id, epoch)
         take_id, known = self._producer_ids.take, self.table.by_id.get(transactional_id)
         if known is None or known.is_exhausted:
@@ -94,13 +100,13 @@ class Shard:
     async def add_partitions(
         self, transactional_id: str, producer: Producer, partitions: Collection[PartitionName], version: int
     ) -> None:
-        """Add partitions to the producer's transaction, in a version of the protocol."""
+        """Add partitions to the producer's transaction. `version` is the transaction protocol's version."""
         known = self.table.current(transactional_id)
         if (changed := known.add(producer, partitions, version, self._now_ms())) is not known:
             await self._write(transactional_id, changed)
 
     async def end(self, transactional_id: str, producer: Producer, version: int, *, commits: bool) -> Producer:
-        """Decide the transaction's outcome, and return the producer of the next one. The markers follow later."""
+        """Write PrepareCommit or PrepareAbort, and return the next producer id and epoch. The markers follow later."""
         if self.table.current(transactional_id).is_exhausted:
             await self._producer_ids.refill()
         known = self.table.current(transactional_id)
@@ -129,7 +135,10 @@ class Shard:
         self._follow(transactional_id)
 
     async def _end_write_later(self, transactional_id: str, end_offset: int) -> None:
-        """Stand by a record whose request has failed: the next coordinator may act on it, so no other may undo it."""
+        """Keep waiting for an appended record to replicate after its request has failed, and then apply it.
+
+        The next coordinator may act on the record, so no other write may undo it.
+        """
         is_replicated = False
         try:
             await self._wait_until_replicated(end_offset)
@@ -138,10 +147,10 @@ class Shard:
             self.table.end_write(transactional_id, is_replicated=is_replicated)
         self._follow(transactional_id)
 
-    # -- what the coordinator does by itself ---------------------------------------------------------------------
+    # -- background tasks ----------------------------------------------------------------------------------------
 
     def _follow(self, transactional_id: str) -> None:
-        """Start what a replicated state calls for."""
+        """Start the background work that an id's replicated state needs: timeout checks, markers and expiry checks."""
         if (transaction := self.table.by_id.get(transactional_id)) is None:
             return
         if transaction.state is State.Ongoing:
@@ -159,7 +168,7 @@ class Shard:
             self._partition.start_soon(self._check_expiry)
 
     async def _finish(self, transactional_id: str) -> None:
-        """Write the markers of a prepared transaction, and then that it is complete."""
+        """Write the markers of a prepared transaction, and then its CompleteCommit or CompleteAbort record."""
         table, prepared = self.table, self.table.by_id[transactional_id]
         if prepared.state is State.PrepareCommit:
             for each in tuple(self._services.broker.before_markers):

@@ -23,7 +23,7 @@ NextProducerId: TypeAlias = Callable[[], int]
 VERSION_2: Final = 2
 """The version of the protocol in which each end of a transaction bumps the epoch (KIP-890)."""
 _LAST_EPOCH: Final = EPOCH_MAX - 1
-"""The last one that a producer gets; the next is kept for fencing it."""
+"""The highest epoch that a producer gets. The one above it is reserved for fencing the producer."""
 
 
 class Producer(NamedTuple):
@@ -48,7 +48,10 @@ class State(IntEnum):
 
 
 class Event(Enum):
-    """What happens to a transactional id. Only version 2 has ABORT_UNKNOWN: an abort that may have no partitions."""
+    """The events of the transaction state machine.
+
+    ABORT_UNKNOWN exists only in transaction version 2, where a client may abort without having added partitions.
+    """
 
     INIT = auto()
     ADD = auto()
@@ -76,7 +79,10 @@ TRANSITIONS: Final[Mapping[State, Mapping[Event, State]]] = {
     _S.CompleteCommit: {**_AT_REST, _E.RETRY_COMMIT: _S.CompleteCommit},
     _S.CompleteAbort: {**_AT_REST, _E.RETRY_ABORT: _S.CompleteAbort},
 }
-"""The next state. Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and else INVALID_TXN_STATE."""
+"""The next state for each state and event.
+
+Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and otherwise INVALID_TXN_STATE.
+"""
 
 
 class Transaction(msgspec.Struct, frozen=True):
@@ -98,7 +104,7 @@ class Transaction(msgspec.Struct, frozen=True):
     next_producer_id: int = -1
     version: int = 0
     is_fenced: bool = False
-    """Whether the epoch is that of a fence whose record was rejected. Only the coordinator's memory has this."""
+    """Whether the epoch was bumped to fence the producer, but writing that failed. This flag is not persisted."""
 
     @property
     def is_prepared(self) -> bool:
@@ -125,7 +131,10 @@ class Transaction(msgspec.Struct, frozen=True):
         return replace(self, state=self._next_state(event), update_ms=now_ms, **changes)
 
     def _check_not_prepared(self) -> None:
-        """Check this before the producer, which may have its next id or epoch already."""
+        """Raise ApiError CONCURRENT_TRANSACTIONS while the markers are being written.
+
+        Call this before checking the producer, which may have its next id or epoch already.
+        """
         if self.is_prepared:
             raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, "The markers of the last transaction are being written.")
 
@@ -192,7 +201,10 @@ class Transaction(msgspec.Struct, frozen=True):
         return self._prepare(event, version, now_ms, next_id)
 
     def _is_retry(self, producer: Producer) -> bool:
-        """In version 2, an end has bumped the epoch, so its retry has the one before."""
+        """Return whether an EndTxn in transaction version 2 is a retry, which carries the epoch before the bump.
+
+        Raises ApiError for a wrong producer id or epoch.
+        """
         if producer == (self.previous_producer_id, _LAST_EPOCH) and self.epoch == 0:
             is_retry = True
         elif producer.id != self.producer_id:
@@ -214,7 +226,10 @@ class Transaction(msgspec.Struct, frozen=True):
         return replace(prepared, epoch=epoch, last_epoch=-1) if version < VERSION_2 else prepared
 
     def after_rejection_of(self, following: Transaction) -> Transaction:
-        """Return the state if the next one is not appended. As in Kafka before version 2, a fence still holds."""
+        """Return the state to keep when writing `following` has failed.
+
+        As in Kafka before transaction version 2, an epoch bump that fences the producer still holds.
+        """
         is_fence = following.state is State.PrepareAbort and following.version < VERSION_2
         return (
             replace(self, epoch=following.epoch, is_fenced=True) if is_fence and following.epoch > self.epoch else self
@@ -245,5 +260,5 @@ class Transaction(msgspec.Struct, frozen=True):
         )
 
     def expire(self) -> Transaction:
-        """Give up a transactional id that is at rest."""
+        """Return the Dead state for an expired transactional id that has no transaction in progress."""
         return self._after(Event.EXPIRE, self.update_ms)

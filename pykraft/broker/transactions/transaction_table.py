@@ -20,10 +20,10 @@ from pykraft.protocol.errors import ErrorCode
 
 
 class TransactionTable:
-    """`by_id` has the state of each transactional id.
+    """The state of each transactional id in one partition (`by_id`), and the writes in progress.
 
-    The ids in `loading` have their last record above the high watermark. Nothing may follow from such a record, least
-    of all a marker, since the next coordinator may not have it; `end_loading` says that it is replicated.
+    The ids in `loading` have their last record above the high watermark. The coordinator must not act on such a record,
+    above all not send markers, since the next coordinator may not have it. `end_loading` lifts that restriction.
     """
 
     def __init__(self, records: Iterable[Record], high_watermark: int) -> None:
@@ -45,7 +45,7 @@ class TransactionTable:
         return loaded
 
     def find(self, transactional_id: str) -> Transaction | None:
-        """Return the state that an event may change now, or None for an unknown id. Raises ApiError."""
+        """Return an id's state, or None if it is unknown. Raises ApiError while the id is loading or being written."""
         if transactional_id in self.loading:
             raise default_error(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         if transactional_id in self.overdue:
@@ -83,14 +83,14 @@ class TransactionTable:
     # -- writing -------------------------------------------------------------------------------------------------
 
     def begin_write(self, transactional_id: str, transaction: Transaction, feature_level: int) -> KeyAndValue:
-        """Return the record of an id's next state. Until `end_write` the id takes no other event."""
+        """Mark an id's next state as pending, and return its record. Other events are rejected until `end_write`."""
         self.find(transactional_id)
         record = encode_record(transactional_id, transaction, feature_level)
         self._pending[transactional_id] = transaction
         return record
 
     def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
-        """Make the written state the id's. The old one stays if the append has failed, or the shard is unloaded."""
+        """Finish a pending write: adopt the new state if it was replicated, and otherwise keep the old one."""
         self.overdue.discard(transactional_id)
         transaction = self._pending.pop(transactional_id)
         if is_replicated and transaction.state is State.Dead:

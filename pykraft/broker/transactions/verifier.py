@@ -26,7 +26,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import add_partitions_to_txn_request as m
 
 OF_BROKERS_SINCE: Final = 4
-"""The version of AddPartitionsToTxn."""
+"""The first AddPartitionsToTxn version that is sent by brokers instead of clients."""
 CONCURRENT_BACKOFF_S: Final = 0.02
 CONCURRENT_WAIT_S: Final = 0.1
 """How long a leader tries to add a partition while the previous transaction ends: Kafka's defaults."""
@@ -52,10 +52,11 @@ class Verifier:
         adds: bool,
         knows_abortable: bool,
     ) -> dict[SimulatedPartition, ApiError]:
-        """Return the errors of the replicas that must not take the batch with their first sequence number.
+        """Verify a transaction with its coordinator, and return an error for each replica that must reject its batch.
 
-        The others may, until the caller's next `await`. The request of a client that `knows_abortable` can get
-        TRANSACTION_ABORTABLE, and one of version 2 `adds` the partitions to the transaction.
+        `sequences` has each batch's first sequence number. The other replicas may append until the caller's next
+        `await`. With `knows_abortable` the client can get TRANSACTION_ABORTABLE. With `adds`, as in transaction version
+        2, the partitions are also added to the transaction.
         """
         errors: dict[SimulatedPartition, ApiError] = {}
         if not (adds or self._is_enabled):
@@ -93,7 +94,10 @@ class Verifier:
     def _begin(
         self, replica: SimulatedPartition, producer: tuple[int, int], sequence: int, *, adds: bool
     ) -> Verification | None:
-        """Return None if the transaction is open in the partition already. Raises ApiError."""
+        """Start a verification on a leader, or return None if the transaction is open there already.
+
+        Raises ApiError.
+        """
         replica.check_leader()
         release = self._services.config.release
         if adds or release.fences_before_every_verification:

@@ -29,7 +29,7 @@ class Subscriber(NamedTuple):
 Shares: TypeAlias = dict[str, list[TopicPartition]]
 """The partitions of each member."""
 Assignor: TypeAlias = Callable[[Sequence[Subscriber], Mapping[Uuid, int]], Shares]
-"""Takes the members, and the number of partitions of each topic that one of them subscribes to."""
+"""An assignment function. It takes the members and the partition count of each subscribed topic."""
 
 
 def assign_ranges(members: Sequence[Subscriber], sizes: Mapping[Uuid, int]) -> Shares:
@@ -65,7 +65,10 @@ def assign_uniformly(members: Sequence[Subscriber], sizes: Mapping[Uuid, int]) -
 
 
 def _fill_quotas(shares: Shares, free: list[TopicPartition]) -> None:
-    """Even out the shares of members that have the same topics. Those that have one over the quota keep it."""
+    """Balance, in place, the assignments of members with identical subscriptions, adding the `free` partitions.
+
+    If they do not divide evenly, members that already have an extra partition are the first to keep one.
+    """
     quota, spare = divmod(sum(map(len, shares.values())) + len(free), len(shares))
     quotas = []
     for position, share in enumerate(shares.values()):
@@ -80,7 +83,7 @@ def _fill_quotas(shares: Shares, free: list[TopicPartition]) -> None:
 
 
 class _Balancer:
-    """Evens out the shares of members with different topics, one topic at a time."""
+    """Balances the assignments of members with different subscriptions, one topic at a time."""
 
     def __init__(self, members: Sequence[Subscriber], sizes: Mapping[Uuid, int], shares: Shares) -> None:
         self._members = members
@@ -88,7 +91,7 @@ class _Balancer:
         self._topics = sorted(
             sizes, key=lambda topic: (-sizes[topic] / len(self._readers[topic]), len(self._readers[topic]), topic)
         )
-        """Those with the most partitions for each reader come first."""
+        """The topic ids, sorted by partitions per subscriber in descending order."""
         self._owners: dict[Uuid, dict[int, str]] = {topic: {} for topic in sizes}
         self._loads = Counter[str]()
         for member_id, share in shares.items():
@@ -120,7 +123,7 @@ class _Balancer:
         return sorted(self._readers[topic], key=lambda each: self._loads[each])
 
     def _move(self, topic: Uuid) -> int:
-        """Move partitions of a topic from the fullest readers to the emptiest, and return their number."""
+        """Move a topic's partitions from the most to the least loaded subscribers, and return how many moved."""
         readers, moved = self._by_load(topic), 0
         owned: dict[str, list[int]] = {each: [] for each in readers}
         for index, member_id in sorted(self._owners[topic].items()):
@@ -134,7 +137,7 @@ class _Balancer:
         return moved
 
     def _takers(self, readers: Sequence[str]) -> Iterator[str]:
-        """Yield the reader with the fewest partitions, for as long as each yielded one gets another."""
+        """Keep yielding the least loaded subscriber. The caller must give it one partition each time."""
         heap = [(self._loads[each], rank) for rank, each in enumerate(readers)]
         while True:
             load, rank = heap[0]
@@ -142,7 +145,7 @@ class _Balancer:
             heapq.heapreplace(heap, (load + 1, rank))
 
     def _givers(self, readers: Sequence[str], owned: Mapping[str, Sequence[int]]) -> Iterator[str]:
-        """Yield the reader with the most partitions that has one of this topic, for as long as each gives one up."""
+        """Keep yielding the most loaded subscriber with partitions in `owned`. The caller must take one each time."""
         waiting, fullest = list(readers), list[str]()
         while waiting or fullest:
             load = self._loads[fullest[0] if fullest else waiting[-1]]

@@ -23,7 +23,7 @@ EmbeddedT = TypeVar("EmbeddedT", assigned.ConsumerProtocolAssignment, subscribed
 
 _VERSION_BYTES: Final = 2
 _HIGHEST_VERSION: Final = 3
-"""Later versions begin as this one does."""
+"""The highest known consumer protocol version. Later versions start with the same fields."""
 
 
 def _version(data: bytes) -> int | None:
@@ -38,7 +38,7 @@ def _decode(kind: type[EmbeddedT], data: bytes) -> EmbeddedT:
 
 
 def decode_subscription(metadata: bytes) -> subscribed.ConsumerProtocolSubscription:
-    """Return the metadata of a protocol in JoinGroup. Raises ApiError INCONSISTENT_GROUP_PROTOCOL."""
+    """Decode the subscription in a JoinGroup protocol's metadata. Raises ApiError INCONSISTENT_GROUP_PROTOCOL."""
     try:
         return _decode(subscribed.ConsumerProtocolSubscription, metadata)
     except ProtocolError as error:
@@ -49,7 +49,7 @@ def decode_subscription(metadata: bytes) -> subscribed.ConsumerProtocolSubscript
 def with_ids(
     image: MetadataImage, topics: Iterable[assigned.TopicPartition | subscribed.TopicPartition]
 ) -> Iterator[TopicPartition]:
-    """Yield the partitions of those topics that exist."""
+    """Yield the given partitions with topic ids in place of names, skipping unknown topics."""
     for each in topics:
         if (topic := image.topics_by_name.get(each.topic)) is not None:
             yield from (TopicPartition(topic.id, index) for index in each.partitions)

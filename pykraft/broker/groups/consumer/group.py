@@ -61,7 +61,10 @@ Owned: TypeAlias = Collection[TopicPartition] | None
 
 
 class Environment(Protocol):
-    """What a group reads of its broker. `new_topics_offset` is where the metadata log last had a new topic."""
+    """The broker's settings, metadata and clock, as a consumer group needs them.
+
+    `new_topics_offset` is the metadata offset at which a topic was last created.
+    """
 
     release: Release
     classic: GroupSettings
@@ -85,7 +88,7 @@ class Phase(StrEnum):
 
 
 class Timer(Enum):
-    """What a member has to do in time, or be removed."""
+    """The actions that a member must complete before a deadline, or else be removed from the group."""
 
     HEARTBEAT = auto()
     REVOKE = auto()
@@ -145,7 +148,7 @@ class ConsumerGroup:
         self.successor: Group | None = None
         """The classic group that takes this one's place, now that only classic members are left."""
         self.is_matching = False
-        """Whether the caller is looking for the topics of the `stale_patterns`."""
+        """Whether the group's regular expressions are being matched against the topic names right now."""
         self.last_subscribed: set[str] = set()
         """For an empty group, the topics of its last members."""
         self._environment, self._release = environment, environment.release
@@ -218,12 +221,12 @@ class ConsumerGroup:
 
     @property
     def deadline_s(self) -> float:
-        """When `expire` has work to do; infinite if it has none."""
+        """The time at which the next member times out and `expire` must be called; infinite if there is none."""
         return min(self._timers.values(), default=math.inf)
 
     @property
     def stale_patterns(self) -> set[str]:
-        """All regular expressions, if one of them is new, or may match other topics by now."""
+        """The regular expressions to match again: all of them if any is new or outdated, otherwise none."""
         patterns, environment = self.state.patterns, self._environment
         if not patterns or self.is_matching:
             return set()
@@ -245,7 +248,7 @@ class ConsumerGroup:
         return [] if state == self.stored else list(changes(self.id, self.stored, state))
 
     def as_stored(self) -> ConsumerGroup | None:
-        """Return a group for reading that has the state of the last `commit`, if there was one."""
+        """Return a read-only copy of the group as of the last `commit`, or None if it was never stored."""
         if self.stored is None:
             return None
         group = ConsumerGroup(self.id, self._environment)
@@ -309,11 +312,11 @@ class ConsumerGroup:
         return response
 
     def on_topics_changed(self, names: Iterable[str] | None) -> None:
-        """Note a change of some topics, or of any. As in Kafka, the next heartbeat acts on it."""
+        """Note that the named topics have changed (None means any). As in Kafka, the next heartbeat acts on it."""
         self._have_topics_changed |= names is None or not self.subscribed.isdisjoint(names)
 
     def on_matches(self, matches: Mapping[str, Matches]) -> None:
-        """Take the topics that the `stale_patterns` match."""
+        """Store the topics that each regular expression matches, and bump the group epoch if they have changed."""
         state, has_changed = self.state, False
         for pattern in state.patterns.intersection(matches):
             has_changed |= matches[pattern].topics != state.matches.get(pattern, Matches(frozenset(), 0, 0)).topics
@@ -322,7 +325,7 @@ class ConsumerGroup:
         self._update_epoch(has_changed)
 
     def expire(self, now_s: float) -> None:
-        """Remove the member whose time is up, or the first of several."""
+        """Remove the member with the earliest deadline, if that deadline has passed."""
         if self.deadline_s <= now_s:
             member_id, _ = min(self._timers, key=self._timers.__getitem__)
             self._remove([member_id], now_s)
@@ -336,9 +339,9 @@ class ConsumerGroup:
     def check_commit(
         self, member_id: str, epoch: int, names: Iterable[PartitionName], *, is_old: bool = False
     ) -> ErrorCode:
-        """Return the error of an OffsetCommit. Only an empty group takes anybody's.
+        """Validate an OffsetCommit, and return its error code. Only an empty group accepts commits from non-members.
 
-        Only classic members may use a version that `is_old`, from before KIP-848.
+        `is_old` marks a request version from before KIP-848, which only classic members may use.
         """
         if epoch < 0 and not self.members:
             return ErrorCode.NONE
@@ -493,7 +496,10 @@ class ConsumerGroup:
             )
 
     def _check_epoch(self, member: Ownership, epoch: int, owned: Owned) -> None:
-        """Accept the previous epoch too, from a member that has lost a response and has no partition too many."""
+        """Raise ApiError FENCED_MEMBER_EPOCH unless `epoch` is valid for the member.
+
+        The previous epoch is accepted too, as after a lost response, if the member owns only partitions assigned to it.
+        """
         if epoch == member.epoch or (epoch == JOIN_EPOCH and self._release.lets_fenced_members_rejoin):
             return
         has_none_too_many = owned is not None and all(each in member.assigned for each in owned)
@@ -514,7 +520,7 @@ class ConsumerGroup:
             raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "The member's protocols are not supported.")
 
     def _check_generation(self, member_id: str, instance_id: str | None, generation: int) -> tuple[str, bytes]:
-        """Return a classic member's preferred protocol and its metadata."""
+        """Validate a classic member and its generation, and return its preferred protocol's name and metadata."""
         self._check_member(member_id, instance_id)
         if (protocols := self.members[member_id].classic) is None:
             raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, f"Member {member_id} does not use the classic protocol.")
@@ -528,7 +534,7 @@ class ConsumerGroup:
     # -- members -------------------------------------------------------------------------------------------------
 
     def _add(self, member_id: str) -> Ownership | None:
-        """Add a member unless it exists, and return what it had."""
+        """Add a new member and return None, or return the existing member's ownership."""
         if (known := self.state.ownerships.get(member_id)) is None:
             self.state.subscriptions[member_id], self.state.ownerships[member_id] = Subscription(), Ownership()
         return known
@@ -596,7 +602,7 @@ class ConsumerGroup:
         return [topics[name] for name in sorted(names) if name in topics]
 
     def _topics_hash(self) -> int:
-        """Return a number for the subscribed topics, their sizes and the racks of their partitions; 0 for no topics."""
+        """Return a hash of the subscribed topics, their partition counts and their racks; 0 if there are none."""
         brokers, facts = self._environment.image.brokers, list[object]()
         for topic in self._existing(self.subscribed):
             facts += topic.id, len(topic.partitions)

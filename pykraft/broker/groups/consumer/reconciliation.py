@@ -20,7 +20,7 @@ def _still_owns(owned: Collection[TopicPartition] | None, partitions: Mapping[To
 
 
 def can_advance(member: Ownership, assignment_epoch: int, owned: Collection[TopicPartition] | None) -> bool:
-    """Return whether a member is behind the target assignment, and has given up what it had to."""
+    """Return whether a member is behind the target assignment and has finished its pending revocations."""
     if member.state is MemberState.UNREVOKED:
         return not _still_owns(owned, member.revoking)
     return not member.is_reconciled_to(assignment_epoch)
@@ -29,7 +29,10 @@ def can_advance(member: Ownership, assignment_epoch: int, owned: Collection[Topi
 def advance(
     group: State, member: Ownership, share: Collection[TopicPartition], owned: Collection[TopicPartition] | None
 ) -> Ownership:
-    """Return the next ownership of a member that `can_advance`."""
+    """Return a member's epoch and partitions after one reconciliation step towards its target `share`.
+
+    The caller has checked `can_advance`.
+    """
     kept = {each: epoch for each, epoch in member.assigned.items() if each in share}
     lost = {each: epoch for each, epoch in member.assigned.items() if each not in share}
     if lost and _still_owns(owned, lost):
@@ -43,7 +46,7 @@ def advance(
 def revoke_unsubscribed(
     member: Ownership, topics: Container[Uuid], owned: Collection[TopicPartition] | None
 ) -> Ownership:
-    """Take the partitions of all other topics from a member, without waiting for the next target assignment."""
+    """Revoke a member's partitions that are not in `topics`, without waiting for the next target assignment."""
     lost = {each: epoch for each, epoch in member.assigned.items() if each.topic_id not in topics}
     if not lost:
         return member

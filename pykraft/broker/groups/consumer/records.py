@@ -124,7 +124,7 @@ def _matches(value: ConsumerGroupRegularExpressionValue) -> Matches:
 
 
 class _Entries(NamedTuple):
-    """A dictionary of `State`, with a record for each of its entries."""
+    """Describes a record type that stores a dictionary attribute of `State`, one record per entry."""
 
     attribute: str
     key: type[Message]
@@ -140,7 +140,7 @@ class _Entries(NamedTuple):
 
 
 class _Numbers(NamedTuple):
-    """Attributes of `State` that are the fields of one record."""
+    """Describes a record type that stores two numeric attributes of `State` in one record."""
 
     attributes: tuple[str, str]
     key: type[Message]
@@ -185,7 +185,7 @@ _TYPES: Final[Mapping[int, _Entries | _Numbers]] = {
         _ownership,
     ),
 }
-"""By the number that begins their keys. Kafka's coordinator needs tombstones in the reverse of this order."""
+"""The record types, by the number that begins their keys. Kafka needs tombstones in the reverse of this order."""
 
 
 def _record(record_type: int, key: Message, value: Message | None) -> KeyAndValue:

@@ -1,4 +1,4 @@
-"""What is stored of a consumer group. Sources: ConsumerGroup.java, ConsumerGroupMember.java."""
+"""The persistent state of a consumer group. Sources: ConsumerGroup.java, ConsumerGroupMember.java."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class ClassicProtocols(NamedTuple):
 
 
 class Subscription(Struct, frozen=True):
-    """What a member has told of itself. `pattern` is empty if it has no regular expression."""
+    """A member's subscription and client details. `pattern` is empty if it has no regular expression."""
 
     instance_id: str | None = None
     rack_id: str | None = None
@@ -64,7 +64,7 @@ class Ownership(Struct, frozen=True):
 
 
 class Matches(NamedTuple):
-    """The topics of a regular expression, as of an offset in the metadata log and a time."""
+    """The topics that a regular expression matched, with the metadata offset and the time of the match."""
 
     topics: frozenset[str]
     metadata_offset: int
@@ -72,10 +72,11 @@ class Matches(NamedTuple):
 
 
 class State(Struct):
-    """A group. `subscriptions` and `ownerships` have every member; the values of the dictionaries never change.
+    """A consumer group's stored state. `subscriptions` and `ownerships` have every member; entries are immutable.
 
-    `epoch` grows with each change that needs a new target assignment. `targets` is the one of `assignment_epoch`,
-    computed at `assignment_ms`. `topics_hash` stands for the subscribed topics as they were in `epoch`.
+    `epoch` grows with each change that needs a new target assignment. `targets` is the assignment for
+    `assignment_epoch`, computed at `assignment_ms`. `topics_hash` is a hash of the subscribed topics as they were in
+    `epoch`.
     """
 
     epoch: int = 0
@@ -88,7 +89,7 @@ class State(Struct):
     matches: dict[str, Matches] = field(default_factory=dict)
 
     def copy(self) -> State:
-        """Return a state that does not follow the changes of this one."""
+        """Return a copy with its own dictionaries, which later changes do not affect."""
         return replace(
             self,
             subscriptions=dict(self.subscriptions),
@@ -104,12 +105,12 @@ class State(Struct):
 
     @property
     def subscribed(self) -> set[str]:
-        """The topics that a member names or matches, whether they exist or not."""
+        """The topics that any member subscribes to by name or pattern, whether they exist or not."""
         named = set[str]().union(*(each.topics for each in self.subscriptions.values()))
         return named.union(*(each.topics for each in self.matches.values()))
 
     def topics_of(self, member_id: str) -> frozenset[str]:
-        """Return the topics that a member names or matches."""
+        """Return the topics that a member subscribes to by name or pattern."""
         subscription = self.subscriptions[member_id]
         matches = self.matches.get(subscription.pattern)
         return subscription.topics if matches is None else subscription.topics | matches.topics
@@ -121,7 +122,7 @@ class State(Struct):
         return next((key for key, each in self.subscriptions.items() if each.instance_id == instance_id), None)
 
     def unowned(self, partitions: Iterable[TopicPartition]) -> set[TopicPartition]:
-        """Return those of some partitions that no member has, or is giving up."""
+        """Return the given partitions that no member owns or is still revoking."""
         free = set(partitions)
         if free:
             for each in self.ownerships.values():
