@@ -45,12 +45,12 @@ class MetadataBarrier:
 
     async def wait(self) -> None:
         """Wait up to BARRIER_WAIT_S until the brokers have replayed all metadata that the controller has committed."""
-        own = self._services.broker
-        if own.is_zk_broker:
+        broker = self._services.broker
+        if broker.is_zk_broker:
             return
         with trio.move_on_after(BARRIER_WAIT_S), suppress(FetchError, trio.TooSlowError):
             last_offset = await self._high_watermark() - 1
-            for peer in [each for each in self._running if each.broker.cluster_id == own.cluster_id]:
+            for peer in [each for each in self._running if each.broker.cluster_id == broker.cluster_id]:
                 while peer in self._running and _follows(peer) and peer.image.offset < last_offset:
                     await peer.metadata_changed.wait()
 

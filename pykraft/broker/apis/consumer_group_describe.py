@@ -64,21 +64,21 @@ def _describe(context: ClientContext, group: ConsumerGroup) -> r.DescribedGroup:
         assignment_epoch=state.assignment_epoch,
         assignor_name=group.assignor,
     )
-    for member_id, each in group.members.items():
+    for member_id, subscription in group.members.items():
         member = state.ownerships[member_id]
         described.members.append(
             r.Member(
                 member_id,
-                each.instance_id,
-                each.rack_id,
+                subscription.instance_id,
+                subscription.rack_id,
                 member.epoch,
-                each.client_id,
-                each.client_host,
-                sorted(each.topics),
-                each.pattern,
+                subscription.client_id,
+                subscription.client_host,
+                sorted(subscription.topics),
+                subscription.pattern,
                 _assignment(context, [*member.assigned, *(member.revoking if shows_revoking else ())]),
                 _assignment(context, state.targets.get(member_id, ())),
-                member_type=int(each.classic is None),
+                member_type=int(subscription.classic is None),
             )
         )
     return described

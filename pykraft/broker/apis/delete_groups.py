@@ -25,17 +25,17 @@ def _place_error(context: object, request: DeleteGroupsRequestData, error: Reque
 
 @handles(ApiKey.DELETE_GROUPS, place_error=_place_error)
 async def handle(context: ClientContext, request: DeleteGroupsRequestData) -> DeleteGroupsResponseData:
-    results = [DeletableGroupResult(each) for each in dict.fromkeys(request.groups_names)]
+    results = [DeletableGroupResult(result) for result in dict.fromkeys(request.groups_names)]
     by_shard: dict[Shard, list[DeletableGroupResult]] = {}
-    for each in results:
+    for result in results:
         try:
-            shard = authorized_shard(context, AclOperation.DELETE, each.group_id, needs_id=False)
-            by_shard.setdefault(shard, []).append(each)
+            shard = authorized_shard(context, AclOperation.DELETE, result.group_id, needs_id=False)
+            by_shard.setdefault(shard, []).append(result)
         except ApiError as failure:
-            each.error_code = failure.code
+            result.error_code = failure.code
     async with trio.open_nursery() as nursery:
-        for shard, own in by_shard.items():
-            nursery.start_soon(_delete, context, shard, own)
+        for shard, shard_results in by_shard.items():
+            nursery.start_soon(_delete, context, shard, shard_results)
     return DeleteGroupsResponseData(results=results)
 
 
@@ -43,14 +43,14 @@ async def _delete(context: ClientContext, shard: Shard, results: list[DeletableG
     try:
         if context.services.config.release.waits_before_deleting_groups:
             await shard.writer.wait_stored()
-        for each in results:
-            if not shard.has_group(each.group_id):
-                each.error_code = ErrorCode.GROUP_ID_NOT_FOUND
-            elif error := shard.group(each.group_id).error_of(Operation.DELETE):
-                each.error_code = error
+        for result in results:
+            if not shard.has_group(result.group_id):
+                result.error_code = ErrorCode.GROUP_ID_NOT_FOUND
+            elif error := shard.group(result.group_id).error_of(Operation.DELETE):
+                result.error_code = error
             else:
-                delete_offsets(shard, each.group_id, None)
+                delete_offsets(shard, result.group_id, None)
         await shard.writer.wait_stored()
     except ApiError as failure:
-        for each in results:
-            each.error_code = failure.code
+        for result in results:
+            result.error_code = failure.code

@@ -42,7 +42,7 @@ _SESSIONS_SINCE: Final = 7
 _DIVERGING_EPOCH_SINCE: Final = 12
 _LEADER_HINTS_SINCE: Final = 16
 _READ_COMMITTED: Final = 1
-_OF_THE_SESSION: Final = (
+_SESSION_ERRORS: Final = (
     ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     ErrorCode.INVALID_FETCH_SESSION_EPOCH,
     ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
@@ -90,7 +90,7 @@ class Fetches:
 
 def _place_error(context: ClientContext, request: FetchRequestData, error: RequestError) -> m.FetchResponseData:
     """Build an error response. Fetch session errors are top-level; others go to each partition, where clients look."""
-    if error.code in _OF_THE_SESSION and context.api_version >= _SESSIONS_SINCE:
+    if error.code in _SESSION_ERRORS and context.api_version >= _SESSIONS_SINCE:
         return m.FetchResponseData(error_code=error.code)
     return m.FetchResponseData(
         responses=[
@@ -115,7 +115,7 @@ def _unsupported_version(context: ClientContext, request: FetchRequestData) -> m
 
 @handles(ApiKey.FETCH, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
-    if context.injected is not None and context.injected.code in _OF_THE_SESSION:
+    if context.injected is not None and context.injected.code in _SESSION_ERRORS:
         raise context.injected.as_error()
     fetches = context.part(Fetches)
     fetcher = _fetcher(context, request, fetches)

@@ -37,19 +37,19 @@ async def describe(
 ) -> described.DescribeLogDirsResponseData:
     wanted = {(topic.topic, index) for topic in request.topics or () for index in topic.partitions}
     replicas, log_dirs = context.services.replicas, context.services.log_dirs
-    found: dict[Uuid, dict[str, list[described.DescribeLogDirsPartition]]] = {each: {} for each in log_dirs.ids}
+    by_directory: dict[Uuid, dict[str, list[described.DescribeLogDirsPartition]]] = {each: {} for each in log_dirs.ids}
     for key, directory in log_dirs.placement().items():
         replica = replicas.partitions[key]
         if request.topics is None or (replica.topic, replica.index) in wanted:
             partition = described.DescribeLogDirsPartition(replica.index, replica.log.size_bytes)
-            found[directory].setdefault(replica.topic, []).append(partition)
+            by_directory[directory].setdefault(replica.topic, []).append(partition)
 
     def result(path: str, directory: Uuid) -> described.DescribeLogDirsResult:
         if directory in log_dirs.offline:
             return described.DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR, log_dir=path)
         return described.DescribeLogDirsResult(
             log_dir=path,
-            topics=[described.DescribeLogDirsTopic(*each) for each in found[directory].items()],
+            topics=[described.DescribeLogDirsTopic(*each) for each in by_directory[directory].items()],
             total_bytes=replicas.stored_bytes_max,
             usable_bytes=max(0, replicas.stored_bytes_max - replicas.storage.used_bytes),
         )

@@ -24,7 +24,7 @@ from pykraft.protocol.messages.offset_delete_response import (
     OffsetDeleteResponseTopic,
 )
 
-_OF_PARTITIONS: Final = (
+_PARTITION_ERRORS: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
@@ -34,7 +34,11 @@ _OF_PARTITIONS: Final = (
 
 @handles(ApiKey.OFFSET_DELETE, injects=True)
 async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> OffsetDeleteResponseData:
-    if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
+    if (
+        context.injected is not None
+        and context.injected.topic is None
+        and context.injected.code not in _PARTITION_ERRORS
+    ):
         raise context.injected.as_error()
     shard = authorized_shard(context, AclOperation.DELETE, request.group_id)
     if not shard.has_group(request.group_id):

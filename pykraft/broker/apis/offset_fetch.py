@@ -32,7 +32,7 @@ GROUP_ERROR_SINCE: Final = 2
 BATCHES_SINCE: Final = 8
 TOPIC_IDS_SINCE: Final = 10
 _NO_OFFSET: Final = OffsetCommitValue(offset=-1)
-_OF_PARTITIONS: Final = (
+_PARTITION_ERRORS: Final = (
     ErrorCode.UNSTABLE_OFFSET_COMMIT,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.UNKNOWN_TOPIC_ID,
@@ -79,7 +79,11 @@ def _place_error(
 
 @handles(ApiKey.OFFSET_FETCH, place_error=_place_error, injects=True)
 async def handle(context: ClientContext, request: OffsetFetchRequestData) -> r.OffsetFetchResponseData:
-    if context.injected is not None and context.injected.topic is None and context.injected.code not in _OF_PARTITIONS:
+    if (
+        context.injected is not None
+        and context.injected.topic is None
+        and context.injected.code not in _PARTITION_ERRORS
+    ):
         raise context.injected.as_error()
     return _response(
         context, [await _fetch(context, group, request.require_stable) for group in _groups(context, request)]

@@ -109,9 +109,9 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
         await _verify(context, request.transactional_id or "", checked.values())
     response, writes = m.ProduceResponseData(), list[_Write]()
     for key, entries in checked.items():
-        own = [_write(context, each, request.acks) for each in entries]
-        response.responses.append(m.TopicProduceResponse(*key, [each.result for each in own]))
-        writes += own
+        topic_writes = [_write(context, each, request.acks) for each in entries]
+        response.responses.append(m.TopicProduceResponse(*key, [each.result for each in topic_writes]))
+        writes += topic_writes
     if request.acks == _ACKS_ALL:
         await _wait_for_isr(writes, request.timeout_ms)
     if context.injected:

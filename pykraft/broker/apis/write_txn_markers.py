@@ -57,14 +57,14 @@ async def handle(context: ClientContext, request: WriteTxnMarkersRequestData) ->
         context.check_cluster_operation(AclOperation.CLUSTER_ACTION)
     results: dict[int, _Codes] = {}
     appended: dict[tuple[int, PartitionName], tuple[SimulatedPartition, int]] = {}
-    for each in request.markers:
-        for name in _names(each):
+    for marker in request.markers:
+        for name in _names(marker):
             try:
-                appended[each.producer_id, name] = _append(context, each, *name)
+                appended[marker.producer_id, name] = _append(context, marker, *name)
             except ApiError as error:
                 if error.code is ErrorCode.UNKNOWN_SERVER_ERROR and context.injected is None:
                     raise  # Kafka fails the whole request.
-                results.setdefault(each.producer_id, {})[name] = context.injected_error(*name) or error.code
+                results.setdefault(marker.producer_id, {})[name] = context.injected_error(*name) or error.code
     timeout_s = number(context.services.config, "request.timeout.ms") / 1000
     codes = await wait_for_commits(list(appended.values()), timeout_s)
     for (producer_id, name), code in zip(appended, codes, strict=True):

@@ -95,8 +95,8 @@ def _member_error(
     entries: list[tuple[PartitionName, OffsetCommitValue]],
 ) -> ErrorCode:
     if committer.generation >= 0 and not shard.has_group(request.group_id):
-        says_so = committer.new_errors and context.services.config.release.has_new_group_coordinator
-        return ErrorCode.GROUP_ID_NOT_FOUND if says_so else ErrorCode.ILLEGAL_GENERATION
+        reports_not_found = committer.new_errors and context.services.config.release.has_new_group_coordinator
+        return ErrorCode.GROUP_ID_NOT_FOUND if reports_not_found else ErrorCode.ILLEGAL_GENERATION
     shard.create(request.group_id)
     member = request.member_id, request.group_instance_id, committer.generation
     with shard.changing(request.group_id) as (group, now_s):

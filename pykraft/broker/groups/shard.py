@@ -85,7 +85,7 @@ class Shard:
             if value is not None:
                 self.stored_ms[group_id] = value.current_state_timestamp
                 self._groups[group_id] = classic = Group.load(group_id, self._settings, value, trio.current_time())
-                self._carry_out(classic)
+                self._apply_effects(classic)
         if records := [(key, data) for key, data in of_consumer_groups.items() if data is not None]:
             for group in services.part(BrokerEnvironment).load(records, trio.current_time()):
                 self._groups[group.id] = group
@@ -96,7 +96,7 @@ class Shard:
         for group in self._groups.values():
             if isinstance(group, Group):
                 group.unload(trio.current_time())
-                self._carry_out(group)
+                self._apply_effects(group)
 
     def groups(self) -> list[AnyGroup]:
         """Return all groups, including those that only have offsets."""
@@ -173,7 +173,7 @@ class Shard:
         try:
             yield group, trio.current_time()
         finally:
-            self._carry_out(group)
+            self._apply_effects(group)
 
     @contextmanager
     def storing(self, group: ConsumerGroup) -> Iterator[None]:
@@ -200,7 +200,7 @@ class Shard:
         self._groups[group.id] = group.successor or group
         self._set_timer(group, math.inf if group.successor else group.deadline_s)
         if group.successor is not None:
-            self._carry_out(group.successor)
+            self._apply_effects(group.successor)
         if isinstance(former, Group):
             former.unload(trio.current_time(), ErrorCode.REBALANCE_IN_PROGRESS)
             _send(each for each in former.take_effects() if isinstance(each, Respond))
@@ -233,7 +233,7 @@ class Shard:
             if not isinstance(group, Group):
                 group.on_topics_changed(names)
 
-    def _carry_out(self, group: Group) -> None:
+    def _apply_effects(self, group: Group) -> None:
         while effects := group.take_effects():
             for effect in effects:
                 if isinstance(effect, Respond):
@@ -278,7 +278,7 @@ class Shard:
                 error = failure.code
             if self.is_current(group):
                 report(error)
-                self._carry_out(group)
+                self._apply_effects(group)
 
         try:
             end_offset = self.writer.append([self._group_record(group.id, store.value)])

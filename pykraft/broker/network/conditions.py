@@ -20,7 +20,7 @@ from pykraft.protocol.frame import decode_request_header
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.metadata_response import MetadataResponseData, MetadataResponseTopic
 
-_FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-(?:fetcher-[0-9]+|txn-[a-z-]+)")
+_BROKER_CLIENT_ID: Final = re.compile(r"broker-([0-9]{1,10})-(?:fetcher-[0-9]+|txn-[a-z-]+)")
 _WHILE_LOADING: Final = {
     ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
     **dict.fromkeys(
@@ -44,7 +44,7 @@ _WHILE_LOADING: Final = {
 
 def follower_of(client_id: str | None) -> int | None:
     """Return the broker id in the client id of a replica fetcher or inter-broker transaction client, else None."""
-    found = _FOLLOWER.fullmatch(client_id or "")
+    found = _BROKER_CLIENT_ID.fullmatch(client_id or "")
     return None if found is None else int(found[1])
 
 

@@ -155,10 +155,10 @@ class Dispatcher:
             return handler.place_error
         if key in self._services.forwarder.forwardable:
             return controller_registry.handler(key).place_error
-        return _at_the_top
+        return _top_level_error
 
 
-def _at_the_top(context: ClientContext, request: Message, error: RequestError) -> Any:
+def _top_level_error(context: ClientContext, request: Message, error: RequestError) -> Any:
     response: Any = response_class(context.api_key)()
     if not hasattr(response, "error_code"):
         raise NoResponseError(closes=True)

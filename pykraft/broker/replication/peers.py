@@ -67,10 +67,10 @@ class PeerConnection:
         security = broker.listener_setup.peer_security
         self._sasl = security if security is not None and security.protocol.has_sasl else None
         self._log_in_at_s = -inf
-        self.ask = connection.ask if self._sasl is None else self._ask_in_session
+        self.ask = connection.ask if self._sasl is None else self._send_authenticated
         """Sends a request without a timeout."""
 
-    async def _ask_in_session(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
+    async def _send_authenticated(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
         """Send a request, first authenticating with SASL if there is no session yet or it is about to expire."""
         assert self._sasl is not None
         if (now_s := trio.current_time()) >= self._log_in_at_s:
@@ -111,8 +111,8 @@ async def connect_to_broker(
     host, security = address[0], broker.listener_setup.peer_security
     async with await open_stream(*address) as stream:
         assert isinstance(stream, trio.SocketStream)
-        own = str(HostPort(*stream.socket.getsockname()[:2]))
-        OWN_CONNECTIONS.add(own)
+        local_address = str(HostPort(*stream.socket.getsockname()[:2]))
+        OWN_CONNECTIONS.add(local_address)
         try:
             inside: trio.abc.Stream = LeanSocketStream(stream)
             if security is not None and security.context is not None:
@@ -122,7 +122,7 @@ async def connect_to_broker(
             peer.versions = versions or NodeApiVersions.of(await request_api_versions(peer.send, 0))
             yield peer
         finally:
-            OWN_CONNECTIONS.discard(own)
+            OWN_CONNECTIONS.discard(local_address)
 
 
 async def _with_tls(

@@ -160,16 +160,16 @@ class _Link:
         self, connection: PeerConnection, replicas: dict[TopicPartition, SimulatedPartition]
     ) -> None:
         topics: dict[str, offsets.ListOffsetsTopic] = {}
-        asked: dict[tuple[str, int], tuple[TopicPartition, int]] = {}
+        requested: dict[tuple[str, int], tuple[TopicPartition, int]] = {}
         for key, replica in replicas.items():
             wanted = offsets.ListOffsetsPartition(replica.index, replica.state.leader_epoch, _EARLIEST_TIMESTAMP)
             topics.setdefault(replica.topic, offsets.ListOffsetsTopic(replica.topic)).partitions.append(wanted)
-            asked[replica.topic, replica.index] = key, replica.state.leader_epoch
+            requested[replica.topic, replica.index] = key, replica.state.leader_epoch
         request = offsets.ListOffsetsRequestData(self._broker.broker_id, topics=list(topics.values()))
         self._timeout.deadline = float("inf")
         response = await connection.send(request)
         if not self._has_ended:
             for topic in response.topics:
                 for each in topic.partitions:
-                    if not each.error_code and each.offset >= 0 and (topic.name, each.partition_index) in asked:
-                        self._session.on_start_offset(*asked[topic.name, each.partition_index], each.offset)
+                    if not each.error_code and each.offset >= 0 and (topic.name, each.partition_index) in requested:
+                        self._session.on_start_offset(*requested[topic.name, each.partition_index], each.offset)

@@ -187,9 +187,12 @@ class ReplicaManager:
             throttle.configure({**configs.cluster, **configs.node})  # Kafka ignores a static rate.
 
     def _follow_topic(self, image: MetadataImage, name: str, indexes: Iterable[int]) -> None:
-        topic, own = image.topics_by_name[name], image.topic_configs(name)
-        config = LogConfig.of({**self._topic_defaults, **own}) if own else self._default_log_config
-        as_leader, as_follower = self.leader_throttle.partitions(own), self.follower_throttle.partitions(own)
+        topic, overrides = image.topics_by_name[name], image.topic_configs(name)
+        config = LogConfig.of({**self._topic_defaults, **overrides}) if overrides else self._default_log_config
+        as_leader, as_follower = (
+            self.leader_throttle.partitions(overrides),
+            self.follower_throttle.partitions(overrides),
+        )
         for index in indexes:
             if self.broker_id in (state := topic.partitions[index]).replicas:
                 replica = self.update(TopicPartition(topic.id, index), name, state, config)

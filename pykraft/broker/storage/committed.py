@@ -18,10 +18,12 @@ def committed_batches(log: SimulatedLog, offset: int) -> Iterator[tuple[BatchHea
         aborted[each.producer_id].append(each)
     for batch in log.batches(offset, log.last_stable_offset):
         header = read_header(batch)
-        own = aborted[header.producer_id]
-        while own and own[0].marker_offset < header.base_offset:
-            own.popleft()
-        is_aborted = own and own[0].first_offset < header.next_offset and header.attributes & TRANSACTIONAL_ATTRIBUTE
+        aborts = aborted[header.producer_id]
+        while aborts and aborts[0].marker_offset < header.base_offset:
+            aborts.popleft()
+        is_aborted = (
+            aborts and aborts[0].first_offset < header.next_offset and header.attributes & TRANSACTIONAL_ATTRIBUTE
+        )
         if not (header.is_control or is_aborted):
             yield header, batch
 

@@ -104,10 +104,12 @@ class TransactionTable:
 
     def marker(self, transactional_id: str, coordinator_epoch: int) -> Marker:
         """Return the marker that the partitions of a prepared transaction need."""
-        each = self.by_id[transactional_id]
-        return Marker(each.producer_id, each.epoch, each.state is State.PrepareCommit, coordinator_epoch)
+        transaction = self.by_id[transactional_id]
+        return Marker(
+            transaction.producer_id, transaction.epoch, transaction.state is State.PrepareCommit, coordinator_epoch
+        )
 
     def on_markers_written(self, transactional_id: str, partitions: Collection[PartitionName]) -> None:
         """Remove the partitions that have their marker from a prepared transaction."""
-        each = self.by_id[transactional_id]
-        self.by_id[transactional_id] = replace(each, partitions=each.partitions.difference(partitions))
+        transaction = self.by_id[transactional_id]
+        self.by_id[transactional_id] = replace(transaction, partitions=transaction.partitions.difference(partitions))

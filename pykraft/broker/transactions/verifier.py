@@ -68,7 +68,7 @@ class Verifier:
             except ApiError as error:
                 errors[replica] = error
         names = [(replica.topic, replica.index) for replica, each in waiting.items() if each is not None]
-        codes = await self._ask_patiently(transactional_id, producer, names, adds=adds) if names else {}
+        codes = await self._send_with_retries(transactional_id, producer, names, adds=adds) if names else {}
         for replica, verification in waiting.items():
             code = codes.get((replica.topic, replica.index), ErrorCode.NONE)
             if code is ErrorCode.TRANSACTION_ABORTABLE and not knows_abortable:
@@ -107,19 +107,19 @@ class Verifier:
         begins_at_0 = adds and release.requires_sequence_0_in_version_2
         return replica.log.producers.begin_verification(*producer, sequence, bumps_epoch=adds, begins_at_0=begins_at_0)
 
-    async def _ask_patiently(
+    async def _send_with_retries(
         self, transactional_id: str, producer: tuple[int, int], names: Collection[PartitionName], *, adds: bool
     ) -> dict[PartitionName, ErrorCode]:
         topics = [m.AddPartitionsToTxnTopic(*each) for each in by_topic(names).items()]
         transaction = m.AddPartitionsToTxnTransaction(transactional_id, *producer, not adds, topics)
         deadline_s = trio.current_time() + CONCURRENT_WAIT_S
         while True:
-            codes = await self._ask(transaction, names)
+            codes = await self._send_to_coordinator(transaction, names)
             if not adds or ErrorCode.CONCURRENT_TRANSACTIONS not in codes.values() or trio.current_time() >= deadline_s:
                 return codes
             await trio.sleep(CONCURRENT_BACKOFF_S)
 
-    async def _ask(
+    async def _send_to_coordinator(
         self, transaction: m.AddPartitionsToTxnTransaction, names: Collection[PartitionName]
     ) -> dict[PartitionName, ErrorCode]:
         transactional_id = transaction.transactional_id

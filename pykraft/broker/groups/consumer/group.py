@@ -278,7 +278,7 @@ class ConsumerGroup:
         if epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH):
             self._leave(request.member_id, request.instance_id, epoch, now_s)
             return r.ConsumerGroupHeartbeatResponseData(member_id=member_id, member_epoch=epoch)
-        self._check_room(member_id, request.instance_id)
+        self._check_capacity(member_id, request.instance_id)
         assignor, replaced = self.assignor, state.static_member(request.instance_id)
         if epoch != JOIN_EPOCH:
             self._check_member(member_id, request.instance_id)
@@ -394,13 +394,13 @@ class ConsumerGroup:
         else:
             self._add(member_id)
         protocol, metadata = next(iter(join.protocols.items()))
-        old, told = self.members[member_id], classic.decode_subscription(metadata)
+        old, subscription = self.members[member_id], classic.decode_subscription(metadata)
         new = Subscription(
             instance_id or old.instance_id,
-            told.rack_id or old.rack_id,
+            subscription.rack_id or old.rack_id,
             join.client_id,
             join.client_host,
-            frozenset(told.topics),
+            frozenset(subscription.topics),
             "",
             join.rebalance_timeout_ms,
             old.assignor,
@@ -413,7 +413,7 @@ class ConsumerGroup:
         is_stale = state.epoch > state.assignment_epoch if self._release.batches_assignments else has_changed
         if not (downgrades and is_stale):
             self._reconcile(
-                member_id, set(classic.with_ids(self._environment.image, told.owned_partitions)), has_changed
+                member_id, set(classic.with_ids(self._environment.image, subscription.owned_partitions)), has_changed
             )
         if downgrades:
             self._downgrade(generation, now_s, rebalances=is_stale)
@@ -436,7 +436,7 @@ class ConsumerGroup:
             raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "The protocol is not the one of the JoinGroup.")
         member = self.state.ownerships[member_id]
         if self._is_behind(member) and member.state is not MemberState.UNREVOKED:
-            response = SyncGroupResponseData(error_code=self._ask_to_join(member_id, now_s))
+            response = SyncGroupResponseData(error_code=self._request_rejoin(member_id, now_s))
         else:
             self._stop(member_id, Timer.SYNC)
             self._renew_session(member_id, now_s)
@@ -456,7 +456,7 @@ class ConsumerGroup:
         if not has_to_join and member.state is MemberState.UNRELEASED:
             wanted = self.state.targets[member_id].difference(member.assigned)
             has_to_join = self.state.unowned(wanted) == wanted
-        return self._ask_to_join(member_id, now_s) if has_to_join else ErrorCode.NONE
+        return self._request_rejoin(member_id, now_s) if has_to_join else ErrorCode.NONE
 
     def leave_all(self, identities: Sequence[tuple[str, str | None]], now_s: float) -> list[ErrorCode]:
         """Handle LeaveGroup, which removes members of either protocol; a static one may be named by its instance id."""
@@ -476,7 +476,7 @@ class ConsumerGroup:
 
     # -- checks --------------------------------------------------------------------------------------------------
 
-    def _check_room(self, member_id: str, instance_id: str | None) -> None:
+    def _check_capacity(self, member_id: str, instance_id: str | None) -> None:
         size = self._environment.settings(self.id).max_size
         if len(self.members) < size or member_id in self.members:
             return
@@ -514,7 +514,7 @@ class ConsumerGroup:
         settings = self._environment.settings(self.id)
         if not (settings.upgrades or settings.downgrades) and self._release.keeps_classic_members_out:
             raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "group.consumer.migration.policy is disabled.")
-        self._check_room(member_id, join.request.group_instance_id)
+        self._check_capacity(member_id, join.request.group_instance_id)
         others = (dict(each.classic.protocols) for each in self.members.values() if each.classic is not None)
         if join.request.protocol_type != CONSUMER_PROTOCOL_TYPE or not set(join.protocols).intersection(*others):
             raise ApiError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "The member's protocols are not supported.")
@@ -670,7 +670,7 @@ class ConsumerGroup:
         for timer in timers:
             self._timers.pop((member_id, timer), None)
 
-    def _ask_to_join(self, member_id: str, now_s: float) -> ErrorCode:
+    def _request_rejoin(self, member_id: str, now_s: float) -> ErrorCode:
         if (member_id, Timer.JOIN) not in self._timers:
             self._start(member_id, Timer.JOIN, now_s)
         return ErrorCode.REBALANCE_IN_PROGRESS
