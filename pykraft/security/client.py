@@ -118,4 +118,4 @@ MECHANISMS: Final[Mapping[str, Callable[[SecuritySettings], LogIn]]] = {
     "PLAIN": _plain,
     **dict.fromkeys(HASHES, _scram),
 }
-"""For each mechanism, the function that reads its settings and returns the starter of its authentications."""
+"""Maps each SASL mechanism to a function that reads its settings and returns its `LogIn`."""

@@ -1,4 +1,4 @@
-"""Splits values in ASN.1's Distinguished Encoding Rules (ITU-T X.690), for the few places that need no more."""
+"""A minimal parser that splits values in ASN.1's Distinguished Encoding Rules (ITU-T X.690)."""
 
 from __future__ import annotations
 

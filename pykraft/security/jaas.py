@@ -21,7 +21,7 @@ _LETTERS: Final = r"A-Za-z_$\xa0-\U0010ffff"
 
 
 def _token_pattern(letters: str) -> re.Pattern[str]:
-    """Return a pattern that matches at every position, so that no text is read twice."""
+    """Build the tokenizer's regular expression. It matches at every position, so that no text is scanned twice."""
     return re.compile(
         r"(?P<skipped>[\x00-\x20]+|/\*.*?(?:\*/|\Z)|/.?[^\r\n]*)"  # One slash starts a comment too.
         r"|(?P<number>-?(?=[0-9.])[0-9]*\.?[0-9]*)"
@@ -72,7 +72,7 @@ def _unescape(found: re.Match[str]) -> str:
 
 
 class _Parser:
-    """The grammar that lines and files share. `source` names the setting or file in errors."""
+    """A parser for `sasl.jaas.config` values and JAAS files. `source` names the setting or file in errors."""
 
     def __init__(self, text: str, source: str, *, is_file: bool) -> None:
         self._text, self._source, self._is_file = text, source, is_file

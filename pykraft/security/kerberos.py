@@ -27,7 +27,7 @@ from pykraft.security.settings import KRB5_FILE, HandshakeError, SecurityError
 log = logging.getLogger(__name__)
 
 STEP_S_MAX: Final = 8.0
-"""The wait for DNS and the KDC in one step. The library itself tries a silent KDC for half a minute."""
+"""The timeout of one step that waits for DNS or the KDC. The library alone would wait half a minute."""
 
 FAILED_LOGIN_PAUSE_S: Final = 5.0
 """For this long a failed login with a keytab is not repeated, however many connections are retried."""
@@ -36,9 +36,9 @@ KINIT_S_MAX: Final = 60
 
 NO_SECURITY_LAYER: Final = 1
 FIRST_CODE: Final = 0x96C73A00
-"""The library's error codes count from here. Those below 128 are the error codes of RFC 4120."""
+"""The base of the Kerberos library's error codes. Offsets below 128 are the error codes of RFC 4120."""
 _NO_CACHE: Final = (141, 195)
-"""The library reports a missing cache when the keytab lacks the principal."""
+"""The error codes for a missing ticket cache, which the library also reports if the keytab lacks the principal."""
 
 _CHECK_KEYTAB: Final = "the keytab lacks the principal's current key: compare `klist -k` of the keytab with `kvno`"
 _CHECK_CLOCKS: Final = "synchronize the clocks of this host, the KDC and the server"
@@ -72,7 +72,7 @@ class ServicePrincipal(NamedTuple):
 
 
 class _Ticket(NamedTuple):
-    """A ticket-granting ticket from a keytab. The times are those of `time.time`, which the tickets follow."""
+    """A ticket-granting ticket obtained with a keytab. Its times are wall-clock seconds, as from `time.time`."""
 
     credentials: Any
     obtained: float
@@ -241,7 +241,7 @@ class KerberosClient:
         return life_s * min(self._renewal.window_factor + self._renewal.jitter * random.random(), 0.95)
 
     def _renew_later(self, life_s: float) -> None:
-        """Renew the ticket cache before it expires, since no connection may be opened until then."""
+        """Schedule a renewal of the ticket cache, so that it does not expire while no connection is being opened."""
         renew = weakref.WeakMethod(self._renew_cache)
         delay_s = max(self._renewal_delay_s(life_s), min(self._renewal.pause_s, life_s / 2))
         timer = threading.Timer(delay_s, lambda: (method := renew()) and method())
@@ -276,7 +276,7 @@ def kerberos_client(context: LoginContext, config: KafkaConfig, renewal: Renewal
 
 
 _shared_client: Final = lru_cache(maxsize=16)(KerberosClient)
-"""Commands that poll read their settings again and again, and must not log in each time."""
+"""Caches Kerberos clients, so that commands that poll and reread their settings do not log in each time."""
 
 
 def load_library(source: str) -> None:

@@ -1,4 +1,4 @@
-"""From a Kerberos principal to the user name that a Kafka broker gives it. Pure.
+"""Maps a Kerberos principal to a user name, as a Kafka broker does; no IO.
 
 Source: clients/.../security/kerberos/KerberosShortNamer.java and KerberosRule.java.
 """

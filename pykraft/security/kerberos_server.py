@@ -19,7 +19,7 @@ from pykraft.security.sasl import Identity, LoginError, RetriableLoginError, Sas
 from pykraft.security.settings import HandshakeError, SecurityError, SecuritySettings
 
 _RETRIABLE_CODES: Final = (21, 33, 34)
-"""RFC 4120: the client or the ticket is not valid yet, or the request seems a replay. Source: KerberosError.java."""
+"""The RFC 4120 errors worth a retry: client or ticket not yet valid, and replay. Source: KerberosError.java."""
 _FILE_ERRORS: Final = (errno.ENOENT, errno.EACCES, errno.EROFS)
 
 log = logging.getLogger(__name__)
@@ -111,7 +111,10 @@ class KerberosServer:
         return bytes(self._context.wrap(bytes([NO_SECURITY_LAYER, 0, 0, 0]), False).message)
 
     def _admit(self, message: bytes) -> bytes:
-        """As in Kafka, the ticket names the user, whatever authorization id follows the client's choice."""
+        """Check that the client wants no security layer, and set `identity` from its ticket.
+
+        As in Kafka, the authorization id in the message is ignored.
+        """
         choice = self._context.unwrap(message).message
         if len(choice) < 4 or choice[0] != NO_SECURITY_LAYER:
             raise LoginError("the client requires a SASL security layer: use the quality of protection auth")

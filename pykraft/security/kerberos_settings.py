@@ -24,12 +24,16 @@ _KRB5_VARIABLE: Final = "KRB5_CONFIG"
 _KEYTAB_MAGIC: Final = (b"\x05\x01", b"\x05\x02")
 _READ: Final = ("useKeyTab", "keyTab", "principal", "useTicketCache", "ticketCache", "serviceName", "debug")
 _ALWAYS_MET: Final = ("doNotPrompt", "refreshKrb5Config", "renewTGT", "storeKey", "storePass", "clearPass")
-"""pykraft never prompts, reads krb5.conf anew and renews tickets. The others store a key that the keytab has."""
+"""The Krb5LoginModule options that are accepted and need no handling.
+
+Whatever they say, pykraft does not prompt, rereads krb5.conf and renews tickets. The remaining options store a key that
+the keytab has.
+"""
 _REFUSED: Final = {"isInitiator": "false", "useFirstPass": "true", "tryFirstPass": "true"}
 
 
 class Renewal(NamedTuple):
-    """When tickets are renewed, and with which command those of a ticket cache are. The defaults are Kafka's."""
+    """The timing of ticket renewal, and the kinit command that renews a ticket cache. The defaults are Kafka's."""
 
     window_factor: float = 0.8
     jitter: float = 0.05

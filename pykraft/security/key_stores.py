@@ -131,7 +131,10 @@ def _source(settings: SecuritySettings, store: str, inline: str) -> str:
 
 
 def _is_pem(settings: SecuritySettings, store: str, inline: str) -> bool:
-    """Check the type of a store. JKS and PKCS12 each stand for both formats, as in Java's compatibility mode."""
+    """Validate a store's type, and return whether it is PEM.
+
+    Raises SecurityError. JKS and PKCS12 each accept both formats, as in Java's compatibility mode.
+    """
     type_ = settings.get(f"{store}.type").upper() or "JKS"
     if type_ not in ("JKS", "PKCS12", "PEM"):
         raise SecurityError(f"{settings.shown(f'{store}.type')}: pykraft reads JKS, PKCS12 and PEM")

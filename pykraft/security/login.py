@@ -1,4 +1,4 @@
-"""A connection's way through SASL: the peer chooses a mechanism, and then proves who it is.
+"""Server-side SASL authentication of a connection: the peer chooses a mechanism, and then proves its identity.
 
 Source: clients/.../security/authenticator/SaslServerAuthenticator.java (KIP-43, KIP-152, KIP-368).
 """
@@ -23,7 +23,7 @@ Mechanisms: TypeAlias = Mapping[str, Mechanism]
 
 
 class SaslServerAuthenticator:
-    """The login of one connection.
+    """The SASL authentication state of one connection.
 
     The peer has to re-authenticate before its token expires, and within its mechanism's `session_ms_max` if that is
     above 0. The principal and the mechanism must stay the same.
@@ -32,35 +32,38 @@ class SaslServerAuthenticator:
     def __init__(self, mechanisms: Mechanisms) -> None:
         self.mechanisms = mechanisms
         self.identity: Identity | None = None
-        """Who has logged in; None until then."""
+        """The authenticated peer; None until authentication succeeds."""
         self.expires_ms: int | None = None
-        """When the peer has to have logged in again; None for never."""
+        """The time by which the peer must re-authenticate; None if the session does not expire."""
         self.session_ms = 0
-        """How long the login that has just ended holds; 0 for ever, or while it goes on."""
+        """The lifetime of the session just established; 0 if it is unlimited or authentication is still in progress."""
         self.failure: str | None = None
-        """Why the login failed: nothing more is answered."""
+        """The reason why authentication failed, if it did. No further request is served after that."""
         self.is_retriable = False
-        """Whether the failure may pass, so that the connection closes without a response."""
+        """Whether the failure is temporary.
+
+        The connection then closes without a response, so that the client retries.
+        """
         self.has_bare_messages = False
         """Whether the next frame is a message of the mechanism without a header, as after SaslHandshake v0."""
         self.session_ms_max = math.inf
-        """A further limit of the sessions that begin from now on."""
+        """A limit on the lifetime of new sessions, in addition to the mechanism's own."""
         self._mechanism = ""
         self._server: SaslServer | None = None
 
     @property
     def is_open(self) -> bool:
-        """Whether a login may begin or go on; otherwise SASL's requests are out of place."""
+        """Whether SASL requests are allowed: before authentication, or to renew a session that can expire."""
         return self.identity is None or self.expires_ms is not None
 
     @property
     def is_under_way(self) -> bool:
-        """Whether the peer has chosen a mechanism, and has not finished with it."""
+        """Whether the peer has chosen a mechanism, but has not completed its exchange."""
         return self._server is not None
 
     @property
     def rejection(self) -> str:
-        """Kafka's message for a peer whose login has failed. Whether there is such a user is only for the log."""
+        """Kafka's error message for a failed authentication. It does not reveal whether the user exists."""
         if self._mechanism == "PLAIN":
             return "Authentication failed: Invalid username or password"
         return (
@@ -69,7 +72,7 @@ class SaslServerAuthenticator:
         )
 
     def choose(self, mechanism: str, *, has_bare_messages: bool = False) -> bool:
-        """Begin with a mechanism; False if it is not enabled, or another one than before."""
+        """Start authenticating with a mechanism. Return False if it is not enabled or changes on re-authentication."""
         if mechanism not in self.mechanisms:
             self.failure = (
                 f"the client requested the SASL mechanism {mechanism}, and sasl.enabled.mechanisms has only"
@@ -83,7 +86,7 @@ class SaslServerAuthenticator:
         return self.failure is None
 
     def answer(self, message: bytes, now_ms: int) -> bytes | None:
-        """The answer to a message of the mechanism; None when the login has failed."""
+        """Process the peer's next SASL message, and return the response, or None if authentication fails."""
         try:
             if self._server is None:
                 raise LoginError("the client sent SaslAuthenticate before SaslHandshake")
@@ -98,7 +101,10 @@ class SaslServerAuthenticator:
         return answer
 
     def _admit(self, identity: Identity, now_ms: int) -> None:
-        """Raises LoginError."""
+        """Complete the authentication and set the session's expiry.
+
+        Raises LoginError if the principal has changed or its token has expired.
+        """
         if self.identity is not None and self.identity.principal != identity.principal:
             raise LoginError(
                 f"re-authentication cannot change the principal from {self.identity.principal} to {identity.principal}"

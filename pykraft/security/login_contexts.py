@@ -90,7 +90,7 @@ def file_context(config: KafkaConfig, *sections: str) -> LoginContext | None:
     source = f"the section {section} of {file}"
 
     def lookup(name: str) -> str:
-        """Settings stand in for the properties of the JVM."""
+        """Return the value of a JVM property, for which pykraft uses the setting of that name. Raises SecurityError."""
         builtin = {"/": os.sep, "user.home": os.path.expanduser("~"), "user.dir": str(Path.cwd())}
         value = config.get(name, builtin.get(name))
         if value is None:  # The name may be part of a password.

@@ -70,7 +70,7 @@ class TokenValidator:
         return claims
 
     def _check_times(self, claims: dict[str, Any], now_s: int) -> int:
-        """Return the time of expiry. As in Kafka, `iat` may lie in the future."""
+        """Validate the time claims and return `exp`. As in Kafka, `iat` may be in the future. Raises ValueError."""
         expires_s, issued_s, begins_s = (_seconds(claims, name) for name in ("exp", "iat", "nbf"))
         if expires_s is None or issued_s is None or issued_s < 0:
             raise ValueError("the claims exp and iat are required")

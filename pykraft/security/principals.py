@@ -1,7 +1,7 @@
-"""From a client's certificate to the name that the cluster's rules know.
+"""Maps a client's TLS certificate to its principal, using ssl.principal.mapping.rules.
 
-Source: clients/.../security/ssl/SslPrincipalMapper.java, .../authenticator/DefaultKafkaPrincipalBuilder.java; the
-name of the certificate is what Java's X500Principal.getName gives.
+Distinguished names are formatted as by Java's X500Principal.getName.
+Source: clients/.../security/ssl/SslPrincipalMapper.java, .../authenticator/DefaultKafkaPrincipalBuilder.java.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ _NAMED: Final = {
     "0.9.2342.19200300.100.1.1": "UID",
     "0.9.2342.19200300.100.1.25": "DC",
 }
-"""The types that RFC 2253 has words for, by their object identifiers."""
+"""The keywords that RFC 2253 defines for attribute types, by object identifier."""
 
 Rule: TypeAlias = Callable[[str], "str | None"]
-"""The name that a rule makes of a distinguished name; None if it does not apply."""
+"""A mapping rule: returns the user name for a distinguished name, or None if it does not apply."""
 
 
 def principal_rules(text: str) -> list[Rule]:
-    """The rules of `ssl.principal.mapping.rules`, in their order. Raises SecurityError."""
+    """Parse `ssl.principal.mapping.rules` into a list of rules. Raises SecurityError."""
     text = text.strip()
     rules: list[Rule] = []
     position = 0
@@ -98,7 +98,7 @@ def substitution(pattern: re.Pattern[str], replacement: str, count: int | None =
 
 
 def _escape_missing_groups(replacement: str, groups: int) -> str:
-    """Make `$4` stand for itself where the pattern has fewer groups.
+    """Escape references such as `$4` to groups that the pattern lacks, so that they become literal text.
 
     Like Kafka, this does not shift positions after an insertion, so a second such reference is usually rejected.
     """
@@ -130,7 +130,7 @@ def _pieces(replacement: str, pattern: re.Pattern[str]) -> list[str | int]:
 
 
 def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
-    """The principal of a client that proved to have this certificate, in DER. Raises HandshakeError."""
+    """Return the principal for a client's verified DER certificate, or ANONYMOUS for None. Raises HandshakeError."""
     if certificate is None:
         return ANONYMOUS
     from cryptography.x509 import load_der_x509_certificate
@@ -146,7 +146,7 @@ def principal_of(certificate: bytes | None, rules: list[Rule]) -> str:
 
 
 def distinguished_name(name: Name) -> str:
-    """A name as Java writes it: the last part first, as in `CN=broker-1,O=example`."""
+    """Format a distinguished name as Java does, with the last part first, as in `CN=broker-1,O=example`."""
     return ",".join("+".join(map(_attribute, part)) for part in reversed(name.rdns))
 
 
@@ -160,7 +160,7 @@ def _attribute(attribute: NameAttribute[str | bytes]) -> str:
 
 
 def _encoded_value(attribute: NameAttribute[str | bytes]) -> bytes:
-    """The value in DER, which stands at the end of a name that has this attribute only."""
+    """Return the DER encoding of an attribute's value, by encoding a name with only that attribute."""
     from cryptography.x509 import Name
 
     data = Name([attribute]).public_bytes()

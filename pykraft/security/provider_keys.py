@@ -58,7 +58,7 @@ class _Key(NamedTuple):
     key: Any
 
     def allows(self, member: str, value: object) -> bool:
-        """Return whether the key has this value, or does not have the member."""
+        """Return whether a field of this JSON Web Key is either absent or equal to `value`."""
         return self.members.get(member) in (None, value)
 
 
@@ -171,7 +171,7 @@ class ProviderKeys:
 
 
 def _verification_key(members: dict[str, Any]) -> _Key | None:
-    """Return None for a key that is invalid, of an unknown type, or not for signatures: Kafka skips those too."""
+    """Parse a JSON Web Key. Return None, to skip it as Kafka does, if it is invalid, unknown or not for signatures."""
     try:
         if members.get("use", "sig") != "sig" or "verify" not in members.get("key_ops", ["verify"]):
             return None

@@ -1,4 +1,4 @@
-"""How a listener with SASL answers a peer that logs in, and the mechanism PLAIN. SCRAM has a module of its own.
+"""The types that the SASL mechanisms share, and the server side of PLAIN.
 
 Source: clients/.../security/plain/internals/PlainSaslServer.java, RFC 4616.
 """
@@ -23,12 +23,15 @@ class LoginError(PykraftError):
 
 
 class RetriableLoginError(LoginError):
-    """A login that may succeed when it is repeated. The peer gets no error, which it would take for final."""
+    """A temporary authentication failure. The peer is sent no error, since it would treat that as fatal."""
 
 
 class Identity(NamedTuple):
-    """Who has logged in, as `Type:name`; until when that holds, in ms since 1970, None for ever; and whether a
-    delegation token proved it."""
+    """An authenticated principal, as `Type:name`.
+
+    `expires_ms` is the Unix time at which its credential expires, if ever; `by_token` says whether that is a delegation
+    token.
+    """
 
     principal: str
     expires_ms: int | None = None
@@ -36,21 +39,21 @@ class Identity(NamedTuple):
 
 
 class SaslServer(Protocol):
-    """One login."""
+    """The server side of one SASL authentication."""
 
     identity: Identity | None
-    """Who the peer is, once that is proved."""
+    """The peer's identity; None until it has authenticated."""
 
     def answer(self, message: bytes) -> bytes:
-        """The answer to the peer's next message. Raises LoginError."""
+        """Return the response to the peer's next SASL message. Raises LoginError."""
 
 
 Credential: TypeAlias = tuple[bytes, bytes, bytes, int]
-"""What the cluster keeps of a password: salt, StoredKey, ServerKey, iterations (RFC 5802 §3)."""
+"""A stored SCRAM credential: salt, StoredKey, ServerKey, iterations (RFC 5802 §3)."""
 
 
 class Token(NamedTuple):
-    """A delegation token: the principal it speaks for, as `Type:name`, and until when, in ms since 1970."""
+    """A delegation token: its owner as `Type:name`, its SCRAM password, and its expiry in ms since 1970."""
 
     owner: str
     password: str
@@ -66,7 +69,7 @@ class Credentials(Protocol):
 
 
 class PlainServer:
-    """PLAIN: the peer sends name and password."""
+    """The server side of SASL PLAIN, which checks the user name and password that the peer sends."""
 
     def __init__(self, passwords: Mapping[str, str]) -> None:
         self.identity: Identity | None = None

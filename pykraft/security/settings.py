@@ -14,7 +14,7 @@ from pykraft.config.listeners import SecurityProtocol as SecurityProtocol
 from pykraft.errors import PykraftError
 
 ANONYMOUS: Final = "User:ANONYMOUS"
-"""The principal of a peer that proves no name."""
+"""The principal of an unauthenticated peer."""
 
 LOGIN_FILE: Final = "java.security.auth.login.config"
 KRB5_FILE: Final = "java.security.krb5.conf"
@@ -31,7 +31,7 @@ JVM_PROPERTIES: Final = (
     "zookeeper.server.principal",
     "zookeeper.server.realm",
 )
-"""Kafka takes these as properties of its JVM, in KAFKA_OPTS; here they are settings. The first names a JAAS file."""
+"""The JVM system properties that Kafka takes from KAFKA_OPTS, and that pykraft reads as ordinary settings."""
 
 FILE_BYTES_MAX: Final = 4 * MIB
 """The limit for a key store, a JAAS file, a keytab, krb5.conf or a JSON Web Key Set."""
@@ -42,7 +42,7 @@ _PER_MECHANISM_ONLY: Final = (
     "sasl.login.callback.handler.class",
     "sasl.login.class",
 )
-"""For a listener, Kafka reads these only with the prefixes of both listener and mechanism."""
+"""The settings that a listener reads only with both a listener prefix and a mechanism prefix, as in Kafka."""
 
 
 class SecurityError(PykraftError):
@@ -51,11 +51,11 @@ class SecurityError(PykraftError):
 
 
 class HandshakeError(ConnectionError):
-    """One of both sides does not accept the other; the message says why and what to do."""
+    """A TLS or SASL handshake has failed; the message says why and what to do."""
 
 
 class HandshakeAbandonedError(HandshakeError):
-    """The other side closed the connection during the TLS handshake without an alert, as a client does that ends."""
+    """The peer closed the connection during the TLS handshake without an alert, as an exiting client does."""
 
 
 class SecuritySettings(msgspec.Struct, frozen=True):
@@ -74,7 +74,7 @@ class SecuritySettings(msgspec.Struct, frozen=True):
         return replace(self, mechanism=mechanism)
 
     def key(self, name: str) -> str:
-        """Return the key that applies, or the one to add."""
+        """Return the full key, with prefixes, that applies for a setting, or the key to add if none is set."""
         if not self.listener:
             return self.prefix + name
         if self.mechanism and name in _PER_MECHANISM_ONLY:
@@ -91,7 +91,10 @@ class SecuritySettings(msgspec.Struct, frozen=True):
         return self.config.names(self.key(name), default)
 
     def choices(self, name: str, default: str = "") -> tuple[str, ...]:
-        """Return a list of protocols, mechanisms or the like, whose entries messages may quote."""
+        """Read a list setting, such as protocols, and check that it is safe to quote in messages.
+
+        Raises SecurityError if a stray backslash has joined the next setting to it.
+        """
         found = self.names(name, default)
         if any("=" in each for each in found):  # The next line may have a password.
             raise SecurityError(f"{self.key(name)} runs on into the next setting: remove the backslash at its end")

@@ -38,7 +38,7 @@ class Scope(Enum):
 
 
 class Builtin(NamedTuple):
-    """The values of a setting that selects Java code which pykraft has an equivalent of. Others are refused."""
+    """The accepted values of a setting that selects Java code: those for which pykraft has an equivalent."""
 
     scopes: tuple[Scope, ...]
     values: tuple[str, ...]
@@ -122,7 +122,7 @@ REFUSED: Final[Mapping[str, str]] = {
     "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
     "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
 }
-"""The other settings that are refused, and when."""
+"""The refused settings other than JAVA_CODE, each with the condition under which it is refused."""
 
 WITHOUT_EFFECT: Final = frozenset(
     {

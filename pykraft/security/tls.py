@@ -1,4 +1,4 @@
-"""TLS handshakes over trio's streams, with the cause of each failure in an operator's words."""
+"""TLS handshakes over trio's streams, with error messages that tell an operator how to fix a failure."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
 
 
 async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsStream:
-    """The stream inside of TLS, after the handshake of a peer that has sent something. Raises HandshakeError, OSError.
+    """Perform the server side of a TLS handshake, and return the TLS stream. Raises HandshakeError, OSError.
 
-    Closing the outer stream closes it.
+    Closing the underlying stream closes the TLS stream too.
     """
     first = await stream.socket.recv(1, socket.MSG_PEEK)
     if not first:
@@ -40,20 +40,23 @@ async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsS
 
 
 async def connect_tls(stream: trio.SocketStream, context: ssl.SSLContext, host: str) -> TlsStream:
-    """As `accept_tls`, to the server `host`."""
+    """Perform the client side of a TLS handshake with `host`, and return the TLS stream. Raises HandshakeError."""
     return await _shake_hands(stream, context, host)
 
 
 class _Outgoing:
-    """A context for one stream, which knows what OpenSSL still has to send. trio does not send the alert that tells the
-    other side why a handshake has failed (its pull request 3413)."""
+    """Wraps an SSLContext for one stream, to expose the bytes that OpenSSL has yet to send.
+
+    This is needed because trio does not send the alert that tells the peer why a handshake failed (its pull request
+    3413).
+    """
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
         self._bytes = ssl.MemoryBIO()
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **options: Any) -> ssl.SSLObject:
-        """As that of SSLContext, the only thing that trio.SSLStream wants of one."""
+        """Call SSLContext.wrap_bio, keeping the outgoing buffer. It is the only method that trio.SSLStream needs."""
         self._bytes = outgoing
         return self._context.wrap_bio(incoming, outgoing, **options)
 
@@ -62,7 +65,7 @@ class _Outgoing:
 
 
 async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host: str | None) -> TlsStream:
-    # A frame says how long it is, so nobody can cut off a message by closing the connection: TLS need not say so again.
+    # Frames are size-prefixed, so truncation is detected without TLS's close_notify, and https_compatible is safe.
     outgoing = _Outgoing(context)
     inside = trio.SSLStream(
         stream, cast("ssl.SSLContext", outgoing), server_hostname=host, server_side=host is None, https_compatible=True
@@ -86,7 +89,7 @@ async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host:
 
 
 def failure_reason(error: BaseException | None, *, of_zookeeper: bool = False) -> str:
-    """Why a handshake failed, and what to do."""
+    """Return a message that explains why a TLS handshake failed, and what to do."""
     reason = getattr(error, "reason", None) or ""
     prefix = "zookeeper." if of_zookeeper else ""
     if isinstance(error, ssl.SSLCertVerificationError):

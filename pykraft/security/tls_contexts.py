@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 _VERSIONS: Final[Mapping[str, ssl.TLSVersion]] = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _OLD_VERSIONS: Final = ("SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1")
-"""Java accepts these names, and its default security policy disables the protocols."""
+"""Obsolete protocol versions, whose names Java accepts although its default security policy disables them."""
 _CONTEXT_VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("", "TLS", "SSL", "TLSV1.3"), tuple(_VERSIONS)),
     "TLSV1.2": ("TLSv1.2",),
@@ -148,7 +148,10 @@ def _restrict_suites(context: ssl.SSLContext, settings: SecuritySettings, versio
 
 
 def _reject_after_handshake(context: ssl.SSLContext, unlisted: list[str], key: str) -> None:
-    """Fail each handshake that ends with an unlisted suite, before any data is sent. Python offers all of TLS 1.3."""
+    """Make handshakes fail, before any data is sent, if they negotiate an `unlisted` cipher suite.
+
+    Python cannot disable individual TLS 1.3 suites in advance.
+    """
 
     def check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
         if (cipher := connection.cipher()) is not None and cipher[0] in unlisted:

@@ -59,7 +59,7 @@ class UnsignedTokenValidator:
 
 
 def unsigned_login(settings: SecuritySettings) -> LogIn:
-    """Return the client's side, with the claims of the `unsecuredLogin…` options. Raises SecurityError."""
+    """Return a client login that sends unsigned tokens with the `unsecuredLogin…` claims. Raises SecurityError."""
     context = require_context(settings)
     options = context.options(OAUTH_MODULE)
     lifetime_s, claims = _number(options, "unsecuredLoginLifetimeSeconds", 3600), dict[str, object]()

@@ -1,4 +1,4 @@
-"""How ZooKeeper is reached, by the settings that Kafka has for it: with TLS, with a login, or both.
+"""Reads Kafka's TLS and SASL settings for connections to ZooKeeper.
 
 Source: core/.../zk/KafkaZkClient.scala, org.apache.zookeeper.common.ClientX509Util, ….client.ZooKeeperSaslClient
 (ZooKeeper 3.8).
@@ -27,11 +27,11 @@ from pykraft.security.tls_contexts import client_context
 
 PREFIX: Final = "zookeeper."
 _TYPES: Final = {".pem": "PEM", ".p12": "PKCS12"}
-"""What ZooKeeper takes a store for whose type is not given."""
+"""The store type that ZooKeeper infers from a file extension when no type is set."""
 
 
 class ZooKeeperLogin(NamedTuple):
-    """A user of ZooKeeper's, for SASL with DIGEST-MD5."""
+    """A ZooKeeper user name and password, for SASL with DIGEST-MD5."""
 
     username: str
     password: str
@@ -67,8 +67,11 @@ class ZooKeeperKerberos:
 
 
 class ZooKeeperSecurity(NamedTuple):
-    """What connections to ZooKeeper begin with. `has_certificate` says whether this side shows one, `sets_acl` whether
-    only this side may change what it creates."""
+    """The TLS context and SASL login for connections to ZooKeeper.
+
+    `has_certificate` says whether the client presents a certificate. With `sets_acl`, only the client may change the
+    znodes that it creates.
+    """
 
     tls: ssl.SSLContext | None = None
     has_certificate: bool = False
@@ -77,9 +80,9 @@ class ZooKeeperSecurity(NamedTuple):
 
     @classmethod
     def of(cls, properties: Mapping[str, str]) -> ZooKeeperSecurity:
-        """That of `zookeeper.ssl.*` and of the JAAS file. Raises SecurityError.
+        """Read the `zookeeper.ssl.*` settings and the JAAS file. Raises SecurityError.
 
-        With `zookeeper.set.acl` ZooKeeper has to know who writes, as only they may change what they have written.
+        `zookeeper.set.acl` requires authentication, because the ACLs let only a znode's creator change it.
         """
         settings = SecuritySettings(KafkaConfig.of(properties), prefix=PREFIX)
         tls, has_certificate = _context(settings), settings.is_set("ssl.keystore.location")
@@ -93,7 +96,7 @@ class ZooKeeperSecurity(NamedTuple):
         return security
 
     def is_named(self, scheme: str, name: str) -> bool:
-        """Whether an entry of an access list means this side. A certificate is taken for that of its owner."""
+        """Return whether an ACL entry applies to this client. With a certificate, any x509 entry is assumed to."""
         if scheme == "sasl":
             if isinstance(self.login, ZooKeeperKerberos):
                 return name in zookeeper_ids(self.login.client.principal)
