@@ -60,9 +60,11 @@ class ListenerMechanisms:
                     f"{given}: {name} is not supported, {', '.join(supported)} are; name those of this listener in"
                     f" {listener_prefix(settings.listener)}{_ENABLED}"
                 )
-            own = settings.of_mechanism(name)
-            refuse_unsupported(own, Scope.SASL)
-            self.enabled[name] = Mechanism(self._servers(own), own.integer("connections.max.reauth.ms", 0))
+            mechanism_settings = settings.of_mechanism(name)
+            refuse_unsupported(mechanism_settings, Scope.SASL)
+            self.enabled[name] = Mechanism(
+                self._servers(mechanism_settings), mechanism_settings.integer("connections.max.reauth.ms", 0)
+            )
 
     def _servers(self, settings: SecuritySettings) -> Callable[[], SaslServer]:
         if settings.mechanism == "OAUTHBEARER":

@@ -49,7 +49,7 @@ class TokenValidator:
         try:
             claims = self._verified_claims(token)
             expires_s = self._check_times(claims, int(now_s))
-            self._check_parties(claims)
+            self._check_issuer_and_audience(claims)
             self._check_scopes(claims.get(self._scope_claim))
             subject = trim(_text(claims, self._subject_claim) or "")
             if not subject:
@@ -82,7 +82,7 @@ class TokenValidator:
             raise ValueError("it is not valid yet")
         return expires_s
 
-    def _check_parties(self, claims: dict[str, Any]) -> None:
+    def _check_issuer_and_audience(self, claims: dict[str, Any]) -> None:
         issuer, _, _ = (_text(claims, name) for name in ("iss", "sub", "jti"))
         if self._issuer and issuer != self._issuer:
             raise ValueError(f"its issuer {issuer!r} is not {_PREFIX}expected.issuer")

@@ -23,7 +23,7 @@ RULES_KEY: Final = "ssl.principal.mapping.rules"
 _PART: Final = r"(?:\\.|[^\\/])*"
 _RULE: Final = re.compile(rf"\s*(?:(DEFAULT)|RULE:({_PART})/({_PART})/([LU]?))?\s*(?:,|\Z)", re.ASCII)
 _PIECE: Final = re.compile(r"\$([0-9]{1,9})|\$\{([a-zA-Z0-9]+)\}|\\(.)|([^$\\]+)|.", re.DOTALL)
-_NAMED: Final = {
+_KEYWORDS: Final = {
     "2.5.4.3": "CN",
     "2.5.4.6": "C",
     "2.5.4.7": "L",
@@ -151,12 +151,12 @@ def distinguished_name(name: Name) -> str:
 
 
 def _attribute(attribute: NameAttribute[str | bytes]) -> str:
-    word = _NAMED.get(attribute.oid.dotted_string)
-    if word is None:
+    keyword = _KEYWORDS.get(attribute.oid.dotted_string)
+    if keyword is None:
         return f"{attribute.oid.dotted_string}=#{_encoded_value(attribute).hex()}"
     value = re.sub(r'([,=+<>#;"\\])', r"\\\1", str(attribute.value))
-    at_ends = re.sub(r"^ +| +$", lambda spaces: spaces[0].replace(" ", r"\ "), value)
-    return f"{word}={at_ends}"
+    escaped = re.sub(r"^ +| +$", lambda spaces: spaces[0].replace(" ", r"\ "), value)
+    return f"{keyword}={escaped}"
 
 
 def _encoded_value(attribute: NameAttribute[str | bytes]) -> bytes:

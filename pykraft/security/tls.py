@@ -36,12 +36,12 @@ async def accept_tls(stream: trio.SocketStream, context: ssl.SSLContext) -> TlsS
         raise HandshakeError(
             "the client does not use TLS, which this listener requires: give the client security.protocol=SSL"
         )
-    return await _shake_hands(stream, context, None)
+    return await _handshake(stream, context, None)
 
 
 async def connect_tls(stream: trio.SocketStream, context: ssl.SSLContext, host: str) -> TlsStream:
     """Perform the client side of a TLS handshake with `host`, and return the TLS stream. Raises HandshakeError."""
-    return await _shake_hands(stream, context, host)
+    return await _handshake(stream, context, host)
 
 
 class _Outgoing:
@@ -64,16 +64,16 @@ class _Outgoing:
         return self._bytes.read()
 
 
-async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host: str | None) -> TlsStream:
+async def _handshake(stream: trio.SocketStream, context: ssl.SSLContext, host: str | None) -> TlsStream:
     # Frames are size-prefixed, so truncation is detected without TLS's close_notify, and https_compatible is safe.
     outgoing = _Outgoing(context)
-    inside = trio.SSLStream(
+    tls_stream = trio.SSLStream(
         stream, cast("ssl.SSLContext", outgoing), server_hostname=host, server_side=host is None, https_compatible=True
     )
     try:
         with trio.fail_after(HANDSHAKE_S_MAX):
             try:
-                await inside.do_handshake()
+                await tls_stream.do_handshake()
             except trio.BrokenResourceError as error:
                 if isinstance(error.__cause__, ssl.SSLError):
                     with suppress(trio.BrokenResourceError):
@@ -85,7 +85,7 @@ async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host:
         cause = error.__cause__
         has_reason = isinstance(cause, ssl.SSLError) and not isinstance(cause, ssl.SSLEOFError)
         raise (HandshakeError if has_reason else HandshakeAbandonedError)(failure_reason(cause)) from error
-    return inside
+    return tls_stream
 
 
 def failure_reason(error: BaseException | None, *, of_zookeeper: bool = False) -> str:
