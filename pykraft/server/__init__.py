@@ -1,1 +1,1 @@
-"""The trio server: listeners, one handler per API, broker channels, and the loop that joins the pure parts."""
+"""The controller's IO layer on trio: listeners, API handlers, broker channels, and the writer that runs operations."""

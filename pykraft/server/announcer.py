@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 class Announcer:
-    """A publisher of broker events."""
+    """A metadata publisher that emits an event and a log line for each change of a broker's registration."""
 
     def __init__(self, emit: Emit) -> None:
         self._emit = emit

@@ -1,8 +1,7 @@
-"""The first records of a new log, from the checkpoint that Kafka writes when it formats a directory.
+"""Builds the first records of a new log from the checkpoint that Kafka writes when it formats a directory.
 
-Up to 4.3 its name is bootstrap.checkpoint; from 4.4 on (KIP-1170) it is the snapshot of everything before offset 0,
-which earlier releases write with the voters of a dynamic quorum only.
-
+Up to Kafka 4.3 that file is bootstrap.checkpoint. From 4.4 on (KIP-1170) it is the snapshot at offset 0, in which
+earlier releases store only the voters of a dynamic quorum.
 Source: metadata/src/main/java/org/apache/kafka/metadata/bootstrap/BootstrapDirectory.java and
 .../controller/ActivationRecordsGenerator.java.
 """
@@ -30,7 +29,7 @@ from pykraft.server.storage import StorageError
 log = logging.getLogger(__name__)
 
 FORMATTED: Final = OffsetAndEpoch(0, 0)
-"""The snapshot that formatting a directory leaves."""
+"""The id of the snapshot that formatting a directory creates."""
 
 
 def activate(ctx: OperationContext, directory: Path) -> ControllerResult[None]:
@@ -54,7 +53,7 @@ def activate(ctx: OperationContext, directory: Path) -> ControllerResult[None]:
 
 
 def _others(path: Path, records: Sequence[ApiMessageAndVersion], release: Release) -> list[ApiMessageAndVersion]:
-    """The records after that of metadata.version, without features that this controller does not support."""
+    """Return the bootstrap records other than metadata.version, dropping unsupported features with a warning."""
     supported = {feature.name: feature for feature in release.features}
     kept = []
     for record in records:

@@ -1,4 +1,4 @@
-"""The two clocks of a node; neither ever goes back."""
+"""A node's monotonic clock and wall clock; neither ever goes backwards."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ def monotonic_ms() -> int:
 
 
 def wall_clock() -> Callable[[], int]:
-    """Wall-clock time in ms since 1970. It follows a forward step of the host's clock, and ignores a backward one.
+    """Return a clock of ms since 1970 that follows forward steps of the host's clock and ignores backward ones.
 
-    With a test's own clock for trio, it advances only with that clock.
+    If a test has replaced trio's clock, the result advances only with that clock.
     """
     is_real = _has_real_clock()
     elapsed_s = real_time.monotonic if is_real else trio.current_time

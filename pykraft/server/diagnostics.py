@@ -1,8 +1,8 @@
-"""Contains the failures of diagnostics: code that only reports on a node must never end the node or fail a request.
+"""Isolates failures in diagnostics: code that only reports on a node must never stop the node or fail a request.
 
-Events, reports of rejected brokers, metrics, the journal, the control interface and the page are attached through
+Events, reports of rejected brokers, metrics, the journal, the control interface and the web UI are attached through
 these wrappers, which log an exception with its traceback. `Writer` does the same for its publishers. Cancellation and a
-crash that a fault rule injects are no `Exception`, and pass.
+crash that a fault rule injects are not subclasses of `Exception`, so they propagate.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""From a request frame to a response frame: decode, call the handler, place its error, encode.
+"""Turns a request frame into a response frame: decode, call the handler, build any error response, encode.
 
-Source of what closes a connection: core/.../network/SocketServer.scala, clients/.../requests/RequestContext.java.
+The errors that close a connection follow core/.../network/SocketServer.scala and
+clients/.../requests/RequestContext.java.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ ERROR_MESSAGE_MAX: Final = 1_000
 
 
 class EncodedResponse(NamedTuple):
-    """A response, decoded and as a frame, and the error of the whole request."""
+    """A response as a message and as an encoded frame, with the request-level error code."""
 
     response: Any
     frame: bytes
@@ -79,9 +80,9 @@ async def handle_request(services: Services, request: KafkaRequest, connection: 
 
 
 async def decode_body(services: Services, frame: bytes, position: int, key: ApiKey, version: int) -> Any:
-    """The body of a request, which begins at `position`. Raises ProtocolError.
+    """Decode and validate the request body that begins at `position`. Raises ProtocolError.
 
-    Bytes after it are ignored, as in Kafka (AbstractRequest.parseRequest).
+    Trailing bytes are ignored, as in Kafka (AbstractRequest.parseRequest).
     """
     check_body = services.handler(key).check_body
 
@@ -98,12 +99,12 @@ async def decode_body(services: Services, frame: bytes, position: int, key: ApiK
 
 
 async def _in_thread_if_large(run: Callable[[], T]) -> T:
-    """Call `run` here for a small request, in the worker thread for large ones."""
+    """Call `run` directly if the current request is small, and otherwise in the worker thread for large requests."""
     return await LARGE_REQUESTS.run(run) if is_large_request.get() else run()
 
 
 def request_header(frame: bytes) -> tuple[RequestHeaderData, int]:
-    """The header and the position of the body. Raises BadRequestError."""
+    """Decode a request's header, and return it with the position of the body. Raises BadRequestError."""
     try:
         header, _, position = decode_request_header(frame)
     except UnsupportedVersionError as error:
@@ -116,8 +117,10 @@ def request_header(frame: bytes) -> tuple[RequestHeaderData, int]:
 async def handle_decoded(
     context: RequestContext, correlation_id: int, body: Any, request: KafkaRequest
 ) -> EncodedResponse:
-    """Call the handler, unless the request has an error already; an error of the whole request is placed where Kafka's
-    getErrorResponse has it. `body` is what `request` holds."""
+    """Authorize and handle the decoded `body` of `request`, and encode the response.
+
+    A request-level error, raised or already set in `request`, is reported as Kafka's getErrorResponse does.
+    """
     services = context.services
     handle, place_error, _, needed, _ = services.handler(context.api_key)
     code, rejected = ErrorCode.NONE, None

@@ -1,6 +1,6 @@
-"""What a running controller writes: events to stdout, one JSON object per line, and the log to stderr.
+"""The output of a running controller: events on stdout, one JSON object per line, and the log on stderr.
 
-Both are written by threads of their own, so that a reader that is slow or stopped does not block the controller.
+Each has its own writer thread, so that a slow or stopped reader does not block the controller.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ log = logging.getLogger(__name__)
 EVENTS_QUEUED_MAX: Final = 1_000
 LOG_LINES_QUEUED_MAX: Final = 10_000
 MESSAGE_LENGTH_MAX: Final = 10_000
-"""A peer that has not authenticated can choose a name of 500 KB, which the log quotes."""
+"""The length to which log messages are shortened. They can quote a 500 KB name from an unauthenticated peer."""
 CLOSE_WAIT_S = 2.0
 
 
 class Event(NamedTuple):
-    """When an event is reported, and the fields it can have."""
+    """Describes one type of event: when it is reported, and the fields that it can have."""
 
     when: str
     fields: tuple[str, ...]
@@ -91,7 +91,7 @@ EVENTS: Final[Mapping[str, Event]] = {
         ),
     ),
 }
-"""All that a controller reports, by name."""
+"""All event types that a controller reports, by name."""
 
 EventName: TypeAlias = Literal[
     "ready",
@@ -120,7 +120,7 @@ class Emit(Protocol):
 
 
 def with_ready(emit: Emit, **more: str) -> Emit:
-    """An `emit` that adds these fields to the event `ready`."""
+    """Wrap `emit` so that it adds the given fields to the `ready` event."""
 
     def report(event: str, **fields: object) -> None:
         emit(event, **(fields | more if event == "ready" else fields))
@@ -129,7 +129,7 @@ def with_ready(emit: Emit, **more: str) -> Emit:
 
 
 class LineWriter:
-    """Writes lines to a stream from a thread; at most `queued_max` wait for it."""
+    """Writes lines to a stream from a background thread, queueing at most `queued_max` of them."""
 
     def __init__(self, stream: BinaryIO | BufferedIOBase, name: str, queued_max: int) -> None:
         self._stream = stream
@@ -165,7 +165,7 @@ class LineWriter:
 
 
 class EventWriter:
-    """An `Emit` that writes to a stream. When EVENTS_QUEUED_MAX events wait, it drops later ones and logs the first.
+    """An `Emit` that writes JSON lines. With EVENTS_QUEUED_MAX events queued, it drops new ones and warns once.
 
     Programs read the address from the first line, so events before `ready` are written after it.
     """

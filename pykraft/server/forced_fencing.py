@@ -12,17 +12,17 @@ from pykraft.server.writer import Writer
 
 
 class FencedBrokers:
-    """Ends the sessions of brokers, and adds rules that keep held brokers fenced."""
+    """Fences brokers by ending their sessions, and can keep them fenced with a fault rule on their heartbeats."""
 
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
         self._held: dict[int, RequestRule] = {}
 
     async def fence(self, writer: Writer, broker: int, *, hold: bool = False) -> None:
-        """End the session of a broker, as if it had sent no heartbeat: it loses its leaderships.
+        """End a broker's session as if its heartbeats had stopped, so that it is fenced and loses its leaderships.
 
-        Its next heartbeat brings it back; with `hold`, only one after `unfence`. Raises FaultError for a broker that is
-        not registered.
+        Its next heartbeat unfences it. With `hold`, it stays fenced until `unfence`. Raises FaultError for a broker
+        that is not registered.
         """
         check_broker_id(broker)
         known = await writer.read(lambda image: sorted(image.brokers))
@@ -35,7 +35,7 @@ class FencedBrokers:
         await writer.write(lambda ctx: end_session(ctx, broker), name="fence")
 
     def unfence(self, broker: int) -> None:
-        """Let a broker come back with its next heartbeat. Raises FaultError for one that is not held."""
+        """Let a broker's next heartbeat unfence it. Raises FaultError unless it was fenced with `hold`."""
         rule = self._held.pop(broker, None)
         if rule is None:
             raise FaultError(f"broker {broker} is not held: fence it with hold first")

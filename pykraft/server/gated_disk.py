@@ -1,4 +1,4 @@
-"""The disk, behind the gate: what the log does to its files can be delayed or fail when a test says so."""
+"""Routes the log's file operations through the fault injection gate, so that a test can delay or fail them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.log.disk import Disk, DiskOperation
 
 
 def gated_disk(gate: Gate) -> Disk:
-    """A disk whose operations pass `gate`; for worker threads of trio. Those that nobody wants go straight on."""
+    """Return a `Disk` for trio's worker threads whose operations pass `gate`, if the gate watches the disk."""
 
     def pass_gate(operation: DiskOperation, perform: Callable[[], None]) -> None:
         async def deliver(_operation: DiskOperation) -> None:

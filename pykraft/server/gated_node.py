@@ -1,4 +1,4 @@
-"""Runs a node behind a gate with fault rules and a journal, for the test handle and for the command alike."""
+"""Runs a node with fault rules and a request journal, for both the test API and the command line."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pykraft.server.settings import NodeSettings
 
 
 class NodeRunner:
-    """Runs a node, each time on the same ports and data. Rules, journal and migration holds outlast a run.
+    """Runs and restarts a node on the same ports and data. Fault rules, journal and migration holds survive restarts.
 
     `node` and `gate` belong to the latest run. `shared` are the rules of the node's quorum. `journal` is the node's
     part of the given journal.

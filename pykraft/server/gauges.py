@@ -28,11 +28,11 @@ class Gauges:
         self._image: MetadataImage | None = None
 
     def load(self, image: MetadataImage) -> None:
-        """Take an image."""
+        """Compute the gauges from this newly loaded image from now on."""
         self._image = image
 
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take what a commit changed (a publisher of the writer)."""
+        """Switch to the image after a commit; the writer calls this as a metadata publisher."""
         self._image = image
 
     @property

@@ -1,7 +1,7 @@
-"""An HTTP/1.1 server for JSON, pages and metrics, small enough to stand beside a controller.
+"""A small HTTP/1.1 server for a controller's JSON API, web pages and metrics.
 
-When there are too many connections, a new one takes the place of the one that has kept the server waiting the longest:
-for a request, or for room to write a response.
+At the connection limit, a new connection evicts the one that has waited longest for its client to send a request or to
+read a response.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class MethodNotAllowedError(HttpError):
 
 @dataclass(frozen=True, slots=True)
 class HttpRequest:
-    """`path` has its parts without slashes; `body` is the decoded JSON, None without one."""
+    """A parsed HTTP request. `path` has the path's segments; `body` is the decoded JSON, or None without a body."""
 
     method: str
     path: tuple[str, ...]
@@ -90,7 +90,7 @@ class HttpServer:
         self._token = token
         self._connections = 0
         self._waiting: dict[trio.CancelScope, None] = {}
-        """Connections that wait for their client, the first one first."""
+        """The connections that are waiting for their client, the longest-waiting first."""
 
     async def serve(self, listeners: list[trio.SocketListener]) -> None:
         """Accept connections until cancelled."""
@@ -171,7 +171,7 @@ class HttpServer:
         return HTTPStatus.OK, {} if response is None else response
 
     def _check_sender(self, headers: Mapping[bytes, str]) -> None:
-        """Raises HttpError for a client that is not allowed."""
+        """Check the bearer token or, if none is configured, the Host and Origin headers. Raises HttpError."""
         if self._is_public:
             return
         if self._token is not None:
@@ -192,7 +192,7 @@ def _json(value: object, headers: Mapping[str, str]) -> Content:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches what listens there."""
+    """Return whether a host is `localhost` or a loopback IP address."""
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -200,7 +200,7 @@ def is_loopback(host: str) -> bool:
 
 
 def _is_local(host: str) -> bool:
-    """Whether a Host header names this machine by its loopback address, as no page from elsewhere can."""
+    """Return whether a Host header names a loopback host, which rules out DNS rebinding by a remote web page."""
     try:
         return is_loopback(urlsplit(f"//{host}").hostname or "")
     except ValueError:
@@ -216,7 +216,7 @@ class _Connection:
         self._wants_body = True
 
     async def read(self) -> tuple[h11.Request, bytes] | None:
-        """The next request and its body; None when there is no more. Raises HttpError for a rejected request."""
+        """Read the next request and its body, or return None when the connection ends. Raises HttpError."""
         http, head, body = self._http, None, bytearray()
         while True:
             try:

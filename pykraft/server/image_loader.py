@@ -32,7 +32,7 @@ SLICE_RECORDS: Final = 1_000
 """How many records are applied before other tasks run: about 10 ms. A request needs a dozen turns of the event loop."""
 
 _Steps: TypeAlias = Generator[int]
-"""Does a part of some work for each item, which is the number of records in that part."""
+"""A generator that applies records step by step, and yields the number of records in each step."""
 
 
 class FollowsImage(Protocol):
@@ -57,10 +57,10 @@ class ImageLoader:
         self._has_loaded = False
 
     async def catch_up(self, image: MetadataImage, publish: Callable[[], None], end_offset: int) -> MetadataImage:
-        """Return the image of all records before `end_offset`, with calls of `publish` between some of its batches.
+        """Apply the records before `end_offset` to `image`, calling `publish` now and then between batches.
 
-        That is `image`, which has only committed records, unless it is the empty one of a start or the log no longer
-        has the records that follow it.
+        Returns `image`, which must have only committed records. Returns a newly loaded image instead on the first call,
+        or if the log no longer has the records that follow `image`.
         """
         if not self._has_loaded or image.offset + 1 < self._log.start_offset:
             return await self.reload(end_offset)
@@ -79,17 +79,17 @@ class ImageLoader:
         return image
 
     async def take_over(self, image: MetadataImage, publish: Callable[[], None], end_offset: int) -> MetadataImage:
-        """As `catch_up`, for a new leader: the image then equals a newly loaded one."""
+        """Catch up for a new leader, and drop unsupported configs so that the image equals a newly loaded one."""
         current = await self.catch_up(image, publish, end_offset)
         if current is image:
             drop_unsupported_configs(current, self._release)
         return current
 
     async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """Return a new image. The followers are loaded with it, or else get its delta after offset `delta_from`.
+        """Load a new image, and load the `FollowsImage` subscribers from it unless `delta_from` is given.
 
-        They are loaded without the records of an open transaction. These are published at its end, and an abort
-        publishes nothing, so a follower would keep them.
+        With `delta_from`, they get the image's delta after that offset later. Subscribers are loaded without the
+        records of an open transaction: an abort publishes nothing, so they would keep those records.
         """
         image = stable = await self.load(end_offset, delta_from)
         if delta_from is None:
@@ -101,7 +101,7 @@ class ImageLoader:
         return image
 
     async def load(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """As `replay`, without the configs that the release does not support."""
+        """Build an image as `replay` does, but yielding to other tasks, and drop configs that the release lacks."""
         while True:
             image, snapshot, slices = MetadataImage(), self._log.latest_snapshot, _Slices()
             try:
@@ -134,10 +134,11 @@ class _Slices:
 
 
 def replay(opened: MetadataLog, delta_from: int | None = None, *, end_offset: int | None = None) -> MetadataImage:
-    """The image from the latest snapshot and the log after it, up to `end_offset` if given; its delta starts after
-    offset `delta_from`, the last one of a batch, and is empty without it. Blocks, so it is not for a running voter.
+    """Build the image from the latest snapshot and the log after it, up to `end_offset` if given.
 
-    Raises CorruptLogError, ProtocolError, ReplayError.
+    The image's delta has the changes after `delta_from`, which must be the last offset of a batch; without it, the
+    delta is empty. This blocks, so a running voter must not call it. Raises CorruptLogError, ProtocolError,
+    ReplayError.
     """
     image = MetadataImage()
     for _ in _load(image, opened, opened.latest_snapshot, delta_from, end_offset):
@@ -153,7 +154,7 @@ def _load(
     end_offset: int | None,
 ) -> _Steps:
     with collector.paused():
-        # That of everything before offset 0 has no metadata yet, but what the log is to begin with: see bootstrap.py.
+        # The snapshot at offset 0 holds bootstrap records, not committed metadata: see bootstrap.py.
         if snapshot is not None and snapshot.offset > 0:
             yield from _apply_snapshot(image, opened, snapshot)
         progress = Progress("Loading the metadata log")
@@ -164,7 +165,7 @@ def _load(
 
 
 def _apply_snapshot(image: MetadataImage, opened: MetadataLog, snapshot: OffsetAndEpoch) -> _Steps:
-    """All records of a snapshot have its last offset, as in Kafka."""
+    """Apply a snapshot to the image in slices. As in Kafka, all its records get the snapshot's last offset."""
     last_offset = snapshot.offset - 1
     log.info("Loading snapshot %s.", checkpoint_name(snapshot))
     for batch in iter_checkpoint(opened.directory / checkpoint_name(snapshot)):
@@ -179,7 +180,7 @@ def _apply_snapshot(image: MetadataImage, opened: MetadataLog, snapshot: OffsetA
 
 
 def _apply_batch(image: MetadataImage, batch: Batch) -> _Steps:
-    """A control record only moves the offset."""
+    """Apply a batch to the image in slices. A control batch only updates the offset and epoch."""
     header = batch.header
     if header.is_control:
         image.offset, image.epoch = header.next_offset - 1, header.leader_epoch

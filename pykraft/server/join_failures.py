@@ -18,23 +18,26 @@ from pykraft.server.clock import monotonic_ms
 from pykraft.server.events import Emit
 
 REPEAT_MS: Final = 60_000
-"""How long the same reason is not reported again: brokers try several times a second."""
+"""The minimum interval between reports of the same reason for a broker; brokers retry several times a second."""
 REGISTRATION_MS_MAX: Final = 8_000
-"""A broker registers within a second or two after it began to read the metadata log."""
+"""How long a node may fetch the log without registering before it is reported. Brokers need a second or two."""
 CHECK_INTERVAL_MS: Final = 1_000
 KEPT_MAX: Final = 1_000
 """How many reasons and nodes are remembered."""
 BROKER_ID_BYTES: Final = 4
 
 log = logging.getLogger("pykraft.server.refusals")
-"""Users' logging configurations know these warnings under this name."""
+"""This logger's name differs from the module's, because users' logging configurations refer to it."""
 
 Unregistered = Callable[[frozenset[int]], Awaitable[Collection[int]]]
-"""Those of some nodes that are neither registered brokers nor controllers. Raises ApiError while that is unknown."""
+"""Returns the given nodes that are neither registered brokers nor controllers. Raises ApiError if it cannot tell."""
 
 
 class Refusals:
-    """What was reported, and which nodes began to read the log, when and from where. Times are monotonic, in ms."""
+    """Reports brokers that cannot join: rejected ones, and those that fetch the log but never register.
+
+    Times are monotonic, in ms.
+    """
 
     def __init__(
         self, node_id: int, cluster_id: str, address: str, emit: Emit, directory_id: Uuid | None = None
@@ -57,7 +60,7 @@ class Refusals:
         self._emit("broker_refused", broker_id=broker_id, reason=reason)
 
     def note_fetch(self, request: FetchRequestData, error: int, host: str) -> None:
-        """Find out from a Fetch, and the error of its response, whether its sender can join."""
+        """Report a fetching node with a wrong cluster id or node id; otherwise start waiting for its registration."""
         node = request.replica_id if request.replica_id != -1 else request.replica_state.replica_id
         directories = (each.replica_directory_id for topic in request.topics for each in topic.partitions)
         # A controller fetches from itself when it is one of its own bootstrap servers.

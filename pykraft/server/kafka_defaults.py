@@ -1,4 +1,4 @@
-"""Gives a controller that Kafka's start script runs Kafka's defaults, where those of `pykraft controller` differ."""
+"""Applies Kafka's defaults, instead of those of `pykraft controller`, when Kafka's start script runs the controller."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def as_kafka_server(
 
 
 def _default_directory(node_id: int) -> Path:
-    """Return Kafka's default, unless the node's data is where the launcher of pykraft 0.5.0 looked for it."""
+    """Return Kafka's default log directory, unless pykraft's default directory already holds this node's data."""
     earlier, meta = Path(DEFAULT_DATA), None
     with suppress(PermissionError):  # Kafka's user need not be allowed to read the working directory.
         meta = read_meta_properties(earlier)

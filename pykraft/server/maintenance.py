@@ -29,7 +29,7 @@ FENCING_CHECK_INTERVAL_MS_MAX: Final = 1_000
 
 
 async def run_maintenance(writer: Writer, config: ControllerConfig, differences: DifferencePolicy = OWN_WAY) -> None:
-    """Run all of it until cancelled; it has no effect while the node is not the active controller."""
+    """Run all periodic tasks until cancelled. They do nothing while the node is not the active controller."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_fence, writer, differences)
         nursery.start_soon(_write_no_ops, writer, config.metadata_max_idle_interval_ms)
@@ -52,7 +52,7 @@ async def _fence(writer: Writer, differences: DifferencePolicy) -> None:
     FENCING_CHECK_INTERVAL_MS_MAX.
     """
     while True:
-        # Those that one has from its time as the active controller stay as they are.
+        # A former active controller still has broker sessions, but must not expire them.
         expiry_ms = writer.heartbeats.next_expiry_ms() if writer.is_active else None
         now_ms = monotonic_ms()
         if expiry_ms is not None and expiry_ms <= now_ms:

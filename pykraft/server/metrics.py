@@ -22,7 +22,7 @@ from pykraft.server.http import Content, HttpError, HttpRequest, HttpServer
 from pykraft.server.quorum.driver import QuorumDriver
 
 TIMES_MS: Final = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000)
-"""The upper ends of the buckets for the time of a request."""
+"""The upper bounds of the request time histogram's buckets."""
 
 
 class Metrics(Collector):
@@ -75,7 +75,7 @@ class Metrics(Collector):
                 raise HttpError(HTTPStatus.NOT_FOUND, "the routes are GET /metrics, /healthz and /readyz")
 
     def collect(self) -> Iterator[Metric]:
-        """The gauges as they are now."""
+        """Yield the current values of the controller, Raft and Raft channel metrics."""
         for name, value in self._gauges.of_controller().items():
             yield GaugeMetricFamily(f"kafka_controller_kafkacontroller_{name.lower()}", f"Kafka's {name}.", value)
         yield from self._of_quorum()

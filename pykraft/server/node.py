@@ -408,7 +408,7 @@ async def _zookeeper(
 
 
 def _metrics(gauges: Gauges, quorum: QuorumDriver) -> Metrics:
-    """Raises MissingExtraError without prometheus-client."""
+    """Create the Prometheus metrics. Raises MissingExtraError without prometheus-client."""
     require_extra("prometheus_client", "metrics", "--metrics")
     from pykraft.server.metrics import Metrics  # most controllers of tests need none
 
@@ -445,7 +445,7 @@ def _port(sockets: Sequence[trio.SocketListener]) -> int:
 
 
 async def _bind_metrics(settings: NodeSettings, stack: ExitStack) -> list[trio.SocketListener]:
-    """Raises ListenError unless the metrics are optional."""
+    """Bind the metrics address, if there is one. A failure raises ListenError, unless the metrics are optional."""
     try:
         return [] if settings.metrics is None else await _bind(*settings.metrics, stack)
     except ListenError as error:
@@ -458,7 +458,7 @@ async def _bind_metrics(settings: NodeSettings, stack: ExitStack) -> list[trio.S
 async def _listen(
     config: ControllerConfig, wanted: AdditionalListener, security: ListenerSecurity | None, stack: ExitStack
 ) -> BoundListener:
-    """Raises ListenError."""
+    """Bind a listener until `stack` closes, and work out its advertised endpoint. Raises ListenError."""
     sockets = await _bind(wanted.host, wanted.port, stack)
     host, port = wanted.advertised or (wanted.host, wanted.port)
     port = port or _port(sockets)

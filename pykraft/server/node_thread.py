@@ -36,9 +36,9 @@ class NodeThread(threading.Thread):
         return self._pid != os.getpid()
 
     def wait_for(self, call: Callable[[], T]) -> T:
-        """Make a call of `trio.from_thread` to the loop, also from a test that is a trio task. Raises ForkedError.
+        """Run `call`, which uses `trio.from_thread`, even if the caller is itself a trio task. Raises ForkedError.
 
-        In any node's own thread, as in the function of a rule, trio's RuntimeError prevents a deadlock.
+        In a node's own thread, as in a fault rule's callback, trio raises RuntimeError instead of deadlocking.
         """
         if self.is_of_parent:
             raise ForkedError("a forked process cannot use its parent's handle: connect a client to the nodes instead")

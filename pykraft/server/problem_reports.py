@@ -1,4 +1,4 @@
-"""Reports the problems of Kafka's controller that a cluster is spared, in the log and as events."""
+"""Logs a warning and emits an event whenever pykraft avoids a known problem of Kafka's controller."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _AVOIDED: Final = "pykraft avoided a problem with %s. Under Kafka's controller, 
 
 
 def reporting_differences(config: ControllerConfig, emit: Emit) -> DifferencePolicy:
-    """Return the way of a controller. A guard acts at every poll, so it is reported only when its subject changes."""
+    """Return a `DifferencePolicy` that logs and emits each problem of Kafka's that pykraft avoids.
+
+    A safety check (`is_guard`) fires at every poll, so it is reported only when its subject changes.
+    """
     last_subjects: dict[Difference, str] = {}
     logged_spellings: set[str] = set()  # Every sync finds them all again.
 

@@ -18,20 +18,20 @@ HandleT = TypeVar("HandleT", bound=Handle)
 
 
 def top_level_code(context: RequestContext, request: object, error: RequestError) -> Any:
-    """The error code at the top of the response, and nothing else."""
+    """Build an error response that has only a top-level error code."""
     return cast("Any", response_class(context.api_key))(error_code=error.code)
 
 
 def top_level_error(context: RequestContext, request: object, error: RequestError) -> Any:
-    """The error code and its message at the top of the response."""
+    """Build an error response with a top-level error code and message."""
     return cast("Any", response_class(context.api_key))(error_code=error.code, error_message=error.message)
 
 
 def at_each(entries: str, results: str, result: Callable[..., object], *copied: str) -> PlaceError:
-    """Place the error code and its message in one `result` for each entry of the request.
+    """Return a function that builds an error response with one `result` for each entry of the request.
 
-    `entries` and `results` name the lists in the request and the response. A result repeats the `copied` fields of its
-    entry.
+    `entries` and `results` name the lists in the request and the response. A result has the error code and message, and
+    repeats the `copied` fields of its entry.
     """
 
     def place_error(context: RequestContext, request: object, error: RequestError) -> Any:

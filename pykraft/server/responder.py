@@ -1,4 +1,4 @@
-"""The controller behind its listener: each request passes the gate, and then goes to the dispatch."""
+"""Connects a controller's listener to its handlers, passing each request through the fault injection gate."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class _ControllerResponder:
 
     async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:
         if request.faults and request.frame.startswith(_HEARTBEAT) and connection.is_closed:
-            raise NoResponseError(closes=True)  # A rule has delayed it past its broker's end, which it must not undo.
+            raise NoResponseError(closes=True)  # A delayed heartbeat must not revive a broker that has stopped.
         begun_s = trio.current_time()
         handled = await handle_request(self._services, request, connection)
         if self._on_response is not None:

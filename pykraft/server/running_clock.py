@@ -26,7 +26,7 @@ class Stalls(trio.abc.Instrument):
         """The total of the stalls that have ended, and the time from which the loop is stalled again."""
 
     def total_s(self, now_s: float) -> float:
-        """Return the total until a `time.monotonic()`, with a stall that has not ended yet."""
+        """Return the total stalled time up to the monotonic time `now_s`, including an ongoing stall."""
         total_s, stalled_s = self._state
         return total_s if now_s <= stalled_s else total_s + now_s - stalled_s
 
@@ -46,9 +46,10 @@ class Stalls(trio.abc.Instrument):
 
 
 class RunningClock(trio.abc.Clock):
-    """Stands still while its event loop is stalled, and while the loop of `others` is.
+    """A trio clock that stands still while its own event loop, or the loop measured by `others`, is stalled.
 
-    A pause that begins while the loop sleeps counts until the loop was due to wake, so for at most `sleep_s_max`.
+    A stall that begins while the loop sleeps is noticed only once the loop is due to wake, so after at most
+    `sleep_s_max`.
     """
 
     def __init__(

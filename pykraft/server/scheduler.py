@@ -29,9 +29,9 @@ GROUP_OPERATIONS_MAX: Final = 1_000
 SLICES_IN_A_ROW_MAX: Final = 4
 """How many time slices of operations run before a waiting LOW_PRIORITY read."""
 SMALL_REQUEST_BYTES_MAX: Final = 32 * 1024
-"""A larger request is decoded, handled and encoded in worker threads."""
+"""The size above which a request is decoded, handled and encoded in worker threads."""
 SMALL_IMAGE_PARTITIONS_MAX: Final = 10_000
-"""With more partitions an operation may take long whatever the size of its request, so it runs in a worker thread."""
+"""The partition count above which operations run in a worker thread, since even small requests can then be slow."""
 
 is_large_request: Final[ContextVar[bool]] = ContextVar("is_large_request", default=False)
 """Whether the request that the current task handles exceeds SMALL_REQUEST_BYTES_MAX."""
@@ -58,10 +58,13 @@ class Scheduling(Enum):
     """When and where a read or an operation runs."""
 
     INLINE = auto()
-    """In the caller's task, without waiting. Falls back to QUEUED for a read while records are uncommitted, and for an
-    operation that turns out to write records."""
+    """Runs at once in the caller's task.
+
+    It falls back to QUEUED for a read while records are uncommitted, and for an operation that turns out to write
+    records.
+    """
     QUEUED = auto()
-    """In the writer's task, in order of arrival, in a group that shares one append and fsync."""
+    """Runs in the writer's task, in order of arrival, in a group that shares one append and fsync."""
     THREAD = auto()
     """Queued, then computed in a worker thread on the committed image, while INLINE work goes on."""
     LOW_PRIORITY = auto()
@@ -69,7 +72,7 @@ class Scheduling(Enum):
 
 
 class Task(msgspec.Struct, Generic[T], eq=False):
-    """An operation or, with `read`, a read of the image, and later its outcome."""
+    """A queued write operation or read of the image, together with its response or error once it is done."""
 
     name: str
     scheduling: Scheduling

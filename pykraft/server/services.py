@@ -1,4 +1,4 @@
-"""The request as its handler sees it, and what handlers may use: of a controller, or of a recorded log being served."""
+"""The context and services that API handlers use, provided by a controller or by the replay of a recorded log."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class Quorum(Protocol):
         """Where clients of this listener reach the leader, None when that is unknown."""
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Handle a request of the quorum's protocol; a Fetch may wait. The response to a FetchSnapshot has no chunk."""
+        """Handle a Raft request; a Fetch may wait. For FetchSnapshot, the caller adds the snapshot's bytes."""
 
     async def change_voters(
         self,
@@ -105,7 +105,7 @@ class Quorum(Protocol):
         """Add, remove or update a voter. Raises ApiError."""
 
     async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
-        """Keep the voters in the log from now on. Raises ApiError."""
+        """Upgrade to kraft.version 1, which stores the voters in the log. Raises ApiError."""
 
 
 class SnapshotFiles(Protocol):
@@ -116,7 +116,7 @@ class SnapshotFiles(Protocol):
 
     @property
     def snapshots(self) -> Sequence[OffsetAndEpoch]:
-        """Those that can be fetched, oldest first."""
+        """The ids of the snapshots that can be fetched, oldest first."""
 
 
 class FinalizedFeatures:
@@ -127,7 +127,7 @@ class FinalizedFeatures:
         self.offset = -1
 
     def load(self, image: MetadataImage) -> None:
-        """Set them from an image."""
+        """Copy the feature levels and the offset from an image, unless it has no features yet."""
         if image.features:
             self.levels, self.offset = dict(image.features), image.offset
 
@@ -138,9 +138,11 @@ class FinalizedFeatures:
 
 
 class Services(msgspec.Struct, frozen=True):
-    """What handlers may use. `endpoint` is where others reach the listener; `apis` has the (lowest, highest) version
-    of each API offered, `handler` finds its handler; `now_ms` is the wall clock, in ms since 1970, and never goes back.
-    Every message passes `gate`. A recorded log rejects no broker and has no `refusals`.
+    """The components of a node that API handlers use.
+
+    `endpoint` is the advertised listener. `apis` has the (lowest, highest) version of each offered API, and `handler`
+    finds its handler. `now_ms` is the wall clock, in ms since 1970, and never goes back. Every message passes `gate`. A
+    replay rejects no broker, so it has no `refusals`.
     """
 
     config: ControllerConfig

@@ -87,15 +87,15 @@ class NodeSettings(msgspec.Struct, frozen=True):
     metrics_are_optional: bool = False
     """Whether the node runs without metrics if their address is in use."""
     on_wait: Callable[[str | None], None] | None = None
-    """Gets what the node's start waits for in ZooKeeper, and None when that wait is over."""
+    """Called with a description of what the startup waits for in ZooKeeper, and with None when the wait ends."""
     watch_gauges: Callable[[Callable[[], dict[str, dict[str, float | str]]]], Awaitable[None]] | None = None
     """A task that runs beside the node. Its argument returns the node's gauges by the type of their MBeans."""
     stand_in: Callable[..., Awaitable[None]] | None = None
-    """Runs behind the gate in place of `run_node`, with its arguments: the server of a replay."""
+    """A function that is run instead of `run_node`, with the same arguments; a replay sets this."""
     plaintext_principal: str = ANONYMOUS
     """The principal of all peers of the first listener, if that is PLAINTEXT."""
     logs_start_without_leader: bool = False
-    """Whether the log says that the node has started as soon as it listens, as Kafka's does, and not with `ready`."""
+    """Whether to log the startup line as soon as the node listens, as Kafka does, instead of when it is ready."""
 
 
 def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:
@@ -146,10 +146,10 @@ def settings_from_config(
 
 
 def check_earlier_directory(written: Mapping[str, str], directory: Path) -> None:
-    """Raise ConfigError instead of beginning a new cluster in `directory` while an earlier release's is elsewhere.
+    """Raise ConfigError if `directory` is new but this node's data is where a literal reading of the config points.
 
-    Earlier releases ignored log.dir and byte-order marks, and neither trimmed paths nor resolved placeholders.
-    `written` is the configuration as they read it. If both directories are formatted, log a warning.
+    `written` is the configuration read literally: without support for log.dir, byte-order marks, trimming or
+    placeholders. Existing clusters can have their data at that path. If both directories are formatted, log a warning.
     """
     earlier = Path(written.get("metadata.log.dir") or written.get("log.dirs", "").split(",")[0] or DEFAULT_DATA)
     if not os.path.exists(earlier / FILE_NAME) or earlier.resolve() == directory.resolve():

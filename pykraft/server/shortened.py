@@ -1,10 +1,10 @@
-"""Texts that clients had a part in, and that others have to read or to send."""
+"""Shortens texts that can quote a client's input, before they are logged or sent."""
 
 from __future__ import annotations
 
 
 def shortened(text: str, length_max: int) -> str:
-    """A text without its middle if it has more characters than `length_max`, and how many are left out."""
+    """Return `text`, with its middle replaced by a count of the omitted characters if it exceeds `length_max`."""
     if len(text) <= length_max:
         return text
     half = length_max // 2

@@ -84,7 +84,7 @@ class Snapshots:
         self._last_bytes, self._last_s = self._log.appended_bytes, trio.current_time()
 
     def _due(self) -> str | None:
-        """Why a snapshot is due, in Kafka's words."""
+        """Return the reason why a snapshot is due, worded as in Kafka's log, or None."""
         bytes_max = self._config.metadata_log_max_record_bytes_between_snapshots
         interval_ms = self._config.metadata_log_max_snapshot_interval_ms
         appended = self._log.appended_bytes - self._last_bytes

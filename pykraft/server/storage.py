@@ -32,7 +32,7 @@ class StorageError(PykraftError):
 
 
 class Storage(msgspec.Struct, frozen=True):
-    """An open data directory: who it belongs to, and its log."""
+    """An open data directory: its cluster id, its directory id and its metadata log."""
 
     cluster_id: str
     directory_id: Uuid
@@ -142,7 +142,10 @@ def _properties(
 
 
 def _check_cluster_id(text: str) -> None:
-    """Kafka expects the 22 characters of a UUID; some old ZooKeeper clusters have other ids, which brokers accept."""
+    """Raise StorageError for an empty, unprintable or padded cluster id.
+
+    It need not be a UUID: some old ZooKeeper clusters have other ids, which brokers accept.
+    """
     try:
         uuid_from_text(text)
     except ValueError:

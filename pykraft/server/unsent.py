@@ -8,7 +8,10 @@ import trio
 
 UNSENT_BYTES_MAX: Final = 32 * 1024 * 1024
 RECORDS_BYTES_MAX: Final = 1024 * 1024
-"""Kafka sends up to 8 MB, from the page cache. Here each response is copied several times while others wait."""
+"""The most record bytes in one response.
+
+Kafka sends up to 8 MB from the page cache, but pykraft copies each response several times while other requests wait.
+"""
 RECORDS_BYTES_MIN: Final = 64 * 1024
 
 
@@ -23,7 +26,7 @@ class UnsentResponses:
         self.size = 0
         """Bytes of the responses that are being sent."""
         self.reading = trio.Lock()
-        """To be held while records are read from the disk: two responses must not take the same room."""
+        """Held while records are read from disk, so that two responses do not count on the same free memory."""
 
     @property
     def records_bytes_max(self) -> int:

@@ -1,4 +1,4 @@
-"""Worker threads for requests, limited separately so that they never use up the 40 of trio that the log needs."""
+"""Worker thread pools for requests, kept apart from trio's default 40 threads so that the log always gets one."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ T = TypeVar("T")
 
 
 class WorkerThreads:
-    """Up to `total` threads at a time in each event loop; what else is to run there waits."""
+    """Runs functions in at most `total` worker threads per event loop; further calls wait."""
 
     def __init__(self, total: int) -> None:
         self._total = total
         self._limiter: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("worker threads")
 
     async def run(self, function: Callable[[], T], *, abandon_on_cancel: bool = False) -> T:
-        """Call `function` in one of them. As `trio.to_thread.run_sync`."""
+        """Call `function` in one of this pool's threads, like `trio.to_thread.run_sync`."""
         try:
             limiter = self._limiter.get()
         except LookupError:

@@ -49,12 +49,14 @@ GROUP_BYTES_MAX = 8 * 1024 * 1024
 T = TypeVar("T")
 Publisher: TypeAlias = Callable[[MetadataImage, MetadataDelta], None]
 CatchUp: TypeAlias = Callable[[MetadataImage, Callable[[], None]], Awaitable[MetadataImage]]
-"""Gets the writer's image, which has only committed records, and a function that publishes the changes of that image.
-Returns it with further committed records, or a new image."""
+"""A function that brings the writer's image up to date with the committed log, and returns it or a new image.
+
+It gets the image, which has only committed records, and a callback that publishes the image's changes.
+"""
 
 
 class CommitLog(Protocol):
-    """What the writer needs of the quorum."""
+    """The interface through which the writer commits records to the Raft quorum."""
 
     @property
     def kraft_version(self) -> int: ...
@@ -67,7 +69,7 @@ class CommitLog(Protocol):
 
 
 class LeadershipLostError(PykraftError):
-    """This node does not lead any more: whether its last records are committed, the next leader decides."""
+    """This node is no longer the leader. The next leader decides whether its last records are committed."""
 
 
 class WriterStoppedError(PykraftError):
@@ -86,9 +88,9 @@ def _too_large(values: Sequence[bytes]) -> ApiError:
 class Writer:
     """Owns the image of the active controller; rejects operations with NOT_CONTROLLER while this node is not active.
 
-    `log` takes its batches. `reload` is `ImageLoader.reload`; it is called when the image holds what is not in the log,
-    or may be lost. So whoever gets the writer's lock finds only committed records in the image. `now_ms` is the wall
-    clock, in ms since 1970; everything else uses trio's clock.
+    Batches are appended to `log`. `reload` is `ImageLoader.reload`; it is called when the image has records that are
+    not in the log or may be lost. So a task that gets the writer's lock finds only committed records in the image.
+    `now_ms` is the wall clock, in ms since 1970; everything else uses trio's clock.
     """
 
     def __init__(
@@ -120,11 +122,11 @@ class Writer:
         self._lock = trio.Lock()
         self.last_append_s = 0.0
         self.takeovers = 0
-        """How often `lead` has taken over. Each time it may have changed the image without publishing that."""
+        """How often this node has become the active controller, which can change the image without publishing."""
 
     @property
     def heartbeats(self) -> BrokerHeartbeatManager:
-        """Which brokers are alive; only operations change it."""
+        """The tracker of the brokers' sessions; only operations change it."""
         return self._heartbeats
 
     async def lead(self, catch_up: CatchUp, epoch: int) -> None:
@@ -153,7 +155,7 @@ class Writer:
 
     @property
     def next_offset(self) -> int:
-        """The offset of the next record, past those of the group in flight."""
+        """The offset that the next record gets, counting the records that are not committed yet."""
         return self._next_offset
 
     def subscribe(self, publisher: Publisher) -> None:
@@ -258,7 +260,7 @@ class Writer:
             task.scheduling = Scheduling.THREAD
         outcome = await self._compute(task, partial(_execute, operation, ctx, epoch))
         if self._epoch is None:
-            task.error = not_controller()  # lost while others were served
+            task.error = not_controller()  # Leadership was lost during the computation.
         if outcome is None or task.error is not None:
             return
         result, batches = outcome
@@ -296,8 +298,7 @@ class Writer:
         )
 
     def _run_inline(self, task: Task[T], operation: Operation[T]) -> bool:
-        """Run an operation outside of the queue. False if it changes metadata, or cannot be run now: then nothing has
-        happened yet."""
+        """Try to run an operation without queueing it. Return False, with no effect, if it has to be queued."""
         if self._epoch is None:
             return False
         ctx = self._context()
@@ -347,7 +348,7 @@ class Writer:
         return None
 
     async def _recover(self, task: Task[Any], error: Exception) -> None:
-        """An operation's records do not apply: write those of earlier operations, then load the image again."""
+        """Recover from records that cannot be applied: fail the task, append earlier batches, and reload the image."""
         log.exception("%s: its records do not apply (%s); loading the image from the log again", task.name, error)
         task.error = ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error))
         await self._append_batches()
@@ -416,7 +417,10 @@ class Writer:
 
 
 def _execute(operation: Operation[Any], ctx: OperationContext, epoch: int) -> tuple[ControllerResult[Any], list[bytes]]:
-    """The operation's result and its batches, encoded first so that nothing is applied that cannot be written."""
+    """Run an operation, and return its result and its encoded batches.
+
+    Encoding comes first, so that no record is applied that cannot be written.
+    """
     result = operation(ctx)
     batches: list[bytes] = []
     offset, timestamp_ms = ctx.next_offset, ctx.now_ms

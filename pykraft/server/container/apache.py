@@ -35,7 +35,7 @@ _CREDENTIALS: Final = {
 
 
 def key_of(name: str) -> str:
-    """Return the key of a variable: `_` stands for a dot, `__` for an underscore, `___` for a dash."""
+    """Return a variable's config key: `_` stands for a dot, `__` for an underscore, `___` for a dash."""
     return name.removeprefix(PREFIX).lower().replace("_", ".").replace("...", "-").replace("..", "_")
 
 

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 CFG: Final = "KAFKA_CFG_"
 MOUNTED: Final = "bitnami/kafka/config"
 INSTALLED: Final = "opt/bitnami/kafka/config"
-"""The image copies the mounted files here."""
+"""The directory into which Bitnami's image copies the mounted files."""
 CLUSTER_IDS: Final = ("KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID")
 
 _WITHOUT_CFG: Final = """
@@ -41,13 +41,13 @@ _ALIASES: Final = {
     "KAFKA_ZOOKEEPER_CONNECT_TIMEOUT_MS": "zookeeper.connection.timeout.ms",
     **{PREFIX + name: name.lower().replace("_", ".") for name in _WITHOUT_CFG.split()},
 }
-"""Older names. They take precedence over KAFKA_CFG_*."""
+"""Maps older variable names to config keys. They take precedence over KAFKA_CFG_*."""
 _FROM_FILES: Final = """
     CERTIFICATE_PASSWORD CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS CFG_SASL_ENABLED_MECHANISMS CLUSTER_ID
     CONTROLLER_PASSWORD CONTROLLER_USER INITIAL_CONTROLLERS INTER_BROKER_PASSWORD INTER_BROKER_USER KRAFT_CLUSTER_ID
     MOUNTED_CONF_DIR OPTS TLS_CLIENT_AUTH TLS_TRUSTSTORE_FILE TLS_TYPE ZOOKEEPER_PROTOCOL
 """
-"""KAFKA_NAME_FILE names a file with the value of KAFKA_NAME."""
+"""The NAMEs for which KAFKA_NAME_FILE can give a file that holds the value of KAFKA_NAME."""
 _ROLES: Final = {
     "CONTROLLER": ("sasl.mechanism.controller.protocol", "controller_user"),
     "INTER_BROKER": ("sasl.mechanism.inter.broker.protocol", "user"),
@@ -75,8 +75,10 @@ def prepare(variables: Variables, root: Path) -> Path:
 
 
 def read(variables: Variables, file: dict[str, str], root: Path, mounted: Path, *, is_mounted: bool) -> ImageSettings:
-    """Apply the variables on top of the settings of a file, unless that is the mounted server.properties, which
-    replaces them. Raises ConfigError, UserFileError."""
+    """Apply the variables on top of a file's settings. Raises ConfigError, UserFileError.
+
+    With `is_mounted`, the file is a mounted server.properties, and the variables for Kafka's settings are ignored.
+    """
     files = _Files(root / INSTALLED, mounted)
     properties = dict(file)
     jaas_file = files.find("kafka_jaas.conf")

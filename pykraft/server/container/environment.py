@@ -53,8 +53,10 @@ def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | N
 
 
 def warn_of_unread(environment: Mapping[str, str], written: Mapping[str, str], cluster_id: str | None) -> None:
-    """Log one warning if variables would configure the controller with --env. `written` are the settings in use, whose
-    placeholders may name variables."""
+    """Log one warning about the variables that would configure the controller if --env were given.
+
+    Variables that a placeholder in the `written` settings refers to are left out.
+    """
     values = Variables(environment).values
     ids = (CLUSTER_ID, *bitnami.CLUSTER_IDS)
     unread = [
@@ -71,7 +73,10 @@ def warn_of_unread(environment: Mapping[str, str], written: Mapping[str, str], c
 
 
 def _is_for_bitnami(names: Collection[str], *, has_file: bool) -> bool:
-    """Compose files mix the two styles, and each image ignores the other's: the variables for the role decide."""
+    """Return whether the variables are meant for Bitnami's image instead of Apache's.
+
+    Compose files often mix both styles, so the variables that set the process role decide.
+    """
     if has_file or "KAFKA_CFG_PROCESS_ROLES" in names or "KAFKA_CFG_CONTROLLER_LISTENER_NAMES" in names:
         return True
     marks = (bitnami.CFG, *bitnami.CLUSTER_IDS, "KAFKA_MOUNTED_CONF_DIR")

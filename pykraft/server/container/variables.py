@@ -25,11 +25,14 @@ FOR_THE_JVM: Final = frozenset(
         *("LOG4J_LOGGERS", "LOG4J_OPTS", "LOG4J_ROOT_LOGLEVEL", "TOOLS_LOG4J_LOGLEVEL", "VERSION"),
     )
 )
-"""Variables that configure Java and its logging. They are no settings."""
+"""The variables that configure the JVM and its logging instead of Kafka's settings."""
 
 
 class ImageSettings(msgspec.Struct):
-    """What an image makes of its variables and mounted files. `default_cluster_id` is only for a new data directory."""
+    """The configuration derived from a container's variables and mounted files.
+
+    `default_cluster_id` applies only to a new data directory.
+    """
 
     properties: dict[str, str]
     cluster_id: str | None = None
@@ -52,7 +55,10 @@ class Variables:
         return self.values.get(name) or default
 
     def setting(self, name: str, key: str) -> dict[str, str]:
-        """Return the settings of a variable, which counts as used if `key` is one of Kafka's. Raises ConfigError."""
+        """Return a variable's value as the setting `key`, and mark it used if Kafka has that key.
+
+        Raises ConfigError.
+        """
         if is_setting(key):
             self.unused.discard(name)
         return as_line(key, self.values[name], name)
@@ -64,7 +70,7 @@ class Variables:
 
 
 def is_setting(key: str) -> bool:
-    """Return whether Kafka's controllers or brokers have a key."""
+    """Return whether `key` is a known setting of Kafka's controllers or brokers."""
     try:
         check_keys([key])
     except ConfigError:

@@ -27,7 +27,7 @@ VOLUMES: Final = {
 def data_directory(root: Path, configured: str | None) -> Path:
     """Return the configured directory, else the default directory that holds a cluster or is in a volume, else /data.
 
-    A cluster in /data comes before a configured directory that is new, since earlier images always used /data.
+    If /data holds a cluster and the configured directory is not formatted, /data is used, so that the cluster survives.
     Raises ConfigError if several default directories hold a cluster, or if this user cannot write to the directory.
     """
     own = root / OWN
@@ -49,7 +49,7 @@ def data_directory(root: Path, configured: str | None) -> Path:
 
 
 def _is_mounted(directory: Path) -> bool:
-    """`ismount` overlooks a directory that is bound from the same file system as the container's own."""
+    """Return whether a directory is a mount point, including same-filesystem bind mounts, which `ismount` misses."""
     with suppress(OSError):
         if any(line.split()[4] == bytes(directory) for line in MOUNTS.read_bytes().splitlines()):
             return True

@@ -1,1 +1,1 @@
-"""One module per API: its docstring gives versions, behaviour and what it leaves out; it registers itself."""
+"""The controller's API handlers. Each module registers itself, and documents its versions, behaviour and limits."""

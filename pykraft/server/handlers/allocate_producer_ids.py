@@ -1,7 +1,7 @@
 """AllocateProducerIds (67): v0. A block of 1000 producer ids for a broker.
 
 - Needs CLUSTER_ACTION on the cluster.
-- Errors: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

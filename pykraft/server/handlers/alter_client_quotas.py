@@ -31,7 +31,7 @@ from pykraft.server.worker_threads import HOST_NAMES
 
 RESOLVE_MS_MAX: Final = 5_000
 HOST_NAMES_MAX: Final = 100
-"""How many names of one request are looked up; those beyond count as unresolvable."""
+"""The most host names that are resolved for one request; the others count as unresolvable."""
 
 
 def _place_error(

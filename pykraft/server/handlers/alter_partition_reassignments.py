@@ -1,8 +1,8 @@
 """AlterPartitionReassignments (45): v0–1. Starts, changes and cancels reassignments.
 
-- Waits at most the request's timeoutMs for its turn.
+- Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error sets the top-level code and message, and those of every partition.
-- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), at the top alone; Kafka has no
+- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), top-level only; Kafka has no
   limit.
 - Needs ALTER on the cluster.
 """

@@ -1,7 +1,7 @@
 """ApiVersions (18): v0–3, from release 3.9 on v0–4, from 4.4 on v0–5. What the configured release offers.
 
 - Any other version gets a v0 response with UNSUPPORTED_VERSION (35) and the one entry for ApiVersions (KIP-511).
-- v3+: a client software name or version that is not [a-zA-Z0-9] with dots and dashes inside gets 42.
+- v3+: a client software name or version that is not [a-zA-Z0-9] with dots and dashes inside gets INVALID_REQUEST (42).
 - Features with minimum 0 (kraft.version) only in v4 responses: clients before 3.9 reject them.
 - v5: one of ClusterId and NodeId without the other gets 42. They are not compared with this node's: brokers do that.
 - ZkMigrationReady is `zookeeper.metadata.migration.enable`, from 3.5 on. Finalized features are listed from 3.6 on,
@@ -68,7 +68,7 @@ async def handle(context: RequestContext, request: ApiVersionsRequestData | None
 
 
 def _levels(services: Services, finalized: FinalizedFeatures) -> dict[str, int]:
-    """The finalized levels; that of kraft.version comes from the quorum, not from a record."""
+    """Return the finalized feature levels, adding kraft.version, which comes from the quorum instead of a record."""
     levels = dict(finalized.levels)
     if services.quorum.kraft_version > 0:
         levels[KRAFT_VERSION] = services.quorum.kraft_version

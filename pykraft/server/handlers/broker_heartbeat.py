@@ -1,11 +1,11 @@
 """BrokerHeartbeat (63): v0–1, from release 4.3 on v0–2. A broker renews its session, asks to be fenced or to shut down,
 reports lost and cordoned directories.
 
-- Waits at most broker.heartbeat.interval.ms / 2 for its turn; then REQUEST_TIMED_OUT (7), but the session is
+- Waits at most broker.heartbeat.interval.ms / 2 in the queue; then REQUEST_TIMED_OUT (7), but the session is
   renewed: a slow controller must not fence live brokers.
-- Also served before the migration.
+- Also served in PRE_MIGRATION.
 - Needs CLUSTER_ACTION on the cluster.
-- Errors: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

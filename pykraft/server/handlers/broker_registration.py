@@ -1,9 +1,9 @@
 """BrokerRegistration (62): v0–4. A broker registers and gets its epoch.
 
 - Every check in Kafka's order, see pykraft.controller.registration; the epoch is the offset of the record.
-- Also served before the migration.
+- Also served in PRE_MIGRATION.
 - Needs CLUSTER_ACTION on the cluster.
-- Errors: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """ControllerRegistration (70): v0. Another controller of the quorum registers.
 
-- UNSUPPORTED_VERSION (35) below metadata.version 3.7-IV0. Also served before the migration.
+- UNSUPPORTED_VERSION (35) below metadata.version 3.7-IV0. Also served in PRE_MIGRATION.
 - Needs CLUSTER_ACTION on the cluster.
-- Errors: code and message at the top.
+- A request-level error sets the top-level code and message.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """CreatePartitions (37): v0–3. More partitions for topics.
 
-- Waits at most the request's timeoutMs for its turn.
+- Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result.
 - Needs ALTER on the topic.
 - Limited by the controller mutation quota of the requester's user and client id: from v3 on with

@@ -1,6 +1,6 @@
 """CreateTopics (19): v0–7. New topics by partition count or by assignment, or only their validation.
 
-- Waits at most the request's timeoutMs for its turn.
+- Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result.
 - Needs CREATE on the cluster or the topic; DESCRIBE_CONFIGS to see the configs of the new topic.
 - Limited by the controller mutation quota of the requester's user and client id: from v6 on with

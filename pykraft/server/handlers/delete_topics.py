@@ -1,6 +1,6 @@
 """DeleteTopics (20): v0–6. Topics by name or, v6, by id.
 
-- Waits at most the request's timeoutMs for its turn.
+- Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result, without a message.
 - Needs DELETE on the cluster or the topic; without DESCRIBE the response does not show whether a topic exists.
 - Limited by the controller mutation quota of the requester's user and client id: from v5 on with

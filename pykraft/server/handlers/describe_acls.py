@@ -1,7 +1,7 @@
 """DescribeAcls (29): v0–3. The access control entries a filter matches, from the committed image.
 
 - A body with codes that Kafka does not know closes the connection, as with Kafka.
-- Errors: code and message at the top.
+- A request-level error sets the top-level code and message.
 - Needs DESCRIBE on the cluster.
 """
 

@@ -3,7 +3,7 @@
 - Below metadata.version 3.7-IV0: UNSUPPORTED_VERSION (35), as controllers do not register there.
 - v0 and an endpoint type other than CONTROLLER are rejected as Kafka does.
 - Controllers are never fenced, so v2's IncludeFencedBrokers adds none.
-- Errors: code and message at the top.
+- A request-level error sets the top-level code and message.
 - Needs ALTER on the cluster.
 """
 

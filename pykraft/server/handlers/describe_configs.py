@@ -29,10 +29,10 @@ from pykraft.server.services import RequestContext
 CONFIGS_DESCRIBED_MAX: Final = 200_000
 """The most configs in one response, which is enough for 6 000 topics."""
 RESOURCES_PER_READ: Final = 10
-"""Others are served between two reads. A broker has 300 configs, a topic 30."""
+"""The resources described per read of the image, before other tasks run. A broker has 300 configs, a topic 30."""
 REJECTED_AT_ONCE: Final = 2_000
 DISTINCT_AT_ONCE: Final = 20_000
-"""The same for resources that are rejected, or compared: some 5 ms."""
+"""The number of resources to deduplicate before yielding to other tasks: about 5 ms, as for REJECTED_AT_ONCE."""
 
 
 place_error = at_each("resources", "results", DescribeConfigsResult, "resource_type", "resource_name")
@@ -67,7 +67,7 @@ async def describe_in_parts(
 
 
 async def _distinct(request: DescribeConfigsRequestData) -> list[DescribeConfigsResource]:
-    """Each resource once."""
+    """Return the request's resources without duplicates, yielding to other tasks regularly."""
     found: dict[tuple[int, str], DescribeConfigsResource] = {}
     for number, each in enumerate(request.resources, 1):
         found[each.resource_type, each.resource_name] = each

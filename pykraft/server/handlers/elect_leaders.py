@@ -1,9 +1,9 @@
 """ElectLeaders (43): v0–2. Preferred and unclean elections of named or of all partitions.
 
-- Waits at most the request's timeoutMs for its turn.
+- Waits at most the request's timeoutMs in the controller's queue.
 - Needs ALTER on the cluster.
 - A request-level error sets the top-level code (v1+) and that of every named partition.
-- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), at the top alone; Kafka has no
+- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), top-level only; Kafka has no
   limit.
 """
 

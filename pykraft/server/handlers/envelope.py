@@ -1,10 +1,11 @@
 """Envelope (58): v0. A broker forwards a client's request, with the client's principal.
 
-- Checks in Kafka's order: principal (97), client address (42), inner header (35), whether the inner API may be
-  forwarded (42), inner body (35). These errors are the Envelope's own; response data is null then.
-- Errors of the inner request are inside the response data, under an Envelope without error; only NOT_CONTROLLER
-  (and NOT_LEADER_OR_FOLLOWER of DescribeQuorum) gives the Envelope error 41, so that the broker retries.
-- The request inside passes the gate, too, as that of the broker that forwards it.
+- Validates in Kafka's order: the principal (PRINCIPAL_DESERIALIZATION_FAILURE), the client address (INVALID_REQUEST),
+  the inner header (UNSUPPORTED_VERSION), whether the inner API may be forwarded (INVALID_REQUEST), and the inner body
+  (UNSUPPORTED_VERSION). These errors are set on the Envelope, whose response data is then null.
+- Errors of the inner request are inside the response data. Only NOT_CONTROLLER, and NOT_LEADER_OR_FOLLOWER from
+  DescribeQuorum, fail the Envelope with NOT_CONTROLLER, so that the broker retries.
+- Fault rules also see the inner request, as a request of the forwarding broker.
 - Needs CLUSTER_ACTION on the cluster.
 Source: EnvelopeUtils.scala, RequestChannel.scala (shouldReturnNotController).
 """
@@ -53,7 +54,7 @@ async def handle(context: RequestContext, request: EnvelopeRequestData) -> Envel
 async def _handle_inner(
     context: RequestContext, request: KafkaRequest, principal: DefaultPrincipalData, host: str
 ) -> bytes:
-    """The frame of the response to a forwarded request. Raises ApiError for an error of the Envelope itself."""
+    """Handle a forwarded request and return its response frame. Raises ApiError for an error of the Envelope."""
     try:
         header, position = request_header(request.frame)
     except BadRequestError as error:
@@ -84,7 +85,7 @@ def _not_leader(response: DescribeQuorumResponseData) -> bool:
 
 
 def _principal(data: bytes | None) -> DefaultPrincipalData:
-    """The forwarded principal: a version and a DefaultPrincipalData, as DefaultKafkaPrincipalBuilder writes it."""
+    """Decode the forwarded principal, as DefaultKafkaPrincipalBuilder serializes it. Raises ApiError."""
     try:
         if data is None or len(data) < 2:
             raise ValueError("no version")

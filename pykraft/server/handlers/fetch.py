@@ -1,11 +1,12 @@
-"""Fetch (1): v0–18, of which observers need v13 and above. The metadata log, long-polled.
+"""Fetch (1): v0–18, of which observers need v13 and above. Long-polls the metadata log.
 
-- Only `__cluster_metadata`-0 by its topic id; anything else, and so any version below 13, gets 42 at the top.
-- Which records, a divergence or a snapshot: pykraft.raft.divergence. Waits up to MaxWaitMs for the log or the high
-  watermark to move; the leader is named in every response.
-- Up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are not read; always a whole batch.
-- A request-level error sets the top-level code, below v13 also each partition's. What a raft leader says of its
-  epoch is always an error of the partition (KafkaRaftClient.java).
+- Serves only `__cluster_metadata`-0, by its topic id. Anything else, and so any version below 13, gets a top-level
+  INVALID_REQUEST (42).
+- pykraft.raft.divergence decides between records, a diverging epoch and a snapshot. The request waits up to MaxWaitMs
+  for the log or the high watermark to move. Every response names the leader.
+- Returns up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are unread, but always a whole batch.
+- A request-level error sets the top-level code, and below v13 also each partition's. Errors about the leader and its
+  epoch are always partition errors (KafkaRaftClient.java).
 - Needs CLUSTER_ACTION on the cluster.
 Left out: sessions (the id is ignored); v18's HighWatermark, because a replica always gets a new high watermark at once.
 """
@@ -35,7 +36,7 @@ _OF_THE_PARTITION: Final = frozenset(
 
 
 def _leader(services: Services | None) -> responses.Leader:
-    """Unknown to a proxy, which has no services."""
+    """Return the quorum's leader and epoch, or -1 for both in a proxy, which has no services."""
     if services is None:
         return responses.Leader(-1, -1)
     quorum = services.quorum

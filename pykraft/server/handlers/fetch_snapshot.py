@@ -1,10 +1,10 @@
-"""FetchSnapshot (59): v0–1. A piece of a snapshot file.
+"""FetchSnapshot (59): v0–1. Returns a chunk of a snapshot file.
 
-- SNAPSHOT_NOT_FOUND (98) for one that is not here (and for the bootstrap snapshot 0-0), POSITION_OUT_OF_RANGE (99)
-  outside the file, 3 for any other partition; 74, 75 and 6 as a Fetch. The leader is named in every response, from v1
-  on with its address.
-- A leader responds before it has committed in its epoch, since that commit may need the voter that asks.
-- A piece has at most the request's MaxBytes and RECORDS_BYTES_MAX (1 MB), less while many responses are not read.
+- Errors: SNAPSHOT_NOT_FOUND for a missing snapshot and for the bootstrap snapshot 0-0, POSITION_OUT_OF_RANGE outside
+  the file, and UNKNOWN_TOPIC_OR_PARTITION for any other partition. FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH and
+  NOT_LEADER_OR_FOLLOWER are as for Fetch. Every response names the leader, from v1 on with its address.
+- A leader responds before it has committed in its epoch, since that commit may need the requesting voter.
+- A chunk has at most the request's MaxBytes and RECORDS_BYTES_MAX (1 MB), and less while many responses are unread.
 - A request-level error sets the top-level code.
 - Needs CLUSTER_ACTION on the cluster.
 Source: KafkaRaftClient.java (handleFetchSnapshotRequest).

@@ -1,14 +1,15 @@
 """AddRaftVoter (80), RemoveRaftVoter (81), UpdateRaftVoter (82): v0, AddRaftVoter from release 4.2 on v0–1.
-Changes of the voter set (KIP-853), one at a time.
+They change the voter set (KIP-853), one change at a time.
 
-- Errors: 104 for another cluster id, then, UpdateRaftVoter only, 74 or 75 for another epoch; 6 on a node that does not
-  lead; 42 for a voter without directory or address; 35 at kraft.version 0; 7 while another change is not committed.
-- A new voter must have caught up and must respond (7 otherwise), with an id that no voter has (126). The last
-  voter cannot be removed (127).
-- 7 after two seconds without a majority: the change may still be committed.
+- Errors, in order: INCONSISTENT_CLUSTER_ID; for UpdateRaftVoter, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH;
+  NOT_LEADER_OR_FOLLOWER; INVALID_REQUEST for a voter without a directory or address; UNSUPPORTED_VERSION at
+  kraft.version 0; REQUEST_TIMED_OUT while another change is not committed.
+- A new voter must respond and have caught up (else REQUEST_TIMED_OUT), and needs an unused id (DUPLICATE_VOTER). The
+  last voter cannot be removed (VOTER_NOT_FOUND).
+- After two seconds without a majority the result is REQUEST_TIMED_OUT, but the change may still be committed.
 - At kraft.version 0, from 4.1 on, UpdateRaftVoter is kept in memory for the upgrade to 1.
 - Adding and removing need ALTER on the cluster, updating CLUSTER_ACTION.
-- Response: error code and message at the top; UpdateRaftVoter the code and the leader.
+- Responses have a top-level error code and message; that of UpdateRaftVoter has the code and the leader.
 Source: raft/internals/{AddVoter,RemoveVoter,UpdateVoter}Handler.java.
 """
 

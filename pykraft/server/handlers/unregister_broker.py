@@ -1,8 +1,8 @@
 """UnregisterBroker (64): v0. Removes a broker that will not come back.
 
-- BROKER_ID_NOT_REGISTERED (102) for a broker that is not known. Also served before the migration.
+- BROKER_ID_NOT_REGISTERED (102) for a broker that is not known. Also served in PRE_MIGRATION.
 - Needs ALTER on the cluster.
-- Errors: code and message at the top; tools before 4.0 show the code only.
+- A request-level error sets the top-level code and message; tools before 4.0 show the code only.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 - UNSUPPORTED_VERSION (35) below metadata.version 4.4-IV2, CONTROLLER_ID_NOT_REGISTERED (136) for one not known,
   INVALID_REQUEST (42) for the active controller. It stays a voter if it is one: see RemoveRaftVoter.
 - Needs ALTER on the cluster.
-- Errors: code and message at the top.
+- A request-level error sets the top-level code and message.
 """
 
 from __future__ import annotations

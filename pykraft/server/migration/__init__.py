@@ -1,1 +1,1 @@
-"""The parts only a migrating node has: its ZooKeeper session, channels to ZooKeeper-mode brokers, the runner."""
+"""The IO of a migrating controller: its ZooKeeper session, its channels to brokers, and the driver's runner."""

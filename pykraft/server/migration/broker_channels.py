@@ -67,16 +67,16 @@ log = logging.getLogger(__name__)
 
 QUEUED_REQUESTS_MAX = 1_000
 UNSENT_PARTS_MAX = 1_000
-"""Parts of changes for which requests are not built yet; beyond that, every broker gets all metadata instead."""
+"""The most batches that may wait to be built into requests. Beyond that, every broker gets the full metadata."""
 
 PARTITIONS_PER_STEP_MAX = 1_000
-"""Changed partitions for which requests are built at once."""
+"""The number of changed partitions for which requests are built before other tasks run."""
 BATCHES_PER_STEP_MAX: Final = 20
 MISSED_DELETIONS_MAX = 10_000
-"""Topics whose deletion or lost replicas are kept for one broker; beyond that the oldest are dropped."""
+"""The most topics with unconfirmed replica deletions remembered per broker; beyond that the oldest are dropped."""
 
 LARGE_REQUESTS_MAX: Final = 8
-"""Large requests that begin together. Each has its own frame, which takes time to copy and stays until the response."""
+"""The most large requests that start together. Each frame is slow to copy and stays in memory until the response."""
 LARGE_REQUEST_TURN_MS: Final = 250
 """How long a large request without a response counts towards LARGE_REQUESTS_MAX."""
 
@@ -107,11 +107,11 @@ class _Channel:
     queue: deque[Queued] = field(default_factory=deque)
     needs_full: bool = True
     is_waiting_for_full: bool = False
-    """Whether the broker could get the full metadata now. For an unreachable broker alone, it is not built."""
+    """Whether the connected broker is ready for the full metadata, which is built only when some broker is."""
     full_position: int = -1
-    """The position of the last full metadata, which has replaced all changes up to there."""
+    """The sequence number of the last full metadata, which supersedes all changes up to that number."""
     dropped_position: int = -1
-    """The position of the last change whose requests were dropped. Only full metadata from there on replaces them."""
+    """The sequence number of the last dropped change. Only full metadata that is at least as new makes up for it."""
     lacks_response: bool = False
     wake: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
@@ -133,7 +133,7 @@ class _Channel:
         self.wake.set()
 
     def drop_changes(self, position: int) -> None:
-        """Give up the changes up to `position`. The queued requests of earlier full metadata stay."""
+        """Drop the queued changes up to `position`, and ask for full metadata. Queued full metadata is kept."""
         self.queue = deque(each for each in self.queue if each.position == self.full_position)
         self.needs_full, self.dropped_position = True, position
         self.wake.set()
@@ -145,7 +145,7 @@ class _Channel:
 
 
 _Unbuilt: TypeAlias = tuple[Batch, list[_Channel]]
-"""A batch, and the channels that existed at its moment."""
+"""A batch whose requests are not built yet, and the channels that existed when it was created."""
 
 
 class BrokerChannels:
@@ -177,7 +177,7 @@ class BrokerChannels:
         self._channels: dict[int, _Channel] = {}
         self._zk_controller_epoch = -1
         self._position = 0
-        """Counts the parts of changes."""
+        """The sequence number of the latest change; each part of a large change has its own."""
         self._missed = MissedDeletions(MISSED_DELETIONS_MAX)
         self._unsent: deque[_Unbuilt] = deque()
         self._paused_from_offset: int | None = None
@@ -224,7 +224,7 @@ class BrokerChannels:
         self._more.set()
 
     def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
-        """Keep a change until `release_held`."""
+        """Hold back a change's requests until `release_held` is called."""
         self._held.extend(self._batches(image, delta, [delta], zk_controller_epoch))
 
     def release_held(self, *, is_lost: bool) -> None:
@@ -307,7 +307,7 @@ class BrokerChannels:
             self._add_full(image)
 
     async def _build_some(self) -> None:
-        """Build one step's worth of batches. With only one, a backlog would not shrink while the writer is busy."""
+        """Build several queued batches, up to the step's limits. One per step could not keep up with a busy writer."""
         partitions = 0
         for _ in range(BATCHES_PER_STEP_MAX):
             if not self._may_build_oldest or partitions >= PARTITIONS_PER_STEP_MAX:
@@ -383,7 +383,10 @@ class BrokerChannels:
                     await self._pause(channel, error)
 
     async def _pause(self, channel: _Channel, error: Exception) -> None:
-        """Wait before the next connection."""
+        """Log a connection error, and wait before reconnecting.
+
+        If the broker may still be blocked on the last request, also wait until ZooKeeper is back.
+        """
         is_closed_by_rule = isinstance(error.__cause__, NoResponseError) and error.__cause__.closes
         may_hold_a_thread = channel.lacks_response and not is_closed_by_rule
         awaits_zookeeper = may_hold_a_thread and self._lacks_zookeeper
@@ -453,7 +456,7 @@ class BrokerChannels:
                 channel.queue.appendleft(sequel)
 
     async def _begin_large_request(self) -> trio.Event:
-        """Wait for the turn of a large request. Returns the event that ends the turn early."""
+        """Wait for one of the LARGE_REQUESTS_MAX slots, and return an event that releases the slot early."""
 
         async def end_turn() -> None:
             with trio.move_on_after(LARGE_REQUEST_TURN_MS / 1000):
@@ -477,4 +480,4 @@ _FORMS: Final[dict[int, tuple[int, type[ControlResponse]]]] = {
     ApiKey.UPDATE_METADATA: (UPDATE_METADATA_VERSION, UpdateMetadataResponseData),
     ApiKey.STOP_REPLICA: (STOP_REPLICA_VERSION, StopReplicaResponseData),
 }
-"""The version in which each request is sent, and its response."""
+"""Maps each control API to the version that is sent and to its response class."""

@@ -19,12 +19,12 @@ from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseD
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 
 log = logging.getLogger("pykraft.server.migration.broker_channels")
-"""Users know the channels' messages under this name."""
+"""This module logs as `broker_channels`, because users' logging configurations refer to that name."""
 
 ControlResponse: TypeAlias = LeaderAndIsrResponseData | UpdateMetadataResponseData | StopReplicaResponseData
 
 PARTITION_LINES_MAX: Final = 10
-"""Partitions of one response whose errors get a line each."""
+"""The most partition errors of one response that are logged on a line each."""
 
 _CAUSES_OF_REJECTION: Final = (
     "The broker's log has the cause, such as an expired ZooKeeper session, or a directory in its log.dirs without a"
@@ -37,7 +37,7 @@ _REMEDY: Final = (
 
 
 def is_rejected_full(request: ControlRequest, response: ControlResponse) -> bool:
-    """Whether a broker has rejected a FULL LeaderAndIsr as it does while one of its logs has no topic id.
+    """Return whether a FULL LeaderAndIsr failed with UNKNOWN_SERVER_ERROR, as when a log has no topic id.
 
     Source: LogManager.findStrayReplicas (Kafka 3.6.2 to 3.9).
     """
@@ -46,7 +46,7 @@ def is_rejected_full(request: ControlRequest, response: ControlResponse) -> bool
 
 
 class BrokerErrors:
-    """Logs for one channel."""
+    """Logs the errors in one broker's responses, warning only once about each lasting problem."""
 
     def __init__(self, broker_id: int) -> None:
         self._broker_id = broker_id
@@ -98,7 +98,7 @@ class BrokerErrors:
 
 
 def _after_replacement(response: ControlResponse, old_logs: list[str]) -> str:
-    """Return what has become of a broker that got an INCREMENTAL request instead, and when the remedy applies."""
+    """Return the part of the warning that tells the outcome of resending a FULL request as INCREMENTAL."""
     if response.error_code:
         return (
             f"The broker also rejected its partitions as an INCREMENTAL request, with {error_name(response.error_code)}"

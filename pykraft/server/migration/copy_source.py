@@ -1,4 +1,4 @@
-"""Reads ZooKeeper before the claim and for the copy: with pykraft's checks, or as Kafka's controller does.
+"""Reads the ZooKeeper metadata that a migration copies, either with pykraft's checks or as Kafka's controller does.
 
 Source: KRaftMigrationDriver.areZkBrokersReadyForMigration (Kafka 3.9).
 """
@@ -19,7 +19,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 
 class CopySource:
-    """The ZooKeeper of a migration. The copy reads through `port`."""
+    """ZooKeeper as the source of the metadata copy. When imitating Kafka, `port` hides malformed znodes."""
 
     def __init__(self, port: ZooKeeperPort, passwords: PasswordEncoder, differences: DifferencePolicy) -> None:
         skips_malformed = differences.as_kafka(Difference.MALFORMED_ZNODE)
@@ -34,7 +34,7 @@ class CopySource:
         )
 
     async def check(self) -> None:
-        """Raise ZnodeError for a znode that cannot be copied, unless that guard is off. Raises ZooKeeperError."""
+        """Do a dry run of the copy, unless imitating Kafka. Raises ZnodeError for a bad znode, and ZooKeeperError."""
         if self._differences.as_kafka(Difference.FAILED_COPY):
             return
         try:

@@ -71,7 +71,7 @@ from pykraft.zookeeper.port import (
 from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
-"""Repairs of a transaction, or attempts to get a version, that may fail in a row. The next poll then tries again."""
+"""The limit on consecutive transaction repairs or attempts to get a znode version. The next poll tries again."""
 _REPAIRABLE: Final = (ZkCode.NODE_EXISTS, ZkCode.NO_NODE, ZkCode.NOT_EMPTY)
 
 
@@ -84,7 +84,7 @@ class MigrationChangedError(ZooKeeperError):
 
 
 class MigrationZooKeeper:
-    """The migration's znodes through a port. `now_ms` is the wall clock, in ms since 1970."""
+    """Claims the controller role in ZooKeeper and writes znodes, fenced by that claim. `now_ms` is the wall clock."""
 
     def __init__(
         self,
@@ -104,14 +104,14 @@ class MigrationZooKeeper:
         self.imitation = KafkaImitation(differences)
 
     async def read_migration_state(self, initial: ZkMigrationLeadershipState = EMPTY) -> ZkMigrationLeadershipState:
-        """The content of `/migration`; it and the top-level paths are created when missing. Raises ZnodeError."""
+        """Read `/migration`, creating it and Kafka's top-level paths if they are missing. Raises ZnodeError."""
         state, _ = await self.read_migration_state_with((), initial)
         return state
 
     async def read_migration_state_with(
         self, others: Sequence[str], initial: ZkMigrationLeadershipState
     ) -> tuple[ZkMigrationLeadershipState, list[DataResult | ReadError]]:
-        """As `read_migration_state`, and the results of reading the `others` in the same round trip."""
+        """Like `read_migration_state`, but also read the paths `others` in the same round trip."""
         await ensure_paths(self._port, paths.PERSISTENT_PATHS)
         for _attempt in range(ATTEMPTS_MAX):
             found, *results = await get_data_many(self._port, [paths.MIGRATION, *others])
@@ -135,10 +135,11 @@ class MigrationZooKeeper:
     ) -> ZkMigrationLeadershipState | ClaimRefusal:
         """Become ZooKeeper's controller, then store `state` in `/migration` to get its version.
 
-        After a lost connection call it again: a claim that was made is recognised. Raises ZooKeeperError, ZnodeError.
-        If a loss is accepted, the claim of a later epoch is replaced, unless `confirm_leadership` raises: then it may
-        be that of this node's successor. With `claimant`, the claim records which log has made it.
-        `check_copy` is called before a claim that would depose a broker, or keep one from being elected.
+        After a lost connection, call it again: a successful claim is recognised. Raises ZooKeeperError, ZnodeError. If
+        the operator has accepted a loss of metadata, the claim of a later epoch is replaced, unless
+        `confirm_leadership` raises: then it may be the claim of this node's successor. With `claimant`, the claim
+        records which log has made it. `check_copy` is called before a claim that would depose a broker, or keep one
+        from being elected.
         """
         port = self._port
         epoch_before, controller, epoch_after = [
@@ -229,7 +230,10 @@ class MigrationZooKeeper:
     async def _run(
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, repairs_max: int
     ) -> ZkMigrationLeadershipState:
-        """Run ops in transactions. One that does not fit the znodes is repaired, up to `repairs_max` times."""
+        """Run ops in transactions.
+
+        One that conflicts with the znodes is adjusted up to `repairs_max` times in a row.
+        """
         pending = deque(self._split(ops, stores=store))
         repairs = 0
         while pending:
@@ -270,7 +274,7 @@ class MigrationZooKeeper:
         return outcome
 
     async def _repaired(self, ops: Sequence[Op], code: ZkCode, state: ZkMigrationLeadershipState) -> list[Op]:
-        """Repair every op that could fail with `code`, since ZooKeeper names only the first one that fails."""
+        """Adjust the ops to the existing znodes after error `code`. All are checked: ZooKeeper names only the first."""
         if code is ZkCode.NOT_EMPTY:
             return repair_deletes(ops, await self._descendants([op.path for op in ops if isinstance(op, Delete)]))
         existing = await self._existing(paths_to_check(ops))
@@ -300,7 +304,7 @@ class MigrationZooKeeper:
         return found
 
     async def _fenced(self) -> FencedError:
-        """The error that says who took over, as far as known."""
+        """Return a FencedError that names the new controller, if `/controller` can be read."""
         holder = "nobody is in /controller now"
         try:
             found = await get_data(self._port, paths.CONTROLLER)

@@ -20,7 +20,7 @@ class KafkaImitation:
     def __init__(self, differences: DifferencePolicy) -> None:
         self._differences = differences
         self._claimed_kraft_epoch: int | None = None
-        """The epoch of the last claim that was sent."""
+        """The KRaft epoch in which this node last tried to claim the controller role in ZooKeeper."""
         self._stored_version: int | None = None
         """The version that `/migration` has if the last transaction, which has no response yet, was applied."""
         self._version_lost_by: tuple[Difference, str] | None = None
@@ -44,7 +44,7 @@ class KafkaImitation:
             raise ReproducedError(*self._version_lost_by)
 
     def on_claim_sent(self, kraft_epoch: int) -> None:
-        """Forget the failures under the previous claim."""
+        """Record a new claim of ZooKeeper's controller role, and forget the failures under the previous one."""
         self._claimed_kraft_epoch = kraft_epoch
         self._version_lost_by = None
         self._stored_version = None

@@ -1,4 +1,4 @@
-"""Reads and writes the znodes by which a leader knows that its log is older than ZooKeeper."""
+"""Reads and writes the znodes that let a leader detect that its metadata log is older than ZooKeeper's state."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ T = TypeVar("T")
 async def first_read(
     port: ZooKeeperPort, job: int, migration: ZkMigrationLeadershipState, found: Sequence[DataResult | ReadError]
 ) -> events.MigrationStateRead:
-    """Return the event for `/migration` and for the results of reading GUARD_PATHS.
+    """Build the MigrationStateRead event from `/migration` and the results of reading GUARD_PATHS.
 
     Raises ZooKeeperError, ZnodeError.
     """
@@ -42,7 +42,7 @@ async def first_read(
 async def record_of_last_claim(
     port: ZooKeeperPort, found: DataResult | ReadError, holder: znodes.Controller | None
 ) -> claim_record.Stored:
-    """As `stored_claim_record`, but None if a later claim has made the record void. Raises ZooKeeperError."""
+    """Decode the znode that says which log claimed ZooKeeper; None if a later claim exists. Raises ZooKeeperError."""
     record = stored_claim_record(found)
     if not isinstance(record, claim_record.ClaimRecord):
         return record
@@ -51,12 +51,12 @@ async def record_of_last_claim(
 
 
 def stored_refusal(found: DataResult | ReadError) -> refused_logs.Stored:
-    """Return the content of the znode of refused logs, given the result of reading it."""
+    """Decode the read result of the znode that lists the metadata logs refused as older than ZooKeeper."""
     return _content(found, refused_logs.decode)
 
 
 def stored_claim_record(found: DataResult | ReadError) -> claim_record.Stored:
-    """Return the content of the znode in which a claim records its log, given the result of reading it."""
+    """Decode the read result of the znode that says which metadata log made the last controller claim."""
     return _content(found, claim_record.decode)
 
 

@@ -1,4 +1,4 @@
-"""Finds what Kafka's controller could get wrong when it starts on a log, and replays it as one change."""
+"""Finds the metadata that Kafka's controller could get wrong at startup, when it replays the log as one delta."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from pykraft.protocol.records.remove_user_scram_credential_record import RemoveU
 from pykraft.server.image_loader import replay
 
 _API_KEY: Final = slice(1, 2)
-"""The place of the record's type in its frame."""
+"""The position of the record type in an encoded metadata record."""
 _REMOVALS: Final = {bytes([RemoveTopicRecord.API_KEY]), bytes([RemoveUserScramCredentialRecord.API_KEY])}
 
 
 def subjects_at_risk(log: MetadataLog) -> list[str]:
-    """Return the subjects of the problem REPLAYED_LOG. Only a log with a removal after its snapshot is replayed."""
+    """Name the entities that Kafka could get wrong when replaying this log (Difference.REPLAYED_LOG).
+
+    The log is replayed only if it removes a topic or a SCRAM credential after its snapshot.
+    """
     start_offset = log.start_offset if log.latest_snapshot is None else log.latest_snapshot.offset
     batches = (batch for batch in log.iter_batches(start_offset, skip_no_ops=True) if not batch.header.is_control)
     if not any(value[_API_KEY] in _REMOVALS for batch in batches for value in batch.values):

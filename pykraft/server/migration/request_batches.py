@@ -19,13 +19,13 @@ from pykraft.protocol.api import ApiKey
 from pykraft.server.migration.encoded_topics import TopicEncoder
 
 SMALL_BATCH_PARTITIONS_MAX: Final = 5_000
-"""A batch with more partitions is large."""
+"""The most partitions for which requests are built on the event loop; larger batches use a worker thread."""
 SHARED_PARTITIONS_MIN: Final = 100
-"""From this size on, it pays to encode the topics of a change once for all brokers."""
+"""The partition count from which a change's topics are encoded once and shared by all brokers."""
 
 
 class Queued(NamedTuple):
-    """A request that waits for a broker. `position` is that of its batch."""
+    """A request in a broker's queue. `position` is the sequence number of its batch."""
 
     request: ControlRequest
     position: int
@@ -47,9 +47,9 @@ class Queued(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Batch:
-    """The input of the requests for `delta`, or for the full metadata if that is None.
+    """The data from which brokers' requests are built: for `delta`, or for the full metadata if that is None.
 
-    `position` is the place in the order of the changes. Full metadata has the position of the last change in it.
+    `position` is the change's sequence number. Full metadata has the position of the last change in it.
     A batch that `is_refresh` only sends the partitions of `image` to the brokers' caches once more.
     """
 
@@ -76,7 +76,7 @@ class Batch:
 
     @property
     def partition_count(self) -> int:
-        """A measure of the work that the requests take."""
+        """The approximate number of partitions in the requests, as a measure of the work to build them."""
         missed = self.missed.values()
         most_missed = max((each.topics for each in missed), key=len, default=())
         changes = most_missed if self.delta is None else self.delta.topics.values()

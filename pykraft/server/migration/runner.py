@@ -64,7 +64,7 @@ log = logging.getLogger(__name__)
 RECONNECTED_DELAY_MS: Final = 100
 """Delay between a new connection and the poll that follows it, which limits the polls of an unstable connection."""
 PROBE_DELAY_MS: Final = 100
-"""How long a held change waits for its write before a read finds out whether ZooKeeper responds at all."""
+"""How long a change waits for its ZooKeeper write before a read probes whether ZooKeeper responds at all."""
 
 _AUTH_CODES: Final = (ZkCode.NO_AUTH, ZkCode.AUTH_FAILED, ZkCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
@@ -72,7 +72,7 @@ _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
 
 @dataclass(slots=True)
 class MigrationMetrics:
-    """Kafka's gauges, with Kafka's meaning; times are in ms, of the last write of their kind."""
+    """Kafka's migration gauges. Each time is the duration in ms of the last snapshot or delta write."""
 
     zk_write_behind_lag: int = 0
     zk_write_snapshot_time_ms: int = 0
@@ -80,7 +80,7 @@ class MigrationMetrics:
 
 
 class MigrationRunner:
-    """The migration of one controller. `now_ms` is the wall clock, in ms since 1970; the rest runs on trio's clock.
+    """Runs one controller's migration driver. `now_ms` is the wall clock; all timers use trio's clock.
 
     `ungated_port` has the session of `port`, but neither fault rules nor the journal see its requests.
     """
@@ -109,7 +109,7 @@ class MigrationRunner:
         self._differences = reporting_differences(config, emit)
         self._report_avoided = self._differences.on_avoided
         self.at_risk: list[str] = []
-        """The subjects of REPLAYED_LOG, which are reported when this controller first compares ZooKeeper."""
+        """The entities affected by Difference.REPLAYED_LOG, to be reported at the first full sync to ZooKeeper."""
         self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
         self._zookeeper = MigrationZooKeeper(
@@ -144,13 +144,13 @@ class MigrationRunner:
 
     @property
     def is_writing(self) -> bool:
-        """Whether in DUAL_WRITE something committed is not in ZooKeeper yet."""
+        """Whether the driver is in DUAL_WRITE and has committed changes that are not in ZooKeeper yet."""
         return self.driver.is_writing
 
     # -- called by the server ------------------------------------------------------------------------------------
 
     def publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """The writer's publisher: passes the change to the driver, which plans its write in a later step."""
+        """Pass a committed change to the migration driver, which plans its ZooKeeper write in a later step."""
         if self.driver.state is MigrationDriverState.DUAL_WRITE and (recreated := recreated_at_once(delta)):
             self._report_avoided(Difference.MERGED_CHANGES, named_topics(recreated))
         if self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
@@ -173,7 +173,7 @@ class MigrationRunner:
         log_epochs: Sequence[tuple[int, int]] = (),
         epoch_timestamps_ms: Mapping[int, int] | None = None,
     ) -> None:
-        """Set the leader of the quorum (None: there is none), with the facts of `events.LeaderChanged`."""
+        """Queue a `LeaderChanged` event for the driver. `leader_id` is None if the quorum has no leader."""
         self._leader = events.LeaderChanged(leader_id, epoch, log_epochs, epoch_timestamps_ms or {})
         self._leader_set.set()
 
@@ -316,7 +316,7 @@ class MigrationRunner:
                 self._job_set.set()
 
     def _check_outage(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Report the first change of partitions that brokers get during each outage of ZooKeeper."""
+        """Once per ZooKeeper outage, report that brokers got a partition change that Kafka would have held back."""
         session = self._port.session
         is_new = not session.connected and session.status.connections != self._reported_outage
         if is_new and delta.topics and any(map(gets_requests, image.brokers.values())):

@@ -20,7 +20,7 @@ _SKIPPED_BELOW: Final = (
 
 
 def is_skipped_by_kafka(path: str, data: bytes | None) -> bool:
-    """Kafka takes a config, an ACL, a token or a partition's state for missing if its znode is not JSON.
+    """Return whether Kafka treats a znode as missing: a config, ACL, token or partition state that is not JSON.
 
     It does the same with a config that is not a JSON object.
     """

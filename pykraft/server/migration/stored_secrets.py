@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
-    """Return a controller's encoder, and warn if it cannot write the configured form. Raises MissingExtraError."""
+    """Return the password encoder, warning if it cannot obey password.encoder.*. Raises MissingExtraError."""
     encoder = password_encoder(config.password_encoder_secret, config.properties.known)
     if encoder is not None and (consequence := encoder.form.consequence):
         log.warning("pykraft cannot obey password.encoder.*: %s", consequence)
@@ -26,7 +26,7 @@ def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
 
 
 async def with_stored_secrets(port: ZooKeeperPort, passwords: PasswordEncoder | None, ops: list[Op]) -> list[Op]:
-    """Return `ops` with the stored text of each secret that must not be replaced. Raises ZooKeeperError."""
+    """Adjust broker config writes so that they keep stored secrets that must not change. Raises ZooKeeperError."""
     if not isinstance(passwords, EncryptingPasswordEncoder):
         return ops
     return [

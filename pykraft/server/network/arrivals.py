@@ -1,4 +1,4 @@
-"""Throttles the connections whose next request can wait, so that a few are read at a time: new ones, and replicas."""
+"""Staggers reads from new connections and fetching replicas, so that a burst of them does not delay heartbeats."""
 
 from __future__ import annotations
 
@@ -8,18 +8,16 @@ from typing import Final
 import trio
 
 ARRIVALS_AT_ONCE: Final = 8
-"""How many connections go on before others are served: each takes some 0.2 ms until it has read a request or is
-closed."""
+"""The number of connections woken per turn of the event loop. Each takes about 0.2 ms to read a request or close."""
 HANDSHAKES_AT_ONCE: Final = 1
-"""The same where each begins with a handshake of TLS, which takes some 3 ms."""
+"""The number of connections woken per turn on a secured listener, where a TLS handshake takes about 3 ms."""
 
 
 class Arrivals:
-    """Lets connections go on once their peers have sent something, or closed them.
+    """Wakes the connections that have become readable, a few per turn of the event loop.
 
-    If each waited for its own socket, thousands that are closed together would all go on in one turn of the event loop,
-    and so would hundreds of replicas, which all fetch again when they have got a record. Heartbeats would wait for
-    them.
+    If each waited on its own socket, thousands that close together would all run in one turn. So would hundreds of
+    replicas, which all fetch again after each record. Heartbeats would have to wait for them.
     """
 
     def __init__(self, at_once: int = ARRIVALS_AT_ONCE) -> None:
@@ -27,7 +25,7 @@ class Arrivals:
         self._selector = DefaultSelector()
 
     async def wait_readable(self, connection: trio.socket.SocketType) -> None:
-        """Return when there is something to read, or the end of it. Needs `run`."""
+        """Wait until the socket has data or is closed, and its turn has come. `run` must be running."""
         readable = trio.Event()
         self._selector.register(connection, EVENT_READ, readable)
         try:
@@ -43,9 +41,9 @@ class Arrivals:
                 key.data.set()
                 if number % self._at_once == 0:
                     await trio.lowlevel.checkpoint()
-            # Those that go on have left the selector after that.
+            # Let the woken connections unregister from the selector before it is polled again.
             await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """Give the descriptor back, once nobody waits in `wait_readable` any more."""
+        """Close the selector. Call this only when no task is waiting in `wait_readable`."""
         self._selector.close()

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pykraft.security.login import SaslServerAuthenticator
 
 _PEER_HAS_CLOSED: Final = getattr(select, "POLLRDHUP", 0) | select.POLLHUP | select.POLLERR
-"""With Linux's POLLRDHUP, the end of a connection also shows behind requests that are not read yet."""
+"""The poll events that mean that the peer has closed. Linux's POLLRDHUP reports that even with unread requests."""
 
 
 class BadRequestError(PykraftError):
@@ -32,7 +32,7 @@ class SessionExpiredError(BadRequestError):
 
 
 class Connection:
-    """`peer` is `host:port`, and `listener` the listener's name. Cancelling `scope` closes the connection.
+    """An accepted connection. `peer` is `host:port`, `listener` is the listener's name; cancelling `scope` closes it.
 
     Raises OSError if the peer has reset the connection already.
     """
@@ -47,7 +47,7 @@ class Connection:
         """The SASL exchange, if the listener has SASL."""
         self.scope = trio.CancelScope()
         self.idle_since_s = math.inf
-        """Infinite during a request."""
+        """The time at which the connection became idle; infinite while a request is being handled."""
         self.throttle_s = 0.0
         """How long the connection is not read after the current response."""
 

@@ -40,15 +40,15 @@ class ConnectionLimits:
 
     @property
     def total(self) -> int:
-        """`max.connections`."""
+        """The limit on all connections together, `max.connections`."""
         return self._config.max_connections
 
     def of_host(self, host: str) -> int:
-        """What an address may have."""
+        """Return the connection limit for an IP address."""
         return self._by_host.get(host, self._config.max_connections_per_ip)
 
     def load(self, image: MetadataImage) -> None:
-        """Take the dynamic configs of an image."""
+        """Read the limits from the image's dynamic configs; `run` then applies them."""
         node, cluster, _ = broker_configs(image, self._at_start)
         changed = {**cluster, **node}
         try:
@@ -61,12 +61,12 @@ class ConnectionLimits:
             self._has_changed.set()
 
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Apply what a commit changed (a publisher of the writer)."""
+        """Read the limits again if a commit has changed a broker config."""
         if any(resource.type == ResourceType.BROKER for resource in delta.configs):
             self.load(image)
 
     async def run(self) -> None:
-        """Let changes take effect, until cancelled: names of hosts may take long to resolve."""
+        """Apply changed limits until cancelled. This is a separate task, since resolving host names can be slow."""
         while True:
             await self._has_changed.wait()
             self._has_changed = trio.Event()
@@ -85,12 +85,12 @@ class ConnectionLimits:
 
 
 def _resolved(config: ControllerConfig) -> dict[str, int]:
-    """The limits by address. Raises ListenError."""
+    """Resolve the hosts in max.connections.per.ip.overrides, and return the limits by IP. Raises ListenError."""
     found: dict[str, int] = {}
     for host, limit in config.max_connections_per_ip_overrides:
         try:
             addresses = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError) as error:  # Names with parts of no letters, or of too many, are no names.
+        except (OSError, UnicodeError) as error:  # An empty or overlong DNS label raises UnicodeError.
             reason = (error.strerror if isinstance(error, OSError) else None) or error
             raise ListenError(
                 f"max.connections.per.ip.overrides={host}:{limit}: {host} has no address ({reason}); correct or remove"

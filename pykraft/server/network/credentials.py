@@ -1,4 +1,4 @@
-"""The passwords and tokens of the cluster, as its metadata has them: what SCRAM is checked against."""
+"""Looks up the SCRAM credentials and delegation tokens in the cluster's metadata, for SCRAM authentication."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pykraft.security.sasl import Credential, Token
 
 
 class ClusterCredentials:
-    """Follows the image; also one of another leader's."""
+    """A copy of the image's SCRAM credentials and delegation tokens, kept up to date on standbys too."""
 
     def __init__(self, config: ControllerConfig) -> None:
         self._secret_key = config.delegation_token_secret_key
@@ -24,16 +24,16 @@ class ClusterCredentials:
         self._tokens: dict[str, DelegationToken] = {}
 
     def load(self, image: MetadataImage) -> None:
-        """Take those of an image."""
+        """Copy the SCRAM credentials and delegation tokens from an image."""
         self._scram, self._tokens = dict(image.scram), dict(image.delegation_tokens)
 
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Apply what a commit changed."""
+        """Copy the credentials and tokens again if a commit has changed any."""
         if delta.scram or delta.delegation_tokens:
             self.load(image)
 
     def of_user(self, mechanism: str, name: str) -> Credential | None:
-        """For `SCRAM-SHA-256` or `SCRAM-SHA-512`."""
+        """Return a user's credential for `SCRAM-SHA-256` or `SCRAM-SHA-512`, or None."""
         found = self._scram.get(ScramKey(ScramMechanism[mechanism.replace("-", "_")], name))
         return None if found is None else astuple(found)
 

@@ -45,12 +45,11 @@ IDLE_S_MIN: Final = 10.0
 LOGIN_S_MAX: Final = 10.0
 """How long a peer that has not authenticated may take for its next request."""
 _FETCH: Final = ApiKey.FETCH.to_bytes(2)
-"""How a Fetch begins. The connection on which a replica sends one has nothing but Fetches."""
+"""The first two bytes of a Fetch request. A replica uses its Fetch connection for nothing else."""
 
 
 class BoundListener(NamedTuple):
-    """One of Kafka's listeners: its sockets, its advertised endpoint, its TLS and SASL if any, and the principal of
-    the peers that prove none."""
+    """A listener's sockets, advertised endpoint, optional TLS and SASL, and the principal of unauthenticated peers."""
 
     sockets: list[trio.SocketListener]
     endpoint: Endpoint
@@ -62,21 +61,22 @@ class Responder(Protocol):
     """The controller or the broker behind a listener."""
 
     def now_ms(self) -> int:
-        """Return the time by which SASL sessions expire, in ms since 1970."""
+        """Return the current time in ms since 1970, against which SASL sessions expire."""
 
     async def admit(self, connection: Connection) -> bool:
-        """Return when a new connection may be read; False if it is to be closed."""
+        """Wait until a new connection may be read and return True, or return False to close it."""
 
     async def respond(self, connection: Connection, frame: bytes) -> bytes:
-        """Return the response to a request. Raises NoResponseError, OneWayRequestError, or why the connection ends."""
+        """Return a request's response. Raises NoResponseError, OneWayRequestError; others close the connection."""
 
     def report(self, connection: Connection, error: Exception) -> None:
         """Log the error that has ended a connection, or raise it."""
 
 
 class Listener:
-    """All bound addresses of a node. With `limits` they share the limits of connections, and new ones take turns.
+    """Serves the connections on all of a node's bound addresses.
 
+    With `limits`, the addresses share the connection limits, and new connections are read a few at a time.
     `plain_stream` wraps the sockets without TLS. `unsent` counts the responses that are being sent.
     """
 
@@ -97,10 +97,10 @@ class Listener:
         self._silent: OrderedDict[Connection, None] = OrderedDict()
         """Connections that have not sent a request yet, the oldest first."""
         self._idle: OrderedDict[Connection, None] = OrderedDict()
-        """Connections whose last request is handled, or that do not read the response."""
+        """Connections that are waiting for their peer's next request, or for it to read a response; oldest first."""
 
     def limit_idle_time(self, idle_s_max: float) -> None:
-        """Set how long a peer may leave a frame unfinished, send nothing or not read a response; also on open ones."""
+        """Set the idle timeout, also for open connections. It covers silence, partial frames and unread responses."""
         self._idle_s_max = idle_s_max
         for each in self.connections:
             if not each.must_authenticate:
@@ -171,7 +171,7 @@ class Listener:
         return len(self.connections) < limits.total or self._make_room(connection.peer, "max.connections")
 
     def _make_room(self, peer: str, limit: str) -> bool:
-        """Close the connection that is needed the least; False if all are in use."""
+        """Close the oldest connection without a request, or else the longest idle one. Return False if all are busy."""
         for waiting, idle_s_min in ((self._silent, 0.0), (self._idle, IDLE_S_MIN)):
             first = next(iter(waiting), None)
             if first is not None and (idle_s := trio.current_time() - first.idle_since_s) >= idle_s_min:
@@ -195,7 +195,10 @@ class Listener:
     async def _open(
         self, stream: trio.SocketStream, connection: Connection, security: ListenerSecurity | None
     ) -> FrameStream:
-        """Return the frames of a new connection, inside of TLS if there is TLS. Raises HandshakeError, OSError."""
+        """Perform a new connection's TLS handshake, if any, and return its frame stream.
+
+        Raises HandshakeError, OSError.
+        """
         self._silent[connection] = None
         connection.idle_since_s = trio.current_time()
         connection.scope.deadline = connection.idle_since_s + self._idle_s_max
@@ -208,7 +211,10 @@ class Listener:
         return FrameStream(with_tls or self._plain_stream(stream), bytes_max)
 
     async def _serve(self, connection: Connection, frames: FrameStream, listener: BoundListener) -> None:
-        """Every request of a broker passes this loop, which therefore touches the deadline only if there is one."""
+        """Read and handle a connection's requests, one at a time.
+
+        This is a hot path, so it updates the deadline only if there is a timeout.
+        """
         respond, scope, login, unsent = self._responder.respond, connection.scope, connection.login, self._unsent
         arrivals = self._arrivals if listener.security is None else None  # TLS may have read the next request already.
         waiting, can_wait = self._silent, False
@@ -258,7 +264,7 @@ class Listener:
                 await trio.sleep(connection.throttle_s)
 
     def _follow(self, login: SaslServerAuthenticator, frames: FrameStream) -> None:
-        """Follow the SASL exchange after each response. Raises HandshakeError when authentication has failed."""
+        """Raise HandshakeError if authentication has failed, or lift the SASL frame size limit if it has succeeded."""
         if login.failure is not None:
             raise HandshakeError(login.failure)
         if login.identity is not None:

@@ -31,7 +31,7 @@ CHECK_INTERVAL_S: Final = 10.0
 
 
 def _versions(settings: SecuritySettings) -> list[int]:
-    """When the files with keys and certificates have changed, in ns; 0 for one that cannot be found."""
+    """Return the modification times of the keystore and the truststore in ns, or 0 for a missing file."""
     found = []
     for key in ("ssl.keystore.location", "ssl.truststore.location"):
         try:
@@ -71,12 +71,12 @@ class ListenerSecurity:
         """The size limit of requests before authentication."""
 
     def load(self, image: MetadataImage) -> None:
-        """Take the credentials of an image, and what its dynamic configs say of certificates."""
+        """Load the SCRAM credentials and the dynamic TLS configs from an image."""
         self._credentials.load(image)
         self._take_settings(image)
 
     def update(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
-        """Apply what a commit changed (a publisher of the writer); without a delta, all of the image."""
+        """Update the credentials and TLS configs after a commit. Without a delta, reload them all."""
         if delta is None:
             self.load(image)
             return
@@ -119,14 +119,17 @@ class ListenerSecurity:
                 check_rotation(settings, current, new)
                 self._tls = current = new
                 log.info("Reloaded the TLS certificate for new connections: the settings or the files have changed")
-            except Exception as error:  # Not only SecurityError: who may alter configs can have anything read here.
+            except Exception as error:  # Not only SecurityError: a dynamic config can name any file.
                 log.warning("New connections keep the previous certificate: %s", error)
 
     async def accept(
         self, stream: trio.SocketStream
     ) -> tuple[trio.abc.Stream | None, str, SaslServerAuthenticator | None]:
-        """Return the stream inside of TLS if there is one, the principal of the peer's certificate, and the peer's
-        login if it needs one. Raises HandshakeError, OSError."""
+        """Perform the TLS handshake, if any.
+
+        Return (TLS stream, certificate's principal, SASL authenticator). The stream is None without TLS, and the
+        authenticator without SASL. Raises HandshakeError, OSError.
+        """
         inside, principal = None, ANONYMOUS
         if self._tls is not None:
             inside = await accept_tls(stream, self._tls.context)

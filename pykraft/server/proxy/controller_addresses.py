@@ -1,8 +1,9 @@
-"""Puts other addresses of controllers into their responses, so that brokers and clients stay with a proxy.
+"""Rewrites the controllers' addresses in their responses, so that brokers and clients keep using the proxy.
 
-A broker connects to the leader at the address that the response to a Fetch names (NodeEndpoints, KIP-853) and, with
-kraft.version 1, at the one in the KRaftVotersRecord of the log; with kraft.version 0 at that of
-controller.quorum.voters. Admin clients take those of DescribeCluster and DescribeQuorum.
+A broker finds the leader's address in Fetch responses (NodeEndpoints, KIP-853). It also uses the log's
+KRaftVotersRecord with kraft.version 1, and controller.quorum.voters with kraft.version 0. Admin clients use the
+addresses in DescribeCluster and DescribeQuorum.
+
 Source: KafkaRaftClient.java, NodeToControllerChannelManager.scala.
 """
 
@@ -31,7 +32,7 @@ log = logging.getLogger(__name__)
 Address: TypeAlias = tuple[str, int]
 
 SNAPSHOTS_MAX: Final = 1_000
-"""Of how many snapshots the change is known, the latest ones."""
+"""The number of recent snapshots whose size change from rewritten addresses is remembered."""
 
 _ADDRESSES_IN: Final = frozenset({ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.DESCRIBE_QUORUM, ApiKey.DESCRIBE_CLUSTER})
 _CONTROLLERS: Final = 2
@@ -40,16 +41,16 @@ _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class ControllerAddresses:
-    """Where each controller is to be reached instead. An address that is not known is reported in the log, once."""
+    """Replaces controllers' addresses in responses according to `instead`. An unknown address is logged once."""
 
     def __init__(self, instead: Mapping[Address, Address]) -> None:
         self._instead = {_normal(address): other for address, other in instead.items()}
         self._reported: set[Address] = set()
         self._growth: dict[OffsetAndEpoch, int] = {}
-        """By how many bytes a snapshot has grown through its voters' addresses."""
+        """The number of bytes by which rewriting the voters' addresses has grown each snapshot."""
 
     def replaced(self, request: bytes, response: bytes) -> bytes:
-        """The response to a request, with other addresses in it; the same object when it names none of them."""
+        """Return the response frame with the controllers' addresses rewritten, or unchanged if it has none."""
         header = decode_request_header(request)[0]
         if header.request_api_key not in _ADDRESSES_IN:
             return response
@@ -67,7 +68,7 @@ class ControllerAddresses:
         return response_header.encode(header_version) + body.encode(version) if any(changed) else response
 
     def asked(self, request: bytes) -> bytes:
-        """The request as the controller understands it: with its own positions in snapshots."""
+        """Map a FetchSnapshot's positions back to those in the controller's file. Other requests stay unchanged."""
         if not self._growth or int.from_bytes(request[:2], "big") != ApiKey.FETCH_SNAPSHOT:
             return request
         try:
@@ -89,7 +90,7 @@ class ControllerAddresses:
         return True
 
     def _replace_in_snapshot(self, partition: PartitionSnapshot) -> bool:
-        """The voters are in the first batch of a snapshot: what follows moves by as much as that grows."""
+        """Rewrite the voters in a snapshot's first chunk, and adjust size and position. Return whether it changed."""
         snapshot = _snapshot(partition.snapshot_id)
         data = partition.unaligned_records or b""
         if not partition.position and (records := self._rewrite_voter_addresses(data)) is not None:
@@ -105,7 +106,7 @@ class ControllerAddresses:
         return True
 
     def _replace(self, endpoint: Any) -> bool:
-        """Change a struct with `host` and `port`; whether it did."""
+        """Rewrite an endpoint's `host` and `port` in place, and return whether it changed."""
         address = _normal((endpoint.host, endpoint.port))
         instead = self._instead.get(address)
         if instead is None:
@@ -122,9 +123,9 @@ class ControllerAddresses:
         return True
 
     def _rewrite_voter_addresses(self, data: bytes) -> bytes | None:
-        """Batches with other addresses of the voters, None when there are none to replace.
+        """Return record batches with the voters' addresses rewritten, or None if there are none to replace.
 
-        From one on that is cut off or damaged, they stay as they are.
+        A truncated or corrupt batch, and everything after it, stays unchanged.
         """
         parts, changed, end = [], False, 0
         try:
@@ -165,7 +166,7 @@ def _normal(address: Address) -> Address:
 
 
 def _endpoints(body: Any) -> Iterator[Any]:
-    """The structs with addresses of controllers in a response."""
+    """Yield the structs in a response that hold a controller's address."""
     if isinstance(body, DescribeClusterResponseData):
         if body.endpoint_type == _CONTROLLERS:
             yield from body.brokers

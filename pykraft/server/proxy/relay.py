@@ -1,4 +1,4 @@
-"""A proxy between brokers and controllers: every request and response passes a gate."""
+"""A proxy between brokers and controllers that passes every request and response through the fault injection gate."""
 
 from __future__ import annotations
 
@@ -56,11 +56,9 @@ async def run_proxy(
     *,
     task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Pass on requests until cancelled; reports started with the addresses that brokers are to connect to.
+    """Forward requests until cancelled. Reports started with the addresses that brokers should connect to.
 
-    The controllers are reached with `security`, the proxy without.
-
-    Raises ListenError.
+    `security` applies to the connections to the controllers; the proxy itself listens in plaintext. Raises ListenError.
     """
     async with trio.open_nursery() as nursery:
         bound = [await bind(*route.listen) for route in routes]
@@ -75,7 +73,7 @@ async def run_proxy(
 
 
 class _Proxy:
-    """Accepts connections; `reached` has the address that stands for each controller."""
+    """Serves the proxy's connections. `reached` maps each controller's address to its address on the proxy."""
 
     def __init__(self, gate: Gate, reached: Mapping[Address, Address], security: ClientSecurity | None) -> None:
         self._security = security
@@ -101,7 +99,7 @@ class _Proxy:
                 log.exception("%s: connection closed: unexpected error", peer)
 
     def _addresses_for(self, own_host: str) -> ControllerAddresses:
-        """The addresses for a client that reached the proxy at `own_host`: others may be out of its reach."""
+        """Return the address rewriter for a client that connected to `own_host`, which replaces wildcard hosts."""
         if own_host not in self._addresses:
             self._addresses[own_host] = ControllerAddresses(
                 {
@@ -113,7 +111,7 @@ class _Proxy:
 
 
 class _Connection:
-    """One connection of a broker and that to the controller behind it."""
+    """A broker's connection to the proxy, paired with the proxy's connection to the controller."""
 
     def __init__(
         self, stream: trio.abc.Stream, onward: trio.abc.Stream, peer: str, gate: Gate, addresses: ControllerAddresses
@@ -144,7 +142,7 @@ class _Connection:
         assert isinstance(envelope, EnvelopeRequestData)
 
         async def deliver_inner(inner: KafkaRequest) -> bytes:
-            if inner.error is ErrorCode.NOT_CONTROLLER:  # It makes the broker retry, unless it is inside.
+            if inner.error is ErrorCode.NOT_CONTROLLER:  # Brokers retry only if the Envelope has this error.
                 raise _RejectedEnvelopeError(error_response(replace(request, error=inner.error)))
             if inner.error:
                 return error_response(inner)
@@ -165,7 +163,10 @@ class _Connection:
         return encode_response(ApiKey.ENVELOPE, header.request_api_version, header.correlation_id, wrapped)
 
     async def _exchange(self, frame: bytes) -> bytes:
-        """Raises trio.BrokenResourceError when the controller closes the connection."""
+        """Send a request to the controller, and return its response with the addresses rewritten.
+
+        Raises trio.BrokenResourceError if the controller closes the connection.
+        """
         await self._controller.write(self._addresses.asked(frame))
         response = await self._controller.read()
         if response is None:

@@ -1,4 +1,4 @@
-"""When a controller may append records, and when it may acknowledge them; for the server and for the simulator."""
+"""The leadership checks for appending and acknowledging records, shared by the server and the simulator."""
 
 from __future__ import annotations
 

@@ -46,13 +46,16 @@ log = logging.getLogger(__name__)
 
 REMOVAL_CHECK_TIMEOUT_S: Final = 0.5
 _ACKNOWLEDGED: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
-"""Responses to UpdateRaftVoter after which it is not sent again: a leader of 3.9 keeps nothing at kraft.version 0."""
+"""The UpdateRaftVoter results that end the retries. A 3.9 leader sends UNSUPPORTED_VERSION at kraft.version 0."""
 FAILURES_KEPT_MAX: Final = 1_000
 IGNORED_REPORT_INTERVAL_MS: Final = 60_000
-"""How often an inconsistent response is a warning: a voter of another cluster sends one every 20 ms."""
+"""The minimum interval between warnings about inconsistent responses, which can arrive every 20 ms."""
 TAIL_RECORDS_MAX: Final = 3_000
-"""How far from the end a Fetch is served without a worker thread, which would have to wait for the next step of a
-migration: a commit of 1 000 topics, or of as many partitions as a failed broker leaves at once."""
+"""A Fetch within this many records of the log's end is read on the event loop instead of in a worker thread.
+
+A thread would have to wait for the next step of a migration. The limit covers a commit of 1 000 topics, or of the
+partition changes that a broker failure causes at once.
+"""
 FETCHES_AT_ONCE: Final = 16
 """How many Fetches are handled or completed before other requests are read: each takes some 0.2 ms. An append
 completes the fetches of all replicas, and then all of them fetch again."""
@@ -69,11 +72,11 @@ class _Waiting:
 
 
 class QuorumDriver:
-    """The only caller of `RaftNode.step`.
+    """Runs a `RaftNode`: feeds it events and performs its effects. Nothing else calls `RaftNode.step`.
 
-    `on_leader_change` is called with each new leader, in order; `now_ms` is wall-clock time in ms that never goes back;
-    `own` is this node as a voter, and `connect` makes the client for other controllers on first use. The
-    rest is as in `VoterChanges`.
+    `on_leader_change` is called with each new leader, in order. `now_ms` is a wall clock in ms that never goes back.
+    `own` is this node as a voter, and `connect` creates the client for other controllers on first use. `VoterChanges`
+    describes `joins` and `upgrades_live`.
     """
 
     def __init__(
@@ -196,16 +199,16 @@ class QuorumDriver:
 
     @property
     def is_voter(self) -> bool:
-        """Whether this node votes, or only follows."""
+        """Whether this node is a voter instead of an observer."""
         return self._quorum.is_voter
 
     @property
     def has_others(self) -> bool:
-        """Whether another node may lead."""
+        """Whether the quorum has other nodes that could become leader."""
         return self._quorum.has_others
 
     def control_records(self, offset: int) -> Sequence[ControlRecord]:
-        """The records that a snapshot of everything before an offset begins with: the voters, if the log has them."""
+        """Return the control records that begin a snapshot ending at `offset`: the voter set, if the log has one."""
         voters = self._quorum.voters_before(offset)
         return () if voters is None else voters.control_records()
 
@@ -218,8 +221,10 @@ class QuorumDriver:
             self._nursery.start_soon(task, *arguments)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start the node, then send it a Tick whenever one is due, until `stop`: a cancelled node still has to send
-        EndQuorumEpoch to the other voters."""
+        """Start the Raft node and run its timers until `stop`.
+
+        Cancellation is ignored, because a node that shuts down still has to send EndQuorumEpoch to the other voters.
+        """
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             try:
@@ -263,7 +268,7 @@ class QuorumDriver:
                 await self._step(events.Tick())
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Handle a request of the quorum's protocol; a Fetch may wait. The response to a FetchSnapshot has no chunk."""
+        """Handle a Raft request; a Fetch may wait. For FetchSnapshot, the caller adds the snapshot's bytes."""
         if isinstance(request, FetchRequestData):
             arrived = _Waiting()
             self._admit(arrived)
@@ -387,7 +392,7 @@ class QuorumDriver:
         self._rescheduled.set()
 
     def _after_leader_change(self, flushed: LogFlushed, epoch: int) -> LogFlushed:
-        """Correct the report of an append in an earlier epoch: the log may have been truncated or extended since."""
+        """Correct a LogFlushed event from an earlier epoch, since the log may have been truncated or extended."""
         end_offset, found_epoch = self._log.end_offset_for_epoch(epoch)
         kept = tuple(each for each in flushed.voters if found_epoch == epoch and each.offset < end_offset)
         return LogFlushed(self._log.end_offset, kept)

@@ -122,7 +122,10 @@ def _check_options(config: ControllerConfig, settings: NodeSettings, initial: Vo
 
 
 async def _of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_formatted: bool) -> Origin:
-    """Decide for a log without records and voters. `is_formatted` is whether kafka-storage formatted its directory."""
+    """Decide where the voters come from if the log has neither records nor voters.
+
+    Raises StorageError. `is_formatted` says whether kafka-storage formatted the directory.
+    """
     formation, directory = settings.formation, settings.data_directory
     if formation.force_standalone:
         raise StorageError(f"--force-standalone continues a cluster, but {directory} has no log: check --data")
@@ -157,7 +160,7 @@ async def _of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_
 def _check_empty_log(
     config: ControllerConfig, settings: NodeSettings, storage: Storage, directory_id: Uuid | None
 ) -> None:
-    """Raise StorageError if an earlier start of this directory contradicts this one."""
+    """Raise StorageError if the options conflict with the directory id or quorum state left by an earlier start."""
     directory = settings.data_directory
     if directory_id not in (None, storage.directory_id):
         raise StorageError(
@@ -175,7 +178,7 @@ def _check_empty_log(
 
 
 def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: MetadataLog) -> Origin:
-    """Decide for a log at kraft.version 0."""
+    """Decide where the voters come from for a log at kraft.version 0. Raises StorageError."""
     static = f"the log in {opened.directory} is at kraft.version 0, whose voters are configured"
     if settings.formation.force_standalone:
         raise StorageError(f"{static}. If a majority of the voters is lost for good, {RECOVER_QUORUM}")
@@ -187,7 +190,7 @@ def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: Met
 
 
 async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage: Storage, voters: VoterSet) -> Origin:
-    """Decide for a log that has `voters`, or that was formatted with them."""
+    """Decide whether to keep the log's `voters`, or to drop the others for --force-standalone. Raises StorageError."""
     formation, own = settings.formation, ReplicaKey(config.node_id, storage.directory_id)
     others = {voter.key.id: voter for voter in voters if voter.key != own}
     forces = formation.force_standalone and bool(others)
@@ -214,7 +217,11 @@ async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage
 
 
 def _check_configured_voters(config: ControllerConfig, settings: NodeSettings, voters: VoterSet) -> None:
-    """Refuse --voters that are not `voters`. Kafka starts with such a file, so a file only gets a warning."""
+    """Compare the configured voters with the log's.
+
+    A mismatch in --voters raises StorageError. One in a properties file only logs a warning, since Kafka starts with
+    such a file.
+    """
     if set(config.voter_ids) != set(voters.ids):
         found = f"names {_ids(config.voter_ids)}, but the voters in the log are {_ids(voters.ids)}"
         if settings.formation.must_match_voters:

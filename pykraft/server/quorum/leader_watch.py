@@ -42,7 +42,7 @@ class Watched(Protocol):
 
 
 class Waiting(NamedTuple):
-    """The voters from which this node has no usable response, and the whole situation in words."""
+    """The voters from which this node has no usable response, and a message that explains why it has no leader."""
 
     voter_ids: list[int]
     reason: str

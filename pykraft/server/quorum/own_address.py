@@ -19,7 +19,8 @@ RESOLVE_TIMEOUT_S: Final = 5.0
 async def first_other_server(servers: Sequence[HostPort], settings: NodeSettings) -> HostPort | None:
     """Return the first server that is not known to be this node, or None if all of them are this node.
 
-    No configuration can name the port of a listener on port 0. For such a listener, one unused port stands for it.
+    No configuration can name the port of a listener on port 0. If all servers have the same unused port, it is taken to
+    mean that listener.
     """
     stand_in = servers[0].port if len({server.port for server in servers}) == 1 else None
     for server in servers:
@@ -67,8 +68,10 @@ def _family(address: str) -> socket.AddressFamily:
 
 
 def _is_local(address: str) -> bool:
-    """Return whether this machine has an IP address. Connecting a UDP socket only looks up the route; binding would
-    succeed for every address where ip_nonlocal_bind is set."""
+    """Return whether an IP address belongs to this machine.
+
+    Connecting a UDP socket only looks up the route. Binding would succeed for any address if ip_nonlocal_bind is set.
+    """
     if ip_address(address).is_loopback or ip_address(address).is_unspecified:
         return True
     try:

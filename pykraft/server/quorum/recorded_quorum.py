@@ -30,7 +30,7 @@ def recorded_voters(opened: MetadataLog, release: Release) -> tuple[RecordedVote
 
 
 def voters_in(batches: Iterable[bytes]) -> tuple[RecordedVoters, ...]:
-    """The voters that these batches name. Raises ProtocolError."""
+    """Return the voter sets in these batches' control records, with their offsets. Raises ProtocolError."""
     return tuple(
         recorded
         for data in batches

@@ -20,7 +20,7 @@ class _Second:
 
 
 class Window:
-    """The values of the last WINDOW_S seconds."""
+    """A sliding window over the values recorded in the last WINDOW_S seconds."""
 
     def __init__(self) -> None:
         self._seconds: deque[_Second] = deque(maxlen=WINDOW_S)

@@ -33,7 +33,7 @@ from pykraft.server.services import MetadataWriter
 log = logging.getLogger(__name__)
 
 CHANGE_TIMEOUT_S: Final = 2.0
-"""How long a change may take. After that it may still be committed."""
+"""How long a request waits for its voter change. The change may still be committed after that."""
 _IN_PROGRESS: Final = "Another voter set change is in progress: try again."
 
 VoterRequest: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData | UpdateRaftVoterRequestData
@@ -190,7 +190,7 @@ class VoterChanges:
 
     @contextmanager
     def _change(self) -> Iterator[None]:
-        """Raises ApiError instead of VoterChangeError, and while another change is in progress."""
+        """Hold the lock for one voter change. Raises ApiError if it is taken, and in place of VoterChangeError."""
         try:
             self._changing.acquire_nowait()
         except trio.WouldBlock:

@@ -37,7 +37,7 @@ class _Channel(NamedTuple):
     stream: trio.SocketStream
     node: NodeClient
     replace_at_s: float
-    """Shortly before the SASL session ends, after which the other controller would drop a request."""
+    """When to replace the connection: shortly before its SASL session expires and requests would be dropped."""
 
 
 class VoterConnections:

@@ -1,4 +1,4 @@
-"""Replaces the addresses in the records of a replay: a broker connects to those of its peers and of the voters."""
+"""Rewrites the addresses in replayed records, since live brokers connect to the brokers and voters named there."""
 
 from __future__ import annotations
 
@@ -23,11 +23,12 @@ _OWN_DIRECTORY_ID: Final = b"pykraft's replay"
 
 
 class Addresses:
-    """Maps addresses by `hosts`, as `log edit` does. With `isolate`, any other address of a voter becomes `own`, and
-    any other address of a broker a local port that is reserved for this broker, at which nothing listens.
+    """Rewrites the addresses in registrations and voter sets according to `hosts`, as `log edit` does.
 
-    Each voter set gets the replay, as node `own_id` with a listener of `listener_name`: a broker looks its controller
-    up in the last set that it has fetched (KafkaRaftClient.voterNode).
+    With `isolate`, any other controller address becomes `own`, and any other broker address becomes a reserved local
+    port at which nothing listens. The replay server is added to each voter set, as node `own_id` with the listener
+    `listener_name`, because a broker looks up its controller in the last set that it fetched
+    (KafkaRaftClient.voterNode).
     """
 
     def __init__(
@@ -101,7 +102,7 @@ class Addresses:
         return encode_record(record, version)
 
     def _map(self, endpoint: Any, broker_id: int | None) -> None:
-        """Change an endpoint of a broker, or else of a controller."""
+        """Rewrite an endpoint in place. `broker_id` is None for a controller's endpoint."""
         if (chosen := mapped_address(self._hosts, endpoint.host, endpoint.port)) is not None:
             endpoint.host, endpoint.port = chosen
         elif self._isolate:

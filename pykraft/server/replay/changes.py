@@ -40,7 +40,7 @@ async def _reject(context: object, request: object) -> NoReturn:
 
 
 def _place_with_message(context: RequestContext, request: object, error: RequestError) -> object:
-    """As Kafka does, the controller leaves out the message when it rejects a whole DeleteTopics."""
+    """Build a DeleteTopics error response that includes the message, which the controller omits, as Kafka does."""
     response = handler(ApiKey.DELETE_TOPICS).place_error(context, request, error)
     for topic in response.responses:
         topic.error_message = error.message

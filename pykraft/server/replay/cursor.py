@@ -1,4 +1,4 @@
-"""The position of a replay in its recorded log: releases batches in order, and tells what they change."""
+"""Steps through a recorded log, releasing its batches (making them fetchable) and reporting what they change."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ from pykraft.server.replay.served_log import ServedLog
 
 IDLE_BATCHES_MIN: Final = 8
 IDLE_BATCHES_MAX: Final = 32_768
-"""So many take about 10 ms, in which no request is served."""
+"""The most NoOp batches that are released in one step, which blocks the event loop for about 10 ms."""
 
 
 class Released(NamedTuple):
-    """What a batch or a transaction has changed: for the image's subscribers, and in the words of `log history`."""
+    """The changes of a released batch or transaction, as an image delta and as `log history` entries."""
 
     delta: MetadataDelta
     changes: list[Change]
 
 
 class Cursor:
-    """Releases whole batches and whole transactions up to `last_offset`, which is the end of a batch.
+    """A replay's position. It releases whole batches and transactions to brokers, up to the batch end `last_offset`.
 
-    `image` is the cluster as brokers get it. All methods raise LogError and OSError.
+    `image` is the metadata that has been released. All methods raise LogError and OSError.
     """
 
     def __init__(
         self, recorded: StoredLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
     ) -> None:
-        """Release the log through `start`, or else as far as a broker needs it to start: to its metadata.version."""
+        """Release the log through offset `start`, or by default up to the metadata.version that brokers need."""
         self.last_offset = last_offset
         self._recorded, self._addresses = recorded, addresses
         points = recorded.starting_points(last_offset if start is None else start)
@@ -78,7 +78,7 @@ class Cursor:
 
     @property
     def offset(self) -> int:
-        """The last offset that is released."""
+        """The last offset that brokers can fetch so far."""
         return self.log.end_offset - 1
 
     @property
@@ -107,7 +107,7 @@ class Cursor:
         return Released(delta, changes)
 
     def skip_idle(self, before: int) -> None:
-        """Release the NoOpRecords that come next and lie before an offset, as bytes, if they are many."""
+        """Release a long run of NoOpRecords below the offset `before` by copying their bytes, without decoding them."""
         logged, size = self._next, NO_OP_BATCH_BYTES
         most = min(min(before, self.next_change_offset) - self.log.end_offset, IDLE_BATCHES_MAX)
         if logged is None or most < IDLE_BATCHES_MIN or logged.batch.values != [NO_OP_VALUE]:

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 from pykraft.common import real_time
 
 SILENCE_S: Final = 9.0
-"""After this time without a heartbeat, which is Kafka's session timeout, a broker's continued Fetch requests count."""
+"""After this long without a heartbeat (Kafka's session timeout), a broker's progress is judged by its fetches."""
 RESTART_S: Final = 20.0
-"""The time that a broker which has connected anew gets to register, before its continued Fetch requests count."""
+"""How long a reconnected broker has to register before its progress is judged by its fetches alone."""
 
 
 class Report(NamedTuple):
@@ -30,11 +30,11 @@ class Followers:
         self._starting: set[int] = set()
 
     def kafka_connected(self, broker_id: int) -> None:
-        """Note a new connection of the Raft client of Kafka's broker, which fetches for seconds before it registers."""
+        """Record that a real Kafka broker's Raft client has connected. It fetches for seconds before it registers."""
         self._kafka_connected_s[broker_id] = real_time.monotonic()
 
     def fetched(self, broker_id: int, fetch_offset: int) -> None:
-        """Note a Fetch."""
+        """Record the offset and the time of a broker's Fetch request."""
         fetch, earlier = Report(fetch_offset, real_time.monotonic()), self._fetches.get(broker_id)
         if earlier is not None:
             self._repeated_fetches[broker_id] = Report(min(earlier.offset, fetch_offset), fetch.time_s)
@@ -53,12 +53,12 @@ class Followers:
         return broker_id in self._fetches and self._fetches[broker_id].offset > offset
 
     def lack(self, broker_id: int, offset: int, stable_offset: int, since_s: float) -> str | None:
-        """Say what a broker lacks of the log through an offset, or return None if it has fetched and applied it.
+        """Explain why a broker has not caught up to `offset`, or return None if it has fetched and applied the log.
 
         A broker applies records some time after it has fetched them, and not past `stable_offset` in a transaction.
-        Kafka's broker must also have registered and finished its start, in which it first acts on the records. Any
-        other reader that has never registered need only fetch them. A broker whose heartbeats have ceased must show
-        that it has survived them: with a further Fetch, after the monotonic time `since_s`.
+        Kafka's broker must also have registered and finished its startup, in which it first acts on the records. Any
+        other reader that has never registered need only fetch them. A broker whose heartbeats have stopped must show
+        that it has survived the records, with a further Fetch after the monotonic time `since_s`.
         """
         fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
         if fetch is None:
@@ -83,7 +83,7 @@ class Followers:
         return f"broker {broker_id} {lack}{silence}"
 
     def _silent_from_s(self, broker_id: int, heartbeat: Report) -> float:
-        """Return when a broker's heartbeats count as ceased. With a new connection, it may be starting again."""
+        """Return the time from which a broker's heartbeats count as stopped; later if it may be restarting."""
         connected_s = self._kafka_connected_s.get(broker_id, heartbeat.time_s)
         return connected_s + RESTART_S if connected_s > heartbeat.time_s else heartbeat.time_s + SILENCE_S
 

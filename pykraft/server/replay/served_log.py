@@ -1,4 +1,4 @@
-"""The released part of a recorded log, as files in a directory of its own, which the page and the log commands read."""
+"""Stores the part of a recorded log that is released so far, in a directory that the web UI and log commands read."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class ServedLog:
     """
 
     def __init__(self, directory: Path, snapshot: OffsetAndEpoch | None, content: Iterable[Batch]) -> None:
-        """`content` has the batches of the `snapshot`."""
+        """Create the log in a new directory. With a `snapshot`, it starts there, and `content` has its batches."""
         directory.mkdir(mode=0o700, parents=True)
         self.directory = directory
         self.snapshots = [] if snapshot is None else [snapshot]

@@ -78,7 +78,7 @@ OFFERED: Final = (
 )
 LISTENER_NAME: Final = "CONTROLLER"
 RECORDS_BYTES_MAX: Final = 128 * 1024
-"""The journal searches each response for secrets before it is sent, and a broker gives up a Fetch after 2 s."""
+"""The most record bytes per response. The journal scans each for secrets, and brokers time out after 2 s."""
 RELEASE_SLICE_S: Final = 0.002
 """While the log is being released, requests get their turn this often."""
 _KAFKA_SOFTWARE: Final = "apache-kafka-java"
@@ -88,11 +88,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ReplaySettings:
-    """What to serve. The log is released through `start` at once, or else to its first state, and ends with the
-    batch that holds `until`.
+    """The range and the speed of a replay.
 
-    With a `pace` the rest follows from the first Fetch on, at that multiple of the recorded speed. `hosts` and
-    `isolate` are as for `Addresses`.
+    The log is released through `start` at once, or by default as far as brokers need to start. It ends with the batch
+    that holds `until`. With a `pace`, the rest follows from the first Fetch on, at that multiple of the recorded speed.
+    `hosts` and `isolate` are as for `Addresses`.
     """
 
     start: int | None = None
@@ -137,7 +137,7 @@ class ServedQuorum:
         self._moved = trio.Event()
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Respond to a Fetch or FetchSnapshot. No other request of the quorum is offered; the page describes it."""
+        """Respond to a Fetch or FetchSnapshot. The web UI's DescribeQuorum gets NOT_LEADER_OR_FOLLOWER."""
         if isinstance(request, FetchSnapshotRequestData):
             leader = self._leader if api_version >= 1 else msgspec.structs.replace(self._leader, endpoint=None)
             return snapshot_requests.admit(request, self._cluster_id, leader, self._epoch_error, self._log.snapshots)
@@ -253,7 +253,7 @@ async def _fetch_snapshot(context: RequestContext, request: FetchSnapshotRequest
 async def _acknowledge_directories(
     context: RequestContext, request: AssignReplicasToDirsRequestData
 ) -> assigned.AssignReplicasToDirsResponseData:
-    """A broker with several directories reports where it has put each new replica, until that succeeds."""
+    """Acknowledge AssignReplicasToDirs without changing anything, since a broker retries until it succeeds."""
     directories = [assigned.DirectoryData(each.id) for each in request.directories]
     for directory, reported in zip(directories, request.directories, strict=True):
         directory.topics = [
@@ -266,9 +266,9 @@ async def _acknowledge_directories(
 
 
 class ReplayServer:
-    """Runs in place of a controller, and has the members of a `Node` that a test's handle and the page use.
+    """Serves a recorded log in place of a controller, with the `Node` attributes that tests and the web UI use.
 
-    Its position outlasts a run. `last` is the cluster at the end of the replay.
+    Its position survives a restart. `last` is the image at the end of the replay.
     """
 
     migration = None
@@ -282,7 +282,10 @@ class ReplayServer:
     def __init__(
         self, recorded: StoredLog, settings: ReplaySettings, for_clients: Callable[[Services, Endpoint], Services]
     ) -> None:
-        """`for_clients` returns the services of the listener for admin clients. Raises LogError, OSError."""
+        """Validate the replay's range, and load its final image. Raises LogError, OSError.
+
+        `for_clients` returns the services of the listener for admin clients.
+        """
         self._for_clients = for_clients
         self.clients_address = HostPort(LOOPBACK, 0)
         start, end = points_on_one_side(recorded, settings.start, settings.until)

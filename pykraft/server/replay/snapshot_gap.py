@@ -17,10 +17,10 @@ log = logging.getLogger(__name__)
 
 
 def points_on_one_side(recorded: StoredLog, start: int | None, until: int | None) -> tuple[int | None, int | None]:
-    """Return the `start` and `until` of a replay, which are the given ones unless a gap is between them.
+    """Return a replay's `start` and `until`, adjusted so that no gap in the log lies between them.
 
-    A point that is not given yields to the other. Without either, the replay has the segments, if they have records
-    to step through. Raises PointError, LogError, OSError.
+    A missing bound is chosen on the same side of the gap as the given one. Without either, the replay covers the
+    segments, if they have records to step through. Raises PointError, LogError, OSError.
     """
     if not recorded.segments and start is not None and start + 1 < recorded.start_offset:
         if until is not None and until > start:
