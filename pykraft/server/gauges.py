@@ -81,11 +81,11 @@ class Gauges:
 
     def of_controller(self) -> dict[str, int]:
         """Return the gauges of kafka.controller:type=KafkaController."""
-        found = {"ActiveControllerCount": int(self._quorum.leads)}
+        gauges = {"ActiveControllerCount": int(self._quorum.leads)}
         image = self._image
         if image is not None:
             brokers = image.brokers.values()
-            found |= {
+            gauges |= {
                 "ActiveBrokerCount": sum(not broker.fenced for broker in brokers),
                 "FencedBrokerCount": sum(broker.fenced for broker in brokers),
                 "MigratingZkBrokerCount": sum(broker.is_migrating_zk_broker for broker in brokers),
@@ -98,9 +98,9 @@ class Gauges:
             }
         if self._migration is not None:
             metrics = self._migration.metrics
-            found |= {
+            gauges |= {
                 "ZkWriteBehindLag": metrics.zk_write_behind_lag,
                 "ZkWriteSnapshotTimeMs": metrics.zk_write_snapshot_time_ms,
                 "ZkWriteDeltaTimeMs": metrics.zk_write_delta_time_ms,
             }
-        return found
+        return gauges

@@ -51,10 +51,12 @@ class Metrics(Collector):
     def record_request(self, frame: bytes, duration_s: float) -> None:
         """Count a request and the time until its response."""
         header = decode_request_header(frame)[0]
-        name, form = api_name(header.request_api_key), request_class(header.request_api_key)
+        name, request_type = api_name(header.request_api_key), request_class(header.request_api_key)
         version = header.request_api_version
         # ApiVersions of an unknown version gets a response in version 0. Otherwise anybody could add 65 000 metrics.
-        self._requests.labels(name, version if form.MIN_VERSION <= version <= form.MAX_VERSION else 0).inc()
+        self._requests.labels(
+            name, version if request_type.MIN_VERSION <= version <= request_type.MAX_VERSION else 0
+        ).inc()
         self._times.labels(name).observe(duration_s * 1000)
 
     async def serve(self, listeners: list[trio.SocketListener]) -> None:

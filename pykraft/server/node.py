@@ -470,7 +470,7 @@ async def _listen(
 def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints: Sequence[Endpoint]) -> KafkaConfig:
     """Return the configured properties, and those that the file of a Kafka controller would have for this node."""
     addresses = {each.name: f"{each.host}:{each.port}" for each in endpoints}
-    own = {
+    defaults = {
         "process.roles": "controller",
         "node.id": str(config.node_id),
         "controller.listener.names": ",".join(addresses),
@@ -478,8 +478,8 @@ def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints:
         config.properties.first_key("log.dir", "log.dirs"): str(settings.data_directory),
     }
     if not config.has_dynamic_quorum:
-        own["controller.quorum.voters"] = f"{config.node_id}@{addresses[endpoints[0].name]}"
-    return own | config.properties
+        defaults["controller.quorum.voters"] = f"{config.node_id}@{addresses[endpoints[0].name]}"
+    return defaults | config.properties
 
 
 def _raft_config(config: ControllerConfig, membership: Membership, endpoints: Sequence[Endpoint]) -> QuorumConfig:

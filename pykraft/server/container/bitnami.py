@@ -134,17 +134,17 @@ def _security(
     if config.is_set("zookeeper.connect"):
         roles.setdefault(config.get("inter.broker.listener.name", "INTERNAL").upper(), "INTER_BROKER")
     protocols = config.protocol_map
-    found: dict[str, str] = {}
+    settings: dict[str, str] = {}
     for listener in roles.keys() & protocols.keys():
         if protocols[listener].has_tls:
-            found |= _tls(variables, listener, files)
+            settings |= _tls(variables, listener, files)
         if protocols[listener].has_sasl:
-            found |= _sasl(variables, listener, roles[listener], config, has_jaas_file=has_jaas_file)
+            settings |= _sasl(variables, listener, roles[listener], config, has_jaas_file=has_jaas_file)
     has_sasl = any(each.has_sasl for each in protocols.values())
     has_users = variables.values.get("KAFKA_CLIENT_USERS") or "SCRAM" in config.get(_ROLES["INTER_BROKER"][0], "")
     if has_sasl and has_users and "SCRAM" in config.get("sasl.enabled.mechanisms", "SCRAM"):
         log.warning("Unlike Bitnami's image, pykraft creates no SCRAM users: add them with kafka-configs.sh")
-    return found
+    return settings
 
 
 def _tls(variables: Variables, listener: str, files: _Files) -> dict[str, str]:
@@ -152,24 +152,24 @@ def _tls(variables: Variables, listener: str, files: _Files) -> dict[str, str]:
     if kind not in ("JKS", "PEM"):
         raise ConfigError("KAFKA_TLS_TYPE: give JKS or PEM")
     trusted = variables.take("KAFKA_TLS_TRUSTSTORE_FILE") or files.find(f"certs/kafka.truststore.{kind.lower()}")
-    found = {
+    settings = {
         "ssl.client.auth": variables.take("KAFKA_TLS_CLIENT_AUTH", "required"),
         "ssl.keystore.type": kind,
         "ssl.truststore.type": kind,
     }
     if client_auth := variables.take(f"KAFKA_TLS_{listener}_CLIENT_AUTH"):
-        found[f"{listener_prefix(listener)}ssl.client.auth"] = client_auth
+        settings[f"{listener_prefix(listener)}ssl.client.auth"] = client_auth
     if kind == "JKS":
-        found["ssl.keystore.location"] = str(files.find("certs/kafka.keystore.jks"))
-        found["ssl.truststore.location"] = str(trusted)
+        settings["ssl.keystore.location"] = str(files.find("certs/kafka.keystore.jks"))
+        settings["ssl.truststore.location"] = str(trusted)
     else:
-        found["ssl.keystore.key"] = read_text(files.find("certs/kafka.keystore.key"))
-        found["ssl.keystore.certificate.chain"] = read_text(files.find("certs/kafka.keystore.pem"))
-        found["ssl.truststore.certificates"] = read_text(Path(files.relocated(str(trusted))))
+        settings["ssl.keystore.key"] = read_text(files.find("certs/kafka.keystore.key"))
+        settings["ssl.keystore.certificate.chain"] = read_text(files.find("certs/kafka.keystore.pem"))
+        settings["ssl.truststore.certificates"] = read_text(Path(files.relocated(str(trusted))))
     if password := variables.take("KAFKA_CERTIFICATE_PASSWORD"):
         for store in ("key", "keystore", "truststore") if kind == "JKS" else ("key",):
-            found |= as_line(f"ssl.{store}.password", password, "KAFKA_CERTIFICATE_PASSWORD")
-    return found
+            settings |= as_line(f"ssl.{store}.password", password, "KAFKA_CERTIFICATE_PASSWORD")
+    return settings
 
 
 def _sasl(
@@ -180,10 +180,10 @@ def _sasl(
     if not mechanism:
         name = CFG + mechanism_key.upper().replace(".", "_")
         raise ConfigError(f"listener {listener} uses SASL: set {name}, such as PLAIN")
-    found = {f"{prefix}sasl.enabled.mechanisms": mechanism} if role == "CONTROLLER" else {}
+    settings = {f"{prefix}sasl.enabled.mechanisms": mechanism} if role == "CONTROLLER" else {}
     key = f"{prefix}{mechanism.lower()}.sasl.jaas.config"
     if has_jaas_file or key in config or not mechanism.startswith(("PLAIN", "SCRAM")):
-        return found
+        return settings
     user, password = variables.take(f"KAFKA_{role}_USER", default_user), variables.take(f"KAFKA_{role}_PASSWORD")
     if not password:
         raise ConfigError(f"listener {listener} uses SASL: set KAFKA_{role}_USER and KAFKA_{role}_PASSWORD")
@@ -191,4 +191,4 @@ def _sasl(
     if mechanism == "PLAIN":
         module, accepted = "plain.PlainLoginModule", f' user_{user}="{password}"'
     entry = f'org.apache.kafka.common.security.{module} required username="{user}" password="{password}"{accepted};'
-    return found | as_line(key, entry, f"KAFKA_{role}_PASSWORD")
+    return settings | as_line(key, entry, f"KAFKA_{role}_PASSWORD")

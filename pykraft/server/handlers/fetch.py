@@ -25,7 +25,7 @@ from pykraft.raft.events import RaftResponse
 from pykraft.server.registry import handles
 from pykraft.server.services import RequestContext, RequestError, Services
 
-_OF_THE_PARTITION: Final = frozenset(
+_PARTITION_ERRORS: Final = frozenset(
     {
         ErrorCode.BROKER_NOT_AVAILABLE,
         ErrorCode.FENCED_LEADER_EPOCH,
@@ -44,7 +44,7 @@ def _leader(services: Services | None) -> responses.Leader:
 
 
 def _place_error(context: RequestContext, request: FetchRequestData, error: RequestError) -> RaftResponse:
-    if error.code in _OF_THE_PARTITION:
+    if error.code in _PARTITION_ERRORS:
         return responses.fetch(_leader(context.services), error.code, log_start_offset=-1)
     topics = (
         []

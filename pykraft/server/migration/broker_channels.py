@@ -432,7 +432,7 @@ class BrokerChannels:
         request = queued.request
         if channel.lacks_response and not self._as_kafka(Difference.DELETION_REQUESTS):
             request = repeatable(request)
-        version, response_class = _FORMS[request.API_KEY]
+        version, response_class = _VERSIONS_AND_RESPONSES[request.API_KEY]
         await trio.lowlevel.checkpoint_if_cancelled()  # A task that was already woken outlives its closed channel.
         self._missed.on_sent(channel.broker_id, request, queued.position)
         channel.lacks_response = True
@@ -475,7 +475,7 @@ def _is_registered(image: MetadataImage, channel: _Channel) -> bool:
     return broker is not None and broker.epoch == channel.epoch
 
 
-_FORMS: Final[dict[int, tuple[int, type[ControlResponse]]]] = {
+_VERSIONS_AND_RESPONSES: Final[dict[int, tuple[int, type[ControlResponse]]]] = {
     ApiKey.LEADER_AND_ISR: (LEADER_AND_ISR_VERSION, LeaderAndIsrResponseData),
     ApiKey.UPDATE_METADATA: (UPDATE_METADATA_VERSION, UpdateMetadataResponseData),
     ApiKey.STOP_REPLICA: (STOP_REPLICA_VERSION, StopReplicaResponseData),

@@ -191,15 +191,15 @@ class MigrationZooKeeper:
                 self.imitation.on_migration_changed()
                 ops: list[Op] = [fenced([], state, store=False)[0], Create(paths.MIGRATION, state.encode())]
             else:
-                held = state_from(found)
-                self.imitation.on_version_read(held.migration_zk_version)
-                is_later = held.kraft_controller_epoch > state.kraft_controller_epoch
+                stored = state_from(found)
+                self.imitation.on_version_read(stored.migration_zk_version)
+                is_later = stored.kraft_controller_epoch > state.kraft_controller_epoch
                 if is_later and not self.imitation.ignores_later_epoch():
                     raise FencedError(
-                        f"/migration was written by KRaft controller {held.kraft_controller_id} of the later epoch"
-                        f" {held.kraft_controller_epoch}"
+                        f"/migration was written by KRaft controller {stored.kraft_controller_id} of the later epoch"
+                        f" {stored.kraft_controller_epoch}"
                     )
-                ops = fenced([], state.with_migration_version(held.migration_zk_version), store=True)
+                ops = fenced([], state.with_migration_version(stored.migration_zk_version), store=True)
             outcome = transaction_result(await self._port.multi(ops))
             if isinstance(outcome, Applied):
                 return state.with_migration_version(outcome.migration_zk_version or 0)
@@ -287,8 +287,8 @@ class MigrationZooKeeper:
 
     async def _descendants(self, roots: Sequence[str]) -> dict[str, list[str]]:
         """Return the paths below each of `roots`, which may be below each other."""
-        found: dict[str, list[str]] = {root: [] for root in roots}
-        level = list(found)
+        descendants: dict[str, list[str]] = {root: [] for root in roots}
+        level = list(descendants)
         while level:
             results = await get_children_many(self._port, level)
             children = [
@@ -298,10 +298,10 @@ class MigrationZooKeeper:
                 for name in result.children
             ]
             for child in children:
-                for root in found.keys() & paths.ancestors(child):
-                    found[root].append(child)
-            level = [child for child in children if child not in found]
-        return found
+                for root in descendants.keys() & paths.ancestors(child):
+                    descendants[root].append(child)
+            level = [child for child in children if child not in descendants]
+        return descendants
 
     async def _fenced(self) -> FencedError:
         """Return a FencedError that names the new controller, if `/controller` can be read."""

@@ -327,8 +327,10 @@ class MigrationRunner:
 
     def _report_waiting(self, effect: effects.ReportWaiting, cause: events.Event, image: MetadataImage) -> None:
         line = f"The migration waits in {self.driver.state.name}: {effect.reason}"
-        if isinstance(cause, events.BrokerIdsRead) and (words := kafkas_line_for_missing_brokers(image, cause.brokers)):
-            line = f"{words} {line}"
+        if isinstance(cause, events.BrokerIdsRead) and (
+            kafka_line := kafkas_line_for_missing_brokers(image, cause.brokers)
+        ):
+            line = f"{kafka_line} {line}"
         log.warning("%s", line, exc_info=effect.defect)
         self._emit("migration_waiting", reason=effect.reason)
 
@@ -418,25 +420,27 @@ class MigrationRunner:
                 while self.at_risk:
                     self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
                 # Kafka reconciles only on its way to dual write.
-                way = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
-                return await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
+                policy = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
+                return await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, policy)
             case effects.WriteZk():
                 self._zookeeper.imitation.require_version()
                 state = await self._zookeeper.write(job.operations, job.state, store=True)
                 return events.Written(job.job, state, count_by_type(job.operations))
 
     async def _assigned_brokers(self, job: effects.ReadAssignedBrokers) -> events.AssignedBrokersRead:
-        found = await self._source.assignments()
+        assigned = await self._source.assignments()
         version = await self._writer.read(lambda image: image.metadata_version)
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
-        awaits_broker = await self._writer.read(lambda image: replicas_not_registered(image, found.replicas))
+        awaits_broker = await self._writer.read(lambda image: replicas_not_registered(image, assigned.replicas))
         refuses_credentials = (users or tokens) and not self._differences.as_kafka(Difference.UNSUPPORTED_RECORD)
-        driver_will_wait = awaits_broker or found.topics_without_id or refuses_credentials
+        driver_will_wait = awaits_broker or assigned.topics_without_id or refuses_credentials
         is_checked = job.checks_copy and not driver_will_wait
         if is_checked:
             await self._source.check()
-        return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens, is_checked)
+        return events.AssignedBrokersRead(
+            job.job, assigned.replicas, assigned.topics_without_id, users, tokens, is_checked
+        )
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
         log.info("%s", LogLine.COPY_STARTED.text())

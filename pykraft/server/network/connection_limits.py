@@ -86,7 +86,7 @@ class ConnectionLimits:
 
 def _resolved(config: ControllerConfig) -> dict[str, int]:
     """Resolve the hosts in max.connections.per.ip.overrides, and return the limits by IP. Raises ListenError."""
-    found: dict[str, int] = {}
+    limits: dict[str, int] = {}
     for host, limit in config.max_connections_per_ip_overrides:
         try:
             addresses = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
@@ -96,5 +96,5 @@ def _resolved(config: ControllerConfig) -> dict[str, int]:
                 f"max.connections.per.ip.overrides={host}:{limit}: {host} has no address ({reason}); correct or remove"
                 " it"
             ) from error
-        found |= {str(address[0]): limit for *_, address in addresses}
-    return found
+        limits |= {str(address[0]): limit for *_, address in addresses}
+    return limits

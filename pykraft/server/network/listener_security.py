@@ -130,9 +130,9 @@ class ListenerSecurity:
         Return (TLS stream, certificate's principal, SASL authenticator). The stream is None without TLS, and the
         authenticator without SASL. Raises HandshakeError, OSError.
         """
-        inside, principal = None, ANONYMOUS
+        tls_stream, principal = None, ANONYMOUS
         if self._tls is not None:
-            inside = await accept_tls(stream, self._tls.context)
+            tls_stream = await accept_tls(stream, self._tls.context)
             if self._rules is not None:
-                principal = principal_of(inside.getpeercert(binary_form=True), self._rules)
-        return inside, principal, None if self._sasl is None else SaslServerAuthenticator(self._sasl.enabled)
+                principal = principal_of(tls_stream.getpeercert(binary_form=True), self._rules)
+        return tls_stream, principal, None if self._sasl is None else SaslServerAuthenticator(self._sasl.enabled)

@@ -44,7 +44,7 @@ class ControllerAddresses:
     """Replaces controllers' addresses in responses according to `instead`. An unknown address is logged once."""
 
     def __init__(self, instead: Mapping[Address, Address]) -> None:
-        self._instead = {_normal(address): other for address, other in instead.items()}
+        self._instead = {_normalized(address): other for address, other in instead.items()}
         self._reported: set[Address] = set()
         self._growth: dict[OffsetAndEpoch, int] = {}
         """The number of bytes by which rewriting the voters' addresses has grown each snapshot."""
@@ -107,10 +107,10 @@ class ControllerAddresses:
 
     def _replace(self, endpoint: Any) -> bool:
         """Rewrite an endpoint's `host` and `port` in place, and return whether it changed."""
-        address = _normal((endpoint.host, endpoint.port))
+        address = _normalized((endpoint.host, endpoint.port))
         instead = self._instead.get(address)
         if instead is None:
-            if address not in self._reported and address not in map(_normal, self._instead.values()):
+            if address not in self._reported and address not in map(_normalized, self._instead.values()):
                 self._reported.add(address)
                 log.warning(
                     "a controller is at %s:%d, which is not proxied: brokers may go there directly; give this address"
@@ -133,7 +133,9 @@ class ControllerAddresses:
                 part = data[position : position + header.size]
                 if header.is_control:
                     batch = decode_batch(part)
-                    records = [self._in_record(*each) for each in zip(batch.control_types, batch.values, strict=True)]
+                    records = [
+                        self._rewrite_record(*each) for each in zip(batch.control_types, batch.values, strict=True)
+                    ]
                     if [value for _, value in records] != batch.values:
                         changed = True
                         part = encode_control_batch(
@@ -148,7 +150,7 @@ class ControllerAddresses:
             parts.append(data[end:])
         return b"".join(parts) if changed else None
 
-    def _in_record(self, control_type: int, value: bytes) -> tuple[int, bytes]:
+    def _rewrite_record(self, control_type: int, value: bytes) -> tuple[int, bytes]:
         if control_type != ControlRecordType.KRAFT_VOTERS:
             return control_type, value
         voters = VotersRecord.decode(value, 0)
@@ -160,7 +162,7 @@ def _snapshot(snapshot_id: Any) -> OffsetAndEpoch:
     return OffsetAndEpoch(snapshot_id.end_offset, snapshot_id.epoch)
 
 
-def _normal(address: Address) -> Address:
+def _normalized(address: Address) -> Address:
     host, port = address
     return "localhost" if host.lower() in _LOOPBACK else host.lower(), port
 

@@ -537,13 +537,15 @@ async def _end_node(error: Exception) -> None:
 def _accepted_batches(effect: events.AppendFetched, log_end_offset: int) -> list[bytes]:
     """Return the fetched batches that are to be appended. Raises CorruptBatchError."""
     records = whole_batches(effect.records)
-    found = list(iter_headers(records))
-    if not found:
+    headers = list(iter_headers(records))
+    if not headers:
         return []
-    for position, header in found:
+    for position, header in headers:
         check_crc(records, header, position)
-    count = effect.accepted_count(found[0][1].base_offset, (header.leader_epoch for _, header in found), log_end_offset)
-    return [records[position : position + header.size] for position, header in found[:count]]
+    count = effect.accepted_count(
+        headers[0][1].base_offset, (header.leader_epoch for _, header in headers), log_end_offset
+    )
+    return [records[position : position + header.size] for position, header in headers[:count]]
 
 
 def _shift_timestamps(response: DescribeQuorumResponseData, ahead_ms: int) -> None:

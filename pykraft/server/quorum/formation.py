@@ -77,7 +77,9 @@ async def open_membership(
         for each in settings.formation.initial_controllers
     )
     directory_id = _check_options(config, settings, initial)
-    origin = None if read_meta_properties(directory) else await _of_empty_log(config, settings, is_formatted=False)
+    origin = (
+        None if read_meta_properties(directory) else await _origin_of_empty_log(config, settings, is_formatted=False)
+    )
     is_alone = origin is not Origin.LEADER and len(initial) <= 1 and len(config.voter_ids) == 1
     storage = open_storage(
         directory,
@@ -91,14 +93,14 @@ async def open_membership(
     try:
         in_log = recorded_voters(storage.log, config.release)
         if in_log:
-            origin = await _of_recorded(config, settings, storage, in_log[-1].voters)
+            origin = await _origin_of_recorded(config, settings, storage, in_log[-1].voters)
         elif storage.log.end_offset > 0:
-            origin = _of_static_log(config, settings, storage.log)
+            origin = _origin_of_static_log(config, settings, storage.log)
         else:
             _check_empty_log(config, settings, storage, directory_id)
             is_formatted = storage.log.latest_snapshot is not None or (directory / BOOTSTRAP_NAME).exists()
             if origin is None or is_formatted:
-                origin = await _of_empty_log(config, settings, is_formatted=is_formatted)
+                origin = await _origin_of_empty_log(config, settings, is_formatted=is_formatted)
     except BaseException:
         storage.log.close()
         raise
@@ -121,7 +123,7 @@ def _check_options(config: ControllerConfig, settings: NodeSettings, initial: Vo
     return own.key.directory_id
 
 
-async def _of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_formatted: bool) -> Origin:
+async def _origin_of_empty_log(config: ControllerConfig, settings: NodeSettings, *, is_formatted: bool) -> Origin:
     """Decide where the voters come from if the log has neither records nor voters.
 
     Raises StorageError. `is_formatted` says whether kafka-storage formatted the directory.
@@ -177,7 +179,7 @@ def _check_empty_log(
         )
 
 
-def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: MetadataLog) -> Origin:
+def _origin_of_static_log(config: ControllerConfig, settings: NodeSettings, opened: MetadataLog) -> Origin:
     """Decide where the voters come from for a log at kraft.version 0. Raises StorageError."""
     static = f"the log in {opened.directory} is at kraft.version 0, whose voters are configured"
     if settings.formation.force_standalone:
@@ -189,7 +191,9 @@ def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: Met
     return Origin.CONFIGURED
 
 
-async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage: Storage, voters: VoterSet) -> Origin:
+async def _origin_of_recorded(
+    config: ControllerConfig, settings: NodeSettings, storage: Storage, voters: VoterSet
+) -> Origin:
     """Decide whether to keep the log's `voters`, or to drop the others for --force-standalone. Raises StorageError."""
     formation, own = settings.formation, ReplicaKey(config.node_id, storage.directory_id)
     others = {voter.key.id: voter for voter in voters if voter.key != own}
@@ -223,13 +227,15 @@ def _check_configured_voters(config: ControllerConfig, settings: NodeSettings, v
     such a file.
     """
     if set(config.voter_ids) != set(voters.ids):
-        found = f"names {_ids(config.voter_ids)}, but the voters in the log are {_ids(voters.ids)}"
+        mismatch = f"names {_ids(config.voter_ids)}, but the voters in the log are {_ids(voters.ids)}"
         if settings.formation.must_match_voters:
             raise StorageError(
-                f"--voters {found}. Leave --voters out; add voters with --join, and remove them with"
+                f"--voters {mismatch}. Leave --voters out; add voters with --join, and remove them with"
                 f" kafka-metadata-quorum.sh. If a majority is lost for good, {RECOVER_QUORUM}"
             )
-        log.warning("%s %s. As in Kafka the log decides, and the setting only helps to find the leader", VOTERS, found)
+        log.warning(
+            "%s %s. As in Kafka the log decides, and the setting only helps to find the leader", VOTERS, mismatch
+        )
         return
     for each in config.controller_quorum_voters:
         voter = voters.get(each.id)

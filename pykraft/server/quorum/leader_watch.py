@@ -89,14 +89,14 @@ def describe_waiting(quorum: Watched, config: QuorumConfig) -> Waiting:
     else:
         role = f"this node is an observer, since voter {config.node_id} has another directory.id"
     majority = len(voters) // 2 + 1
-    found = (
+    summary = (
         f"an election needs {majority} of the {len(voters)} voters, and {role}. Waiting for {states or 'that voter'}."
     )
     if len(others) - len(missing) + quorum.is_voter >= majority:
-        return Waiting(missing, f"{found} Check that the voters reach each other and have the same voter set.")
+        return Waiting(missing, f"{summary} Check that the voters reach each other and have the same voter set.")
     return Waiting(
         missing,
-        f"{found} Start the missing voters with their data directories. Only if they are lost for good,"
+        f"{summary} Start the missing voters with their data directories. Only if they are lost for good,"
         f" {RECOVER_QUORUM}.",
     )
 

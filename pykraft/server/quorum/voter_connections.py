@@ -105,8 +105,10 @@ class VoterConnections:
         stream = await trio.open_tcp_stream(host, port)
         try:
             began_s = trio.current_time()
-            inside, session_ms = await secured(stream, host, self._security)
-            connection = Connection(inside, f"{host}:{port}", self._client_id, self._gate, traffic=self._traffic)
+            secured_stream, session_ms = await secured(stream, host, self._security)
+            connection = Connection(
+                secured_stream, f"{host}:{port}", self._client_id, self._gate, traffic=self._traffic
+            )
             node = NodeClient(connection, connection.peer)
             await node.read_versions()
         except BaseException:

@@ -389,7 +389,7 @@ class ReplayServer:
 
     def _services(self, config: ControllerConfig, endpoint: Endpoint, gate: Gate) -> Services:
         brokers = RecordedBrokers(self.cursor, self.last, self.followers, self._emit)
-        own = {
+        overrides = {
             ApiKey.API_VERSIONS: read_only_handler(ApiKey.API_VERSIONS)._replace(handle=brokers.api_versions),
             ApiKey.FETCH_SNAPSHOT: read_only_handler(ApiKey.FETCH_SNAPSHOT)._replace(handle=_fetch_snapshot),
             ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
@@ -401,7 +401,7 @@ class ReplayServer:
             cluster_id=self.cluster_id,
             endpoint=endpoint,
             apis={key: config.release.apis[key] for key in OFFERED},
-            handler=lambda key: own.get(key) or read_only_handler(key),
+            handler=lambda key: overrides.get(key) or read_only_handler(key),
             writer=self.writer,
             quorum=self._quorum,
             log=self.cursor.log,
