@@ -1,7 +1,7 @@
 """AddRaftVoter (80), RemoveRaftVoter (81), UpdateRaftVoter (82): v0, AddRaftVoter from release 4.2 on v0–1.
 They change the voter set (KIP-853), one change at a time.
 
-- Errors, in order: INCONSISTENT_CLUSTER_ID; for UpdateRaftVoter, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH;
+- Errors: INCONSISTENT_CLUSTER_ID; for UpdateRaftVoter, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH;
   NOT_LEADER_OR_FOLLOWER; INVALID_REQUEST for a voter without a directory or address; UNSUPPORTED_VERSION at
   kraft.version 0; REQUEST_TIMED_OUT while another change is not committed.
 - A new voter must respond and have caught up (else REQUEST_TIMED_OUT), and needs an unused id (DUPLICATE_VOTER). The
