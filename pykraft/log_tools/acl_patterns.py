@@ -15,14 +15,15 @@ from pykraft.log_tools.errors import NotALogError
 
 Network: TypeAlias = IPv4Network | IPv6Network
 _FOR_DOCUMENTATION: Final = IPv6Network("2001:db8::/32")
-"""No host has one of these addresses (RFC 3849)."""
+"""The IPv6 documentation range (RFC 3849), which supplies pseudonyms because no real host is in it."""
 _HOST_BITS: Final = 24
 
 
 class Prefixes:
-    """The prefixes of one type of resource: `shop.` becomes `prefix-1.`, and `shop.eu.` then `prefix-1.prefix-2.`.
+    """Assigns pseudonyms to the ACL prefixes of one resource type.
 
-    The `kept` names have no pseudonym, so a prefix of theirs has none either.
+    `shop.` becomes `prefix-1.`, and `shop.eu.` then `prefix-1.prefix-2.`. The `kept` names and their prefixes stay
+    unchanged.
     """
 
     def __init__(self, kept: Collection[str] = ()) -> None:
@@ -51,7 +52,10 @@ class Prefixes:
 
 
 class AddressRanges:
-    """The ranges that ACLs have as hosts, such as 10.0.0.0/8. Raises NotALogError if they nest too deeply."""
+    """Assigns pseudonyms to the address ranges in ACLs, such as 10.0.0.0/8.
+
+    Raises NotALogError if the ranges nest too deeply.
+    """
 
     def __init__(self, ranges: Iterable[Network] = ()) -> None:
         self._places = dict.fromkeys(ranges, _FOR_DOCUMENTATION)
@@ -71,7 +75,7 @@ class AddressRanges:
         return str(self._places[network]) if network in self._places else None
 
     def address(self, host: str, number: int) -> str | None:
-        """Return the pseudonym of the host with this number, or None if the host is in no range."""
+        """Return address number `number` in the pseudonym of the narrowest range that contains the host, or None."""
         if not self._places:
             return None
         try:

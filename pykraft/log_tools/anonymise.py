@@ -1,9 +1,8 @@
-"""Takes out of metadata records what names somebody: topics, users, hosts, racks, tokens, and every secret.
+"""Removes secrets and identifying names from metadata records: topics, users, hosts, racks and tokens.
 
-Each name gets a pseudonym that is the same all through a log, numbered as they come. Names of Kafka's own topics,
-listener names and settings that are numbers or words of Kafka's own stay, as a log without them explains nothing.
-The value of a secret setting never stays, whatever it looks like. An ACL matches the pseudonyms of the names that it
-matched.
+Each name gets one pseudonym for the whole log, numbered in order of appearance. Internal topics, listener names, and
+config values that are numbers or Kafka's keywords are kept, because the log would be useless without them. The value of
+a secret config is never kept. An ACL matches the pseudonyms of the names that it matched.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state",
 _KEPT_USERS: Final = (WILDCARD, "ANONYMOUS")
 _USER: Final = "User"
 _KINDS: Final[dict[int, str]] = {AclResourceType.TOPIC: "topic", AclResourceType.DELEGATION_TOKEN: "token"}
-"""The word in the pseudonyms of a type of resource, unless that is `resource`."""
+"""The stem of the pseudonyms for each ACL resource type. Other types use `resource`."""
 
 
 def drop_unknown_fields(struct: Any) -> None:
@@ -39,7 +38,7 @@ def _type_name(resource_type: int) -> str:
 
 
 class Names:
-    """The pseudonyms given so far. `table` has each name by its kind and pseudonym, and no secret."""
+    """Replaces names in records with pseudonyms. `table` maps (kind, pseudonym) to the name, and holds no secrets."""
 
     def __init__(self) -> None:
         self.table: dict[tuple[str, str], str] = {}
@@ -49,9 +48,9 @@ class Names:
         self._ranges = AddressRanges()
 
     def learn(self, messages: Iterable[Message]) -> None:
-        """Read all records of a log first, since an ACL may come after the names that it matches. This spoils them.
+        """Collect the ACL patterns of a log in a first pass, since an ACL may come after the names that it matches.
 
-        Raises NotALogError.
+        Modifies the records, so the caller must discard them. Raises NotALogError.
         """
         ranges: list[Network] = []
         for message in messages:
@@ -65,7 +64,7 @@ class Names:
         self.table.clear()
 
     def rewrite(self, message: Message) -> None:
-        """Take the names out of a record."""
+        """Replace the names and secrets in a record, in place."""
         rewrite = _REWRITES.get(type(message).__name__)
         if rewrite is not None:
             rewrite(self, message)
@@ -114,7 +113,7 @@ class Names:
         return self.of("host", host) if pseudonym is None else self._noted("host", host, pseudonym)
 
     def _prefix(self, resource_type: int, prefix: str) -> str:
-        """The names of USER resources are principals, whose types stay."""
+        """Return the pseudonym of an ACL prefix. The prefix of a USER resource keeps its principal type."""
         if resource_type == AclResourceType.USER:
             principal_type, colon, beginning = prefix.partition(":")
             if colon and principal_type.isalpha():

@@ -102,7 +102,7 @@ def _check_size(archive: Path, size_bytes: int) -> None:
 
 
 class _LimitedStream:
-    """The stream that `tarfile` reads, which would otherwise believe any size in a header."""
+    """A stream that limits reads and seeks, because `tarfile` trusts any size in a member's header."""
 
     def __init__(self, archive: Path, stream: IO[bytes]) -> None:
         self._archive, self._stream = archive, stream

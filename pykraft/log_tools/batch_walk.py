@@ -1,6 +1,6 @@
-"""Batches and records of a file as Kafka's own reader finds them, damage and all.
+"""Reads the batches and records of a file, tolerating the same damage as Kafka's reader.
 
-`pykraft.log` refuses a file at the first wrong byte; this reads on wherever kafka-dump-log does. Sources:
+`pykraft.log` rejects a file at the first invalid byte; this module continues wherever kafka-dump-log does. Sources:
 clients/.../record/FileLogInputStream.java, DefaultRecordBatch.java, DefaultRecord.java.
 """
 
@@ -33,11 +33,11 @@ Buffer = bytes | mmap.mmap
 
 
 class UnreadableError(PykraftError):
-    """Bytes that Kafka's reader gives up at."""
+    """The file has damage at which Kafka's reader would stop with an exception."""
 
 
 class RawRecord(NamedTuple):
-    """A record with what its batch adds to it; None for a key or value that is null."""
+    """An undecoded record with its absolute offset and timestamp. A null key or value is None."""
 
     offset: int
     timestamp_ms: int
@@ -49,7 +49,7 @@ class RawRecord(NamedTuple):
 
 @contextmanager
 def file_bytes(path: Path) -> Iterator[Buffer]:
-    """The content of a file, mapped; OSError."""
+    """Memory-map a file for reading. Raises OSError."""
     with path.open("rb") as file:
         file.seek(0, 2)
         if not file.tell():
@@ -67,7 +67,7 @@ def release(data: Buffer, position: int) -> int:
 
 
 def walk(data: Buffer, name: str) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of each batch whose length says that it is whole. Raises as `header_at` does."""
+    """Yield (position, header) for each batch, until one is incomplete. Raises UnreadableError."""
     position = 0
     while (header := header_at(data, position, name)) is not None:
         yield position, header
@@ -75,9 +75,9 @@ def walk(data: Buffer, name: str) -> Iterator[tuple[int, BatchHeader]]:
 
 
 def header_at(data: Buffer, position: int, name: str) -> BatchHeader | None:
-    """The header of the batch at `position`; None if its length says that it is not whole.
+    """Return the header of the batch at `position`, or None if the batch extends beyond the data.
 
-    Raises UnreadableError for a length that no batch has, and for a batch of an old format.
+    Raises UnreadableError for an impossible length or a magic below 2.
     """
     left = len(data) - position
     if left <= _UP_TO_MAGIC:
@@ -95,7 +95,7 @@ def header_at(data: Buffer, position: int, name: str) -> BatchHeader | None:
 
 
 def compression_of(header: BatchHeader) -> str:
-    """The name of the batch's compression; UnreadableError for a number that has none."""
+    """Return the name of the batch's compression codec. Raises UnreadableError for an unknown codec id."""
     number = header.attributes & COMPRESSION_MASK
     if number >= len(COMPRESSION_NAMES):
         raise UnreadableError(f"Unknown compression type id: {number}")
@@ -105,10 +105,10 @@ def compression_of(header: BatchHeader) -> str:
 def records(
     batch: bytes, header: BatchHeader, position: int = HEADER_SIZE, first: int = 0, count: int | None = None
 ) -> Iterator[tuple[RawRecord, int]]:
-    """The records of a batch, its 61 bytes of header before them, each with the position behind it.
+    """Yield each record of a batch with the byte position after it. `batch` includes the 61-byte header.
 
-    Begins with record `first`, which stands at `position`, and gives `count`, or all that follow. Raises
-    UnreadableError where they end in disorder.
+    Starts with record number `first`, at byte `position`, and yields `count` records, or all the rest. Raises
+    UnreadableError for a compressed or malformed batch.
     """
     if compression_of(header) != "none":
         raise UnreadableError("the batch is compressed, which no controller does")
@@ -155,7 +155,7 @@ def _record(batch: bytes, position: int, header: BatchHeader) -> tuple[RawRecord
 
 
 def nullable_bytes(batch: bytes, position: int) -> tuple[bytes | None, int]:
-    """Return the bytes that follow their size, and the position after them. Raises UnreadableError."""
+    """Read length-prefixed bytes; return them (None for null) and the next position. Raises UnreadableError."""
     size, position = varint(batch, position)
     if size < 0:
         return None, position
@@ -165,7 +165,7 @@ def nullable_bytes(batch: bytes, position: int) -> tuple[bytes | None, int]:
 
 
 def varint(data: bytes, position: int, *, bytes_max: int = 5) -> tuple[int, int]:
-    """A zigzag varint and the position after it; UnreadableError."""
+    """Read a zigzag varint; return it and the next position. Raises UnreadableError."""
     raw = shift = 0
     for byte in data[position : position + bytes_max]:
         position += 1

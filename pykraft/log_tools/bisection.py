@@ -26,9 +26,9 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
 
 PROBES_MAX: Final = 64
-"""The number of offsets, of each of two kinds, that are tried in search of one at which the condition holds."""
+"""The search for a good offset tries up to this many offsets before topic deletions, and as many evenly spread."""
 KEPT_IMAGES_MAX: Final = 8
-"""The number of images from which a replay can go on."""
+"""The maximum number of images that are cached as starting points for replays."""
 
 _NOTED: Final = frozenset(
     cls.API_KEY
@@ -45,7 +45,7 @@ class Images:
     def __init__(self, log: StoredLog) -> None:
         self.log = log
         self._kept: dict[int, MetadataImage] = {}
-        """By offset, the most recently used last."""
+        """The cached images by offset, the most recently used last."""
 
     def at(self, offset: int) -> MetadataImage:
         """Return the image after a record; it must not be changed. Raises as the log's `image` does."""
@@ -65,8 +65,11 @@ class Images:
 
 
 class Candidates(NamedTuple):
-    """`points` are the offsets, ascending, at which brokers may see the cluster: the ends of batches outside of
-    transactions. `before_deletion` has, by the name of each deleted topic, the last point at which it existed."""
+    """The offsets that a bisection may test.
+
+    `points` are the offsets, ascending, at which brokers may see the cluster: the ends of batches outside transactions.
+    `before_deletion` maps each deleted topic's name to the last point at which it existed.
+    """
 
     points: Sequence[int]
     before_deletion: dict[str, int]
@@ -84,9 +87,10 @@ class Found(NamedTuple):
 def candidates(
     log: StoredLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
 ) -> Candidates:
-    """Return the points between `first` and `last`, both included. `last` is one even inside a batch.
+    """Return the offsets to test between `first` and `last`, inclusive.
 
-    Raises NotALogError when there is none or the log has no `last`, and as `batches` does.
+    `last` counts even in the middle of a batch. Raises NotALogError if there are none or the log ends before `last`,
+    and the errors of `StoredLog.batches`.
     """
     found = Candidates(points := array("q"), {})
     names: dict[Uuid, str] = {}

@@ -1,4 +1,4 @@
-"""What a step changed, in words: the most important first."""
+"""Describes in words the metadata changes of one replay step, the most important first."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from pykraft.log_tools.playback import Step
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 RECOVERY_EPOCH_STEP: Final = 100_000
-"""What `log recover` adds to the leader epoch of each partition. An election adds 1."""
+"""The amount that `log recover` adds to each partition's leader epoch. An election adds 1."""
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
@@ -84,7 +84,7 @@ def _changed_subjects(delta: MetadataDelta) -> Iterable[Subject]:
 
 
 def consequences(found: Iterable[Change]) -> Iterator[Change]:
-    """Yield the number of partitions that some changes took offline, brought back, or gave an unclean leader."""
+    """Yield summaries that count the partitions that went offline, came back online or had an unclean election."""
     kinds = Counter(change.kind for change in found)
     for kind, (text, tone) in _OUTCOMES.items():
         if kinds[kind]:
@@ -293,7 +293,7 @@ def _ids(found: int | tuple[int, ...]) -> str:
 
 
 IDS: Final = Cached(_ids)
-"""The text of a broker id or of a list of them."""
+"""Maps a broker id, or a tuple of ids, to its display text."""
 
 
 def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
@@ -375,7 +375,7 @@ def _producer_ids(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change
 
 
 class Subject(NamedTuple):
-    """A kind of metadata. `field` of a delta holds it, `find` names its changes, `number` says quickly how many."""
+    """A category of metadata: its `field` in MetadataDelta, and functions that describe and count its changes."""
 
     title: str
     field: str
@@ -408,5 +408,5 @@ SUBJECTS: Final = (
     Subject("Producer ids", "producer_ids", _producer_ids, lambda delta, image: delta.producer_ids is not None),
     Subject("Controllers", "controllers", _controllers, lambda delta, image: len(delta.controllers)),
 )
-"""The most important first."""
+"""All categories of metadata, the most important first."""
 _VALUES: Final = attrgetter(*(subject.field for subject in SUBJECTS))

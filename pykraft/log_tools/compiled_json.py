@@ -1,5 +1,7 @@
-"""The JSON text of one message, by code compiled for its class and version: what `jsonconv.to_json` and `json_text`
-give together, some ten times as fast."""
+"""Converts a message to JSON text with code generated for its class and version.
+
+The result equals that of `jsonconv.to_json` followed by `json_text`, at about ten times the speed.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ K = TypeVar("K")
 
 
 class Cached(dict[K, str]):
-    """The texts that a function gives, by its argument; forgets them all when there are too many."""
+    """A dict that computes missing values with a function, and clears itself at CACHED_MAX entries."""
 
     __slots__ = ("_text_of",)
 
@@ -47,7 +49,7 @@ def base64_text(data: bytes) -> str:
 
 @functools.cache
 def json_of(cls: type[Message], version: int) -> Callable[[Any], str]:
-    """The function from a message that was decoded in `version` to its JSON text."""
+    """Compile a function that converts messages of this class and version to JSON text."""
     made = _Functions(version)
     name = made.function(cls)
     space: dict[str, Any] = {
@@ -64,7 +66,7 @@ def json_of(cls: type[Message], version: int) -> Callable[[Any], str]:
 
 
 class _Functions:
-    """The source of a function for each struct of a message."""
+    """Generates the source of one to-JSON function for each struct of a message."""
 
     def __init__(self, version: int) -> None:
         self.version = version
@@ -82,7 +84,7 @@ class _Functions:
         return name
 
     def _part(self, field: Field) -> str:
-        """The expression of a field with a comma before it, empty for a tagged one that holds its default."""
+        """Return the source of an expression for `,"name":value`, which omits a tagged field that has its default."""
         value = f"m.{field.attr}"
         one = f"{',' + chr(34) + field.name + chr(34) + ':'!r} + {self._value(field, value)}"
         if self.version not in field.tagged:

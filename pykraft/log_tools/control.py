@@ -1,4 +1,4 @@
-"""The classes of the control records that stand in a metadata log or a checkpoint, by their type."""
+"""Maps each control record type of a metadata log or snapshot to its message class."""
 
 from __future__ import annotations
 

@@ -51,13 +51,16 @@ class Copy(msgspec.Struct, frozen=True):
     partitions: int | None = None
     conflict: bool = False
     diverges_within_epoch: bool = False
-    """An epoch has one leader, so copies of one log never differ within it."""
+    """Whether the copies differ within one epoch, which is impossible if the epoch had a single leader."""
     assumed: str | None = None
-    """What the state of a text with gaps rests on."""
+    """The assumption made about the missing records, if the copy is a text dump with gaps."""
 
 
 class _Run(NamedTuple):
-    """Records of one epoch from offset `first` to before `end`. A single value stands for all; a snapshot has none."""
+    """Consecutive records of one epoch, from offset `first` up to but excluding `end`.
+
+    If `values` has one item, all the records have that value. It is empty if the values are unknown, as for a snapshot.
+    """
 
     first: int
     end: int
@@ -82,7 +85,7 @@ def compare(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress 
 def compare_with_images(
     logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None = None
 ) -> tuple[list[Copy], list[MetadataImage | None]]:
-    """Return what `compare` does, and the last image of each copy that can be replayed. Raises LogError, OSError."""
+    """Return the result of `compare`, and each copy's final image if it can be replayed. Raises LogError, OSError."""
     for log, name in zip(logs, names, strict=True):
         _require_no_gap(log, name)
     copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
@@ -105,7 +108,7 @@ def compare_with_images(
 
 
 def _require_no_gap(log: StoredLog, name: str) -> None:
-    """Raise NotALogError for a text that may lack changes: it tells neither its end nor what it has in between."""
+    """Raise NotALogError if the log is a text dump whose gaps may hide changes, which would falsify a comparison."""
     coverage = coverage_of(log.root)
     if coverage is None or coverage.seems_idle:
         return

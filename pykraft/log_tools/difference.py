@@ -16,7 +16,7 @@ ABSENT: Final = _Absent()
 
 
 class Difference(NamedTuple):
-    """A path from the top, and what is there on each side; ABSENT where nothing is."""
+    """The key path at which two JSON values differ, and the value on each side, which may be ABSENT."""
 
     path: tuple[str, ...]
     left: Any
@@ -24,7 +24,7 @@ class Difference(NamedTuple):
 
 
 def differences(left: Any, right: Any, path: tuple[str, ...] = ()) -> Iterator[Difference]:
-    """All differences of two JSON values, in the order of their keys; a list is one value."""
+    """Yield the differences between two JSON values in key order. Lists are compared as a whole."""
     if isinstance(left, dict) and isinstance(right, dict):
         for key in sorted(left.keys() | right.keys(), key=_natural):
             yield from differences(left.get(key, ABSENT), right.get(key, ABSENT), (*path, str(key)))

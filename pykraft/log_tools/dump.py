@@ -1,4 +1,17 @@
-"""What every print of a recorded file has in common: batch by batch, like records in rows, the others one by one."""
+"""The read loop behind `pykraft log dump`. Subclasses of `Dump` supply the output format.
+
+A log can hold millions of nearly identical records, and decoding each into an object would be slow. The loop therefore
+looks for repetitive stretches and formats each stretch in one call. At each batch it tries, in this order:
+
+1. A joined series: consecutive batches of one record each (`Dump.joined`).
+2. A run of batches that each hold one NoOpRecord, as an idle controller writes them (`Dump.no_ops`).
+3. A plain batch: intact, uncompressed, and without producer fields (`Dump.plain_batch`).
+4. The general path (`Dump.batch` and `Dump.record`), which also handles control records and damage. Within a batch, it
+   still formats a run of records with the same byte layout at once; see `record_runs`.
+
+A fast path must produce the same text as the general path. On anything unusual it returns None and the next path is
+tried, so only the general path reports errors in records.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +29,9 @@ from pykraft.log_tools.record_runs import RUN_MIN, Finder, RecordShape, Run
 from pykraft.log_tools.record_text import Payloads, is_partition_change
 
 LEARN_EVERY: Final = 16
-"""Of so many records in no run one is looked at, to know more like it."""
+"""When records are printed one by one, every Nth has its byte layout learned, to print similar ones in bulk."""
 MAPPED_BYTES_KEPT: Final = 4 << 20
-_NOT_FOR_RUNS: Final = 0x0F  # compressed, or stamped by the log
+_NOT_FOR_RUNS: Final = 0x0F  # The attribute bits for compression and LogAppendTime.
 _NO_PRODUCER: Final = -1, -1, -1
 
 Progress = Callable[[int, int], None]
@@ -26,14 +39,17 @@ Progress = Callable[[int, int], None]
 
 
 class Gap(NamedTuple):
-    """A record whose offset does not follow on the one before it."""
+    """Two consecutive records whose offsets are not consecutive."""
 
     offset: int
     next_offset: int
 
 
 class RunFrame(NamedTuple):
-    """What stands around the JSON of each record of a run; the offset between head and middle, if at all."""
+    """The fixed parts of the output lines for records with the same layout.
+
+    Each line is `head`, the offset, `middle`, the record's JSON and `tail`. Without `offsets`, it starts at `middle`.
+    """
 
     head: str
     middle: str
@@ -42,7 +58,7 @@ class RunFrame(NamedTuple):
 
 
 class Dump(ABC):
-    """One file, printed; the public attributes describe what was read, and `progress` is told the bytes done."""
+    """Formats one log file as text. The public attributes collect the gaps and damage found while reading."""
 
     def __init__(self, path: Path, release: str, *, progress: Progress | None = None) -> None:
         self.path = path
@@ -58,39 +74,42 @@ class Dump(ABC):
 
     @abstractmethod
     def begin(self) -> str:
-        """What stands before the batches. Raises NotALogError, OSError."""
+        """Return the text that precedes the first batch. Raises NotALogError, OSError."""
 
     @abstractmethod
     def batch(self, header: BatchHeader, position: int, batch: bytes) -> str:
-        """What stands before the records of a batch."""
+        """Return the text that precedes the records of a batch."""
 
     @abstractmethod
     def record(self, record: RawRecord, header: BatchHeader) -> Iterator[str]:
-        """A record."""
+        """Yield the text of one record."""
 
     @abstractmethod
     def run_frame(self, shape: RecordShape, header: BatchHeader) -> RunFrame:
-        """What stands around the JSON of the records of a run."""
+        """Return the fixed text around the JSON of each record, for consecutive records with this layout."""
 
     @abstractmethod
     def plain_batch(self, header: BatchHeader, position: int, values: list[bytes], payloads: list[str]) -> str:
-        """An intact data batch as a controller writes it, with the JSON of each record after its opening brace."""
+        """Format an intact, uncompressed data batch. `payloads` has each record's JSON without the opening brace."""
 
     @abstractmethod
     def no_ops(self, epoch: int, position: int, rows: Iterable[tuple[int, int, int]], payload: str) -> str:
-        """A run of NoOp batches, each given as (offset, CRC, time in ms)."""
+        """Format consecutive NoOpRecord batches, each given as (offset, CRC, time in ms)."""
 
     @abstractmethod
     def joined(self, series: Joined, payloads: list[str]) -> str:
-        """A series of batches of one record, with the JSON of each record after its opening brace."""
+        """Format consecutive single-record batches. `payloads` has each record's JSON without the opening brace."""
 
     @abstractmethod
     def end(self, position: int, trailing: int) -> str:
-        """What is said of `trailing` bytes at the end that are no batch."""
+        """Return the message about `trailing` bytes at the end of the file that are not a complete batch."""
 
     def lines(self) -> Iterator[str]:
-        """The text, in pieces. Raises UnreadableError, after all the text there is, where Kafka's reader gives up;
-        NotALogError, OSError."""
+        """Yield the dump of the file, in pieces that need not be single lines.
+
+        Raises UnreadableError where Kafka's reader would stop, after yielding all earlier text. Also raises
+        NotALogError and OSError.
+        """
         yield self.begin()
         with file_bytes(self.path) as data:
             valid, released, name, last = 0, 0, str(self.path), None
@@ -115,7 +134,7 @@ class Dump(ABC):
                 yield self.end(valid, len(data) - valid)
 
     def _joined(self, data: Buffer, position: int) -> tuple[str, int] | None:
-        """The text and the size in bytes of the series of batches of one record at `position`, if there is one."""
+        """Format consecutive single-record batches at `position`. Return (text, bytes consumed), or None."""
         series = join(data, position) if position >= self._one_by_one_until else None
         if series is None:
             return None
@@ -127,7 +146,7 @@ class Dump(ABC):
         return self.joined(series, payloads), series.size
 
     def _no_ops(self, data: Buffer, position: int, header: BatchHeader) -> tuple[str, int] | None:
-        """The text and the size in bytes of the run of NoOp batches at `position`, if there is one."""
+        """Format consecutive NoOpRecord batches at `position`. Return (text, bytes consumed), or None."""
         count = run_length(data, position)
         payload = self._payloads.of(NO_OP_VALUE)
         if not count or payload is None:
@@ -137,7 +156,7 @@ class Dump(ABC):
         return self.no_ops(header.leader_epoch, position, run_rows(data[position : position + size]), payload), size
 
     def _plain_batch(self, batch: bytes, position: int, header: BatchHeader) -> str | None:
-        """The text of a batch that a controller would accept; None for any other, and where runs are faster."""
+        """Format an intact, ordinary data batch. Return None for any other batch, or if `_batch` is likely faster."""
         if header.attributes or header[9:12] != _NO_PRODUCER:
             return None
         try:
@@ -177,7 +196,7 @@ class Dump(ABC):
             done += 1
 
     def _run(self, run: Run, batch: bytes, at: int, header: BatchHeader, done: int) -> str | None:
-        """The text of a run; None where only the way of one by one tells what is wrong."""
+        """Format records with the same layout in bulk. Return None if they are malformed and must be read singly."""
         end = at + run.records * run.shape.size
         if done + run.records == header.record_count and end != len(batch):
             return None

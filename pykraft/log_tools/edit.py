@@ -1,8 +1,8 @@
-"""A changed copy of a recorded log: records dropped, ids, hosts and names rewritten, offsets and CRCs made right.
+"""Writes an edited copy of a log: drops records, rewrites ids, hosts and names, and corrects offsets and CRCs.
 
-A record that is dropped leaves a NoOpRecord in its place, so that every offset stays; when the log is renumbered it
-goes, and offsets close up. Broker epochs are offsets too (of the registration) and follow them. A checkpoint holds what
-dropped records did, merged with what others did: it is made anew from the edited log.
+A dropped record is replaced by a NoOpRecord, so that all offsets stay. If the log is renumbered, the record is removed
+and later offsets move down. Broker epochs move with them, since they are the offsets of registrations. A snapshot
+includes the effects of dropped records, so it is rebuilt from the edited log.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ NODE_ID_LISTS: Final = frozenset(
     {"replicas", "isr", "removing_replicas", "adding_replicas", "eligible_leader_replicas", "last_known_elr"}
 )
 FENCING_RECORDS: Final = frozenset({"FenceBrokerRecord", "UnfenceBrokerRecord"})
-"""Their fields `id` and `epoch` are a broker's; elsewhere `id` is an ACL's."""
+"""The record types whose fields `id` and `epoch` refer to a broker. In other records, `id` is an ACL's id."""
 BROKER_RESOURCES: Final = frozenset({4, 8})
 """The ConfigRecord resource types whose name is a node id."""
 
@@ -78,7 +78,10 @@ class Edits:
     renumber: bool = False
 
     def drops(self) -> Callable[[int, str], bool]:
-        """Whether the record at an offset, of a type, goes; ValueError for an entry that is neither."""
+        """Return a predicate of (offset, record type) that says whether to drop a record.
+
+        Raises ValueError for an invalid entry in `drop`.
+        """
         known = {type_name(name) for name in RECORDS.values()}
         types: set[str] = set()
         ranges: list[range] = []
@@ -97,7 +100,7 @@ class Edits:
 
 @dataclass(slots=True)
 class Report:
-    """What was done; `left_out` says which checkpoints could not be made anew, and why."""
+    """The record counts of an edit. `left_out` lists the snapshots that could not be rebuilt, with the reasons."""
 
     records: int = 0
     dropped: int = 0
@@ -120,7 +123,7 @@ class Editor:
         self._new_offsets: dict[int, int] = {}
 
     def batch(self, batch: Batch) -> list[bytes]:
-        """The batch or batches that take its place."""
+        """Edit a batch, and return the encoded batches that replace it."""
         header = batch.header
         if self._offset is None:
             self._offset = 0 if self._edits.renumber else header.base_offset
@@ -135,11 +138,11 @@ class Editor:
         return encode_batches(values, base_offset=base, atomic=True, **place) if values else []
 
     def new_offset(self, offset: int) -> int:
-        """Where the record at an offset went; for one that went away, the one that took its place."""
+        """Map an original offset to its offset in the copy. A removed record maps to its successor."""
         return self._new_offsets.get(offset, offset) if self._edits.renumber else offset
 
     def new_end(self, end: int) -> int:
-        """Behind the last record that was before `end`, an offset up to the end of the log."""
+        """Map an exclusive end offset in the original log to the matching end offset in the copy."""
         return self._new_offsets.get(end, self.end_offset) if self._edits.renumber else end
 
     @property
@@ -172,7 +175,7 @@ class Editor:
             yield made
 
     def control_records(self, batch: Batch) -> list[tuple[int, bytes]]:
-        """(type, value) of each record of a control batch."""
+        """Return (type, edited value) for each record of a control batch."""
         return [
             (kind, self._control(kind, value)) for kind, value in zip(batch.control_types, batch.values, strict=True)
         ]
@@ -240,7 +243,7 @@ def _decoded(value: bytes, offset: int) -> ApiMessageAndVersion:
 
 
 def _meant(entry: str, known: Iterable[str]) -> str:
-    """What to say of a record type that does not exist."""
+    """Return a hint for the error about an unknown record type: the closest name, or an example."""
     short = {name.removesuffix("_RECORD"): name for name in known}
     found = nearest(entry.upper().removesuffix("_RECORD"), short)
     return f" (did you mean {short[found]}?)" if found else " such as NO_OP_RECORD"
@@ -249,12 +252,10 @@ def _meant(entry: str, known: Iterable[str]) -> str:
 def edit(
     log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None, names: Names | None = None
 ) -> Report:
-    """Write the changed copy of a log to `target`, which must not exist: a file for a file, else a directory.
+    """Write an edited copy of a log to `target`: a file if the log is one file, otherwise a directory.
 
-    New `names` get the pseudonyms.
-
-    What could not be finished is removed. Raises NotALogError for a target that exists or a log that cannot be
-    renumbered, CorruptLogError, ProtocolError, OSError.
+    Pass an empty `names` to collect the pseudonyms. Partial output is removed on failure. Raises NotALogError if the
+    target exists or the log cannot be renumbered, CorruptLogError, ProtocolError, OSError.
     """
     if target.exists():
         raise NotALogError(f"{target} exists: name a new one")
@@ -312,7 +313,7 @@ def _write_file(log: StoredLog, target: Path, editor: Editor, progress: Progress
 
 
 class _Copy:
-    """The changed copy of a whole directory."""
+    """Writes the edited copy of a whole log directory."""
 
     def __init__(self, log: StoredLog, edits: Edits, target: Path, names: Names) -> None:
         self._log, self._edits, self._target = log, edits, target
@@ -323,7 +324,7 @@ class _Copy:
         self._directory.mkdir(parents=True)
         self._segments(progress)
         for checkpoint in self._log.checkpoints:
-            # That of nothing (formatting leaves it) and that with which the log begins do not come out of segments.
+            # The empty snapshot from formatting and the one at the log start cannot be rebuilt from segments.
             if self._edits.drop and checkpoint.end.offset > self._log.start_offset:
                 self._make_anew(checkpoint)
             else:
@@ -348,7 +349,7 @@ class _Copy:
         epochs.write(self._directory)
 
     def _rewrite(self, checkpoint: Checkpoint) -> None:
-        """Record by record. It has offsets of its own: nothing is dropped from it by offset, only by type."""
+        """Edit a snapshot record by record. Only drops by type apply, since its offsets are not the log's."""
         types = tuple(entry for entry in self._edits.drop if not _ENTRY.fullmatch(entry))
         name = checkpoint_name(OffsetAndEpoch(*checkpoint.end))
         self._rewrite_file(checkpoint.path, self._directory / name, replace(self._edits, drop=types, renumber=False))
@@ -360,7 +361,7 @@ class _Copy:
                 file.writelines(editor.batch(batch))
 
     def _make_anew(self, checkpoint: Checkpoint) -> None:
-        """From the edited log, as what was dropped cannot be taken out of a snapshot of what it became."""
+        """Rebuild a snapshot from the edited log, because the original includes the effects of dropped records."""
         offset, epoch = checkpoint.end
         end = OffsetAndEpoch(self._editor.new_end(offset), epoch)
         try:
@@ -386,7 +387,7 @@ class _Copy:
             writer.abandon()
 
     def _files_beside(self) -> None:
-        """meta.properties, partition.metadata and the quorum's state, the node's own id mapped too."""
+        """Copy meta.properties, partition.metadata, quorum-state and the bootstrap checkpoint, mapping node ids."""
         log, edits = self._log, self._edits
         source = log.root / PARTITION_METADATA_NAME
         if source.exists():

@@ -1,4 +1,4 @@
-"""A batch byte by byte: the declarations of `pykraft.log.layout`, read by construct, field after field."""
+"""Annotates a record batch field by field, by parsing it with the `construct` layouts of `pykraft.log.layout`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ CONTROL_KEY_BYTES: Final = 4
 
 
 class Part(NamedTuple):
-    """A field: where it stands in the batch, its bytes, its name and value; `error` when it could not be read."""
+    """One field of a batch: its byte position, bytes, name and value. `error` marks bytes that could not be parsed."""
 
     position: int
     data: bytes
@@ -50,7 +50,7 @@ class Part(NamedTuple):
 
 
 def batch_bytes(paths: list[Path], offset: int) -> tuple[Path, int, bytes]:
-    """(file, byte position, bytes) of the batch that holds an offset, sound or not; NotALogError, OSError."""
+    """Return (file, position, bytes) of the batch with an offset, even if corrupt. Raises NotALogError, OSError."""
     reason = ""
     for path in paths:
         with file_bytes(path) as data:
@@ -76,7 +76,7 @@ def explain(data: bytes) -> Iterator[Part]:
 
 
 class _Reader:
-    """Reads the declarations' fields one after the other from one stream."""
+    """Parses one batch, yielding a Part for each field."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -87,7 +87,7 @@ class _Reader:
         return self._stream.tell()
 
     def batch(self) -> Iterator[Part]:
-        """The whole batch."""
+        """Yield the fields of the batch header and of each record, then any leftover bytes."""
         head: dict[str, Any] = {}
         yield from self._fields(layout.batch, 0, head)
         yield from self._fields(layout.batch_content, 0, head)
@@ -99,7 +99,7 @@ class _Reader:
             yield Part(self.position, rest, 0, "(left over)", f"{len(rest)} bytes", error=True)
 
     def _fields(self, struct: Any, depth: int, found: dict[str, Any]) -> Iterator[Part]:
-        """The fields of a declaration with what they hold in `found`; one with others inside is gone into."""
+        """Parse and yield the fields of a `construct` struct, and store their values in `found`."""
         for field in struct.subcons:
             name, inner = field.name, _bare(field)
             if name == "content":
@@ -221,7 +221,7 @@ class _Reader:
 
 
 def _bare(field: Any) -> Any:
-    """A declaration without its name."""
+    """Unwrap a `construct.Renamed` field."""
     return field.subcon if isinstance(field, construct.Renamed) else field
 
 

@@ -1,7 +1,8 @@
-"""The changes of a log that is being written, without end.
+"""Streams the changes of a log that a node is still writing, like `tail -f`.
 
 A node appends records before they are committed, and truncates them if another leader is elected without them. It also
-deletes old segments. Each is reported as a change of its own, after which the changes continue.
+deletes old segments. A truncation, or the deletion of unread records, is reported as a change, and the stream
+continues.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from pykraft.log_tools.reader import DamagedLogError, LoggedBatch, NotALogError,
 from pykraft.log_tools.seek import last_batch
 
 Wait = Callable[[Place | None], None]
-"""Blocks until the log may have grown. Everything before the place has been read."""
+"""A callback that blocks until the log may have grown beyond the position that was read."""
 
 
 class _Interruption(Exception):  # noqa: N818 - no error: `follow` continues
-    """The log does not continue what was read. `change` says why, and reading resumes at its offset."""
+    """The log was truncated, or unread records were deleted. `change` says which, and where reading resumes."""
 
     def __init__(self, change: Change) -> None:
         self.change = change
@@ -77,7 +78,7 @@ class _Tail:
             self._wait(place)
 
     def _checked(self, place: Place) -> Place:
-        """Return where the log continues. Raises _Interruption."""
+        """Return the position to read next. Raises _Interruption if the log was truncated or deleted at `place`."""
         log, last = self._log, self._last
         if place.offset < log.start_offset:
             resumed = min((each.end.offset for each in log.starting_points()), default=log.start_offset)

@@ -21,7 +21,7 @@ FENCED: Final = "fenced"
 CONTROLLED_SHUTDOWN: Final = "controlled shutdown"
 NOT_REGISTERED: Final = "not registered"
 TONES: Final = {FENCED: BAD, CONTROLLED_SHUTDOWN: WARN, NOT_REGISTERED: BAD}
-"""By the state of a broker."""
+"""The display severity of each unhealthy broker state."""
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
 
@@ -43,7 +43,7 @@ def _second(time_s: int) -> tuple[str, str]:
 
 
 def duration(span_ms: int) -> str:
-    """Return a duration in the largest unit that it has twice, such as `90 s` or `3 h`."""
+    """Format a duration in the largest unit that fits at least twice, such as `90 s` or `3 h`."""
     unit_ms, unit = next(
         (each for each in ((DAY_MS, "days"), (HOUR_MS, "h"), (60_000, "min")) if span_ms >= 2 * each[0]), (1000, "s")
     )
@@ -56,7 +56,7 @@ def brokers_text(ids: Sequence[int]) -> str:
 
 
 def broker_state(broker: BrokerRegistration | None) -> str:
-    """Kafka's word for the state that the log gives a broker."""
+    """Return a broker's state: not registered, fenced, controlled shutdown or unfenced."""
     if broker is None:
         return NOT_REGISTERED
     if broker.fenced:
@@ -65,7 +65,7 @@ def broker_state(broker: BrokerRegistration | None) -> str:
 
 
 def feature_text(name: str, level: int | None) -> str | None:
-    """The level of a feature as people write it."""
+    """Format a feature level: a name such as `3.9-IV0` for metadata.version, otherwise the number."""
     if level is None:
         return None
     try:
@@ -75,18 +75,18 @@ def feature_text(name: str, level: int | None) -> str | None:
 
 
 def resource_text(resource: ConfigResource) -> str:
-    """What a config belongs to, such as `topic orders`."""
+    """Format a config resource, such as `topic orders`."""
     kind = code_text(ResourceType, resource.type).replace("_", " ")
     return f"{kind} {resource.name}" if resource.name else f"all {kind}s"
 
 
 def quota_text(value: float | None) -> str | None:
-    """A limit, without a fraction that is zero."""
+    """Format a quota value, without a trailing `.0`."""
     return None if value is None else f"{value:,.12g}"
 
 
 def entity_text(entity: QuotaEntity) -> str:
-    """Whom a quota concerns, such as `user alice`."""
+    """Format a quota entity, such as `user alice`."""
     return ", ".join(f"{kind} {'(default)' if name is None else name}" for kind, name in entity)
 
 
@@ -107,12 +107,12 @@ def code_text(names: type[IntEnum], code: int) -> str:
 
 
 def mechanism_text(code: int) -> str:
-    """Such as `SCRAM-SHA-256`."""
+    """Return the name of a SCRAM mechanism, such as `SCRAM-SHA-256`."""
     return code_text(ScramMechanism, code).upper().replace("_", "-")
 
 
 def changed(before: str | None, after: str | None) -> str:
-    """`1 → 2`, or the one that is there."""
+    """Format a change as `1 → 2` or `1 → removed`, or as only the new value if there was none before."""
     if before is None:
         return str(after)
     return f"{before} → {'removed' if after is None else after}"

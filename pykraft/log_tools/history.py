@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 class SubjectError(LogError, LookupError):
-    """A question names a topic, partition or broker that the log does not have."""
+    """A query names a topic, partition or broker that is not in the log."""
 
 
 def unknown_topic(name: str, known: Collection[str]) -> SubjectError:
@@ -43,7 +43,7 @@ def unknown_topic(name: str, known: Collection[str]) -> SubjectError:
 
 
 class Selection(NamedTuple):
-    """The subjects that a change must all concern. None stands for any."""
+    """A filter for changes. A change must match every field that is not None."""
 
     topic: str | None = None
     partition: int | None = None
@@ -87,7 +87,7 @@ def entries(
     *,
     batches: Batches | None = None,
 ) -> Iterator[Change | list[PartitionStep]]:
-    """Yield what `history` does, but consecutive PartitionChangeRecords as a list that is not yet put into words."""
+    """Yield the same changes as `history`, but consecutive partition changes as one list of raw tuples."""
     early = [change for each in early_changes(source.root) if (change := _early(each, selection, window))]
     found = _entries(source, selection, window, progress, batches)
     return _merged(early, found) if early else found

@@ -25,7 +25,7 @@ Json = dict[str, Any]
 
 
 def image_to_json(image: MetadataImage) -> Json:
-    """The image; its keys are texts throughout, so that two of them can be compared path by path."""
+    """Convert an image to JSON. All keys are strings, so that two images can be compared path by path."""
     version = image.features.get(FEATURE_NAME)
     return {
         "offset": image.offset,
@@ -59,7 +59,7 @@ def image_to_json(image: MetadataImage) -> Json:
 
 
 def broker_to_json(found: BrokerRegistration) -> Json:
-    """A broker, without its id."""
+    """Convert a broker registration to JSON, without the broker id."""
     return {
         "epoch": found.epoch,
         "incarnationId": uuid_to_text(found.incarnation_id),
@@ -94,7 +94,7 @@ def _features(ranges: tuple[FeatureRange, ...]) -> Json:
 
 
 def topic_to_json(topic: TopicImage) -> Json:
-    """A topic, without its name."""
+    """Convert a topic to JSON, without its name."""
     return {
         "id": uuid_to_text(topic.id),
         "partitions": {str(number): _partition(found) for number, found in sorted(topic.partitions.items())},

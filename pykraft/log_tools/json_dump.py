@@ -17,7 +17,7 @@ from pykraft.protocol.jsonconv import to_json
 
 
 class JsonDump(Dump):
-    """A line a record; one with `error` for a record that cannot be read, and for bytes that are no batch."""
+    """Formats each record as one JSON line. Unreadable records and trailing bytes get a line with `error`."""
 
     def begin(self) -> str:
         return ""

@@ -1,4 +1,4 @@
-"""JSON as the text that Jackson, and so Kafka's tools, make of it: no spaces, upper-case escapes, Java's floats."""
+"""Serializes JSON as Jackson does in Kafka's tools: no spaces, upper-case escapes, and Java's format for floats."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _ESCAPE: Final = re.compile(r"\\(?:u00([0-9a-f]{2})|.)")
 
 
 def json_text(value: Any) -> str:
-    """The text of a value made of dicts, lists, texts, numbers, booleans and None."""
+    """Serialize a value to JSON in Jackson's format."""
     if _has_float(value):
         value = _java_floats(value)
     return _upper_escapes(_ENCODER.encode(value).decode())
 
 
 def string_text(value: str) -> str:
-    """The text of a JSON string, quotes and all."""
+    """Return a string as a quoted JSON literal."""
     return _upper_escapes(_ENCODER.encode(value).decode())
 
 

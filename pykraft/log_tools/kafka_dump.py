@@ -46,11 +46,11 @@ _LABELS: Final[dict[int, tuple[str, tuple[int, int]]]] = {
     ControlRecordType.KRAFT_VERSION: ("KRaftVersion", (3, 8)),
     ControlRecordType.KRAFT_VOTERS: ("KRaftVoters", (3, 8)),
 }
-"""What stands before a control record's JSON, and the first release that prints it."""
+"""By control record type: the label before its JSON, and the first Kafka release that prints the JSON."""
 
 
 class KafkaDump(Dump):
-    """A file as a release's own tool prints it, after its line `Dumping …`."""
+    """Formats a file as the kafka-dump-log of a given release does, without the first line `Dumping …`."""
 
     def __init__(
         self, path: Path, release: str, *, skip_record_metadata: bool = False, progress: Progress | None = None
@@ -139,7 +139,7 @@ class KafkaDump(Dump):
 
 
 def head_line(path: Path) -> str:
-    """What stands before the batches of a file. Raises NotALogError, OSError."""
+    """Return the line that kafka-dump-log prints before a file's batches. Raises NotALogError, OSError."""
     name = path.name
     if name == BOOTSTRAP_NAME:
         return "KRaft bootstrap snapshot\n"
@@ -153,7 +153,7 @@ def head_line(path: Path) -> str:
 
 
 def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
-    """The line of a batch; UnreadableError for a compression that Kafka does not know."""
+    """Return kafka-dump-log's header line for a batch. Raises UnreadableError for an unknown compression codec."""
     attributes = header.attributes
     last_sequence = -1
     if header.base_sequence != -1:
@@ -175,7 +175,7 @@ def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
 
 
 def control_text(record: RawRecord, minor: tuple[int, int]) -> str:
-    """What a release says of a control record; UnreadableError where it ends with an exception."""
+    """Format a control record as that release's kafka-dump-log does. Raises UnreadableError where the tool throws."""
     key, value = record.key or b"", record.value or b""
     if len(key) < _CONTROL_KEY_BYTES:
         raise UnreadableError(
@@ -209,7 +209,7 @@ def _sequence(record: RawRecord, header: BatchHeader) -> int:
 
 
 def _incremented(sequence: int, by: int) -> int:
-    """A sequence number some steps on: after the largest comes 0."""
+    """Add to a producer sequence number, wrapping to 0 after the largest int32."""
     return sequence + by - (1 << 31 if sequence > _INT_MAX - by else 0)
 
 

@@ -1,8 +1,8 @@
-"""A recorded log in which one can go back and forth: the cluster after each change of its metadata.
+"""Random access to the cluster's state after each change in a log, using keyframes as a video player does.
 
-The log is read once. Every KEYFRAME_RECORDS records a copy of the image is kept, from which the steps after it are
-played again. Copies share the topics that did not change between them; where they become too large, every other one
-goes.
+Records can only be applied forwards, and an image for every step would take too much memory. So the log is read once,
+and a copy of the image, a keyframe, is kept every KEYFRAME_RECORDS records. Any step is then reached by replaying from
+the keyframe before it. Keyframes share unchanged topics. If they grow too large, every second one is discarded.
 """
 
 from __future__ import annotations
@@ -25,21 +25,23 @@ from pykraft.log_tools.reader import LoggedBatch, Place, Progress, Replay, Store
 from pykraft.raft.voter_set import VoterSet
 
 KEYFRAME_RECORDS: Final = 2_500
-"""To play so many again takes about 50 ms."""
+"""The initial number of records between two saved images. Replaying that many takes about 50 ms."""
 KEPT_PARTITIONS_MAX: Final = 2_000_000
-"""In all copies together; each takes 100 to 250 bytes."""
+"""The limit on partitions in all saved images together. Each partition takes 100 to 250 bytes."""
 KEYFRAMES_MIN: Final = 4
 
 
 Observer: TypeAlias = Callable[[int, Entry, MetadataImage], None]
-"""Called with the number of the coming step, each change in it as the commands see it, and the image after that."""
+"""A callback for each replayed change, with the number of its step, the change, and the image after it."""
 Watch: TypeAlias = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
-"""Passes on the batches that are applied to an image, also those that change nothing."""
+"""A wrapper around the batch iterator that sees every replayed batch, even one that changes nothing."""
 
 
 class Series(NamedTuple):
-    """Steps from `number` on that change one partition each, with their offsets and times. The image is that after the
-    last, until the next step is taken."""
+    """Consecutive replay steps, starting at `number`, that each change one partition.
+
+    `image` is the state after the last of them, and is valid only until the replay continues.
+    """
 
     number: int
     steps: list[PartitionStep]
@@ -47,7 +49,7 @@ class Series(NamedTuple):
 
 
 class _Keyframe(NamedTuple):
-    """The image after the step `number`, and where the log goes on; None in a log of checkpoints only."""
+    """A saved image after step `number`. `place` is the next batch's position, or None if the log has no segments."""
 
     number: int
     image: MetadataImage
@@ -55,8 +57,11 @@ class _Keyframe(NamedTuple):
 
 
 class History:
-    """The steps of a log, numbered from 0: what brokers see at once, which is a batch or a transaction, with the
-    offset of its last record. One thread may `read` while others use what was read so far."""
+    """Gives random access to the steps of a log, numbered from 0.
+
+    A step is a batch or a transaction, which brokers see atomically, and has the offset of its last record. One thread
+    may `read` while others use the steps read so far.
+    """
 
     def __init__(self) -> None:
         self.first_voters: VoterSet | None = None
@@ -78,7 +83,7 @@ class History:
         return self._offsets[number]
 
     def number_at(self, offset: int) -> int:
-        """The last step up to an offset, 0 for an earlier one."""
+        """Return the number of the last step at or before an offset, or 0 if the offset precedes all steps."""
         return max(0, bisect_right(self._offsets, offset, hi=len(self)) - 1)
 
     @property
@@ -92,7 +97,7 @@ class History:
 
     @property
     def last_keyframe_number(self) -> int:
-        """The last of `keyframe_numbers`."""
+        """The step number of the newest saved image."""
         return self._keyframes[-1].number
 
     def read(
@@ -104,9 +109,10 @@ class History:
         observer: Observer | None = None,
         watch: Watch | None = None,
     ) -> Iterator[Step | Series | None]:
-        """Read a log, also while a controller writes it; each step can be gone back to once it was taken.
+        """Index a log, which may still be growing, and yield its steps. `steps` can revisit any that was yielded.
 
-        Gives None at its end, and after that what is new. `as_series` is faster. Raises LogError, OSError.
+        Yields None whenever the end is reached, then continues with new records. `as_series` groups consecutive
+        partition changes, which is faster. Raises LogError, OSError.
         """
         self._log = log
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
@@ -126,7 +132,7 @@ class History:
             self._log = log.reopened()  # it may have another segment
 
     def _keep(self, image: MetadataImage, place: Place | None) -> None:
-        """Add a copy of the image, and make room when that is too much."""
+        """Save a copy of the image as a keyframe. Over the memory limit, discard every second keyframe."""
         earlier = self._keyframes[-1].image
         copied = copied_image(image, earlier)
         keyframes = [*self._keyframes, _Keyframe(len(self) - 1, copied, place)]
@@ -155,7 +161,7 @@ class History:
                 return
 
     def between(self, first: int, last: int) -> Step:
-        """All that changed after the step `first` up to `last`, as if it was one. Raises LogError, OSError."""
+        """Return one step that combines all changes after step `first` through `last`. Raises LogError, OSError."""
         [before], [after] = self.steps(first, first), self.steps(last, last)
         return after._replace(delta=difference(before.image, after.image), election=None, voters=None)
 
@@ -169,7 +175,7 @@ class _Player:
         self._observer = observer or (lambda number, entry, image: None)
         self._number = start.number
         self.place = start.place
-        """Where the log goes on."""
+        """The position of the next batch to replay."""
 
     def play(
         self, log: StoredLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
@@ -197,7 +203,7 @@ class _Player:
         return self._numbered(Step(0, header.next_offset - 1, header.max_timestamp_ms, total, election, image, voters))
 
     def _series(self, logged: LoggedBatch) -> Iterator[Step | Series]:
-        """Play joined batches, each of which is one record."""
+        """Replay consecutive single-record batches that the reader has joined into one."""
         image = self._records.image
         for entry in self._records.play(logged, total=MetadataDelta()):
             self._observer(self._number + 1, entry, image)
@@ -221,8 +227,10 @@ def _kept_partitions(keyframes: list[_Keyframe]) -> int:
 
 
 def copied_image(image: MetadataImage, earlier: MetadataImage | None = None) -> MetadataImage:
-    """A copy that later records leave as it is, outside a transaction. It shares with `earlier` the topics that are the
-    same there; without it, it can take records itself."""
+    """Copy an image that has no open transaction.
+
+    With `earlier`, the copy shares unchanged topics with that image, so records must not be applied to the copy.
+    """
     copied = MetadataImage()
     for name, value in vars(image).items():
         if not name.startswith("_"):

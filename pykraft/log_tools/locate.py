@@ -25,10 +25,10 @@ from pykraft.protocol.uuids import METADATA_TOPIC_ID, uuid_to_text
 SEGMENT_NAME: Final = re.compile(r"(\d{20})\.log")
 CHECKPOINT_NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
 PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-(?:future|stray))?")
-"""Does not match the directories that Kafka is about to remove, which end with -delete."""
+"""Matches the name of a partition directory, except one that ends with -delete, which Kafka is about to remove."""
 SURVEY_NAME: Final = "pykraft-survey.json"
 SAVED_MARK: Final = ".saved-"
-"""Is in the name of each file that the steps of a recovery put at the top of a log directory."""
+"""The marker in the name of each backup file that a recovery puts at the top of a log directory."""
 TOPIC_ID_LINE: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
 SEARCHED_DIRECTORIES_MAX: Final = 20_000
 LOGS_SHOWN_MAX: Final = 10
@@ -151,7 +151,10 @@ def _on_disk(path: Path, wanted: Wanted) -> Path:
 
 
 def checkpoint_of(path: Path) -> Checkpoint | None:
-    """Return the snapshot in a file of any name, or None. Its end is 0 if the name does not tell it. Raises OSError."""
+    """Recognize a snapshot file by its name or content; return None for other files.
+
+    The end offset is 0 if the file name does not give it. Raises OSError.
+    """
     if path.name == BOOTSTRAP_NAME:
         return Checkpoint(OffsetAndEpoch(0, 0), path)
     match = CHECKPOINT_NAME.fullmatch(path.name)
@@ -168,9 +171,9 @@ def checkpoint_of(path: Path) -> Checkpoint | None:
 
 
 def base_offset(segment: Path) -> int:
-    """The offset with which a segment begins, as its name says, or its first batch where the name is another.
+    """Return a segment's base offset from its file name, or from its first batch if the file was renamed.
 
-    Raises NotALogError for a file of another name that does not begin with a batch, OSError.
+    Raises NotALogError if a renamed file does not begin with a batch, OSError.
     """
     match = SEGMENT_NAME.fullmatch(segment.name)
     if match is not None:
@@ -204,7 +207,7 @@ def _is_batch(head: bytes) -> bool:
 
 
 def _may_be_text(head: bytes) -> bool:
-    """A segment with a damaged first batch still begins with the zeros of an offset."""
+    """Return False if a file begins with the zero bytes of an offset, as even a damaged segment does."""
     return not head.startswith(bytes(3))
 
 
@@ -239,10 +242,10 @@ def _is_of_a_topic(directory: Path) -> bool:
 
 
 def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
-    """Return the only log in or below a directory, which the user knows as `shown`.
+    """Return the only metadata log in or below `top`. Error messages call that directory `shown`.
 
-    A broker's partitions have segments too, so a directory below needs Kafka's name. Only in an archive without one
-    does a directory with segments count that is not known to be a topic's, or else the archive's only file.
+    A subdirectory must be named __cluster_metadata-0, because ordinary partitions have segments too. An archive without
+    such a directory falls back to a directory of segments that is not known to be a topic's, and then to its only file.
     """
     if (top / METADATA_DIRECTORY).is_dir():
         return top / METADATA_DIRECTORY

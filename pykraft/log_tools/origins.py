@@ -1,4 +1,4 @@
-"""Knows which input a private copy stands for, so that output names the input and the path inside it."""
+"""Maps temporary files, such as unpacked archives, back to the user's input paths, for use in messages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def set_origin(copy: Path, origin: Path) -> None:
 
 
 def is_copy(path: Path) -> bool:
-    """Return whether a path is a private copy, or inside one."""
+    """Return whether a path is, or is inside, a temporary copy of an input."""
     return any(each in _origins for each in (path, *path.parents))
 
 
@@ -24,7 +24,7 @@ def shown_path(path: Path) -> Path:
 
 
 def shown_text(text: str) -> str:
-    """Return a message in which the paths of private copies are those that the user knows."""
+    """Replace the paths of temporary copies in a message with the user's input paths."""
     for copy, origin in _origins.items():
         text = text.replace(str(copy), str(origin))
     return text

@@ -46,10 +46,13 @@ Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
 
 
 class Step(NamedTuple):
-    """A change of the metadata, or of the quorum. `time_ms` is in ms since 1970. The image is that after the step,
-    until the next one is taken. `election` says who begins to lead, and `voters` is a new voter set.
+    """One replayed change of the metadata or the quorum.
 
-    `RecordPlayer` makes one of a record, a new topic or a transaction. `History` numbers its own, of a batch each.
+    `time_ms` is in ms since 1970. `image` is the state after the step, valid only until the replay continues.
+    `election` names a new quorum leader, and `voters` is a new voter set.
+
+    `RecordPlayer` yields a step for each record, new topic or transaction. `History` yields numbered steps, one per
+    batch.
     """
 
     number: int
@@ -60,7 +63,7 @@ class Step(NamedTuple):
     image: MetadataImage
     voters: VoterSet | None = None
     offsets: Mapping[bytes, int] = MappingProxyType({})
-    """Those of a new topic's PartitionRecords, by PARTITION."""
+    """The offsets of a new topic's PartitionRecords, keyed by the encoded partition id and topic id."""
     may_lack_partitions: bool = False
     """Whether an excerpt may lack partitions of the step's new topics."""
 
@@ -70,13 +73,14 @@ class Step(NamedTuple):
 
 
 Entry: TypeAlias = Step | list[PartitionStep]
-"""Most records of a real log change one partition. Outside transactions they come as lists, with their times."""
+"""One item of a replay: a Step, or, for speed, a list of consecutive partition changes outside a transaction."""
 
 
 class RecordPlayer:
     """Applies batches to an image, record by record. `time_ms` is the time of the last record.
 
-    Lists bypass the image's deltas and its counts of leaders and replicas, which go stale, unless a `total` is given.
+    Partition changes take a fast path. It updates the image's deltas and its counts of leaders and replicas only if
+    `play` is given a `total`.
     """
 
     def __init__(self, replay: Replay, time_ms: int = 0) -> None:
@@ -147,7 +151,7 @@ class RecordPlayer:
 
 
 def _in_excerpt(change: PartitionStep, coverage: Coverage) -> PartitionStep:
-    """After a gap, take the partition epoch from the earlier state: the two states need not be one record apart."""
+    """Mark the earlier partition epoch as unknown after a gap in the log, since the gap may hide other changes."""
     offset, time_ms, topic, number, before, after = change
     if not coverage.may_lack_changes(coverage.records[0].offset, offset):
         return change
@@ -161,7 +165,7 @@ class Playback:
     """
 
     def __init__(self, source: StoredLog, window: Window, progress: Progress | None, *, is_whole: bool) -> None:
-        """Raises LogError, OSError."""
+        """Choose where the replay starts, and load the snapshot there, if any. Raises LogError, OSError."""
         self._log, self._window, self._progress = source, window, progress
         points = source.starting_points(window.last)
         # Only its snapshot can stand for the beginning of a log, or for records that the segments lack.
@@ -212,7 +216,7 @@ class Playback:
 
 
 def election_of(batch: Batch) -> LeaderChangeMessage | None:
-    """Return the election of the leader whose epoch the batch begins, if it begins one."""
+    """Return the LeaderChangeMessage in a batch, or None."""
     for kind, value in zip(batch.control_types, batch.values, strict=False):
         if kind == ControlRecordType.LEADER_CHANGE:
             return LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big"))

@@ -57,7 +57,7 @@ def resolve(log: StoredLog, point: Point) -> int | datetime:
 
 
 def milliseconds(moment: datetime) -> int:
-    """Return a time with a zone in ms since 1970."""
+    """Convert a timezone-aware datetime to ms since 1970."""
     return (moment - _EPOCH) // _MILLISECOND
 
 
@@ -82,15 +82,14 @@ def _resolved(point: Point, end: Callable[[], End]) -> int | datetime:
 
 
 def _nearest_day(of_day: time, end: datetime) -> datetime:
-    """Return the last such time before the end of the log. A time in the hour after the end counts too, as people
-    round up."""
+    """Return the latest datetime with this time of day up to one hour after `end`; the hour allows for rounding up."""
     latest = end + timedelta(hours=1)
     found = datetime.combine(latest.date(), of_day, UTC)
     return found if found <= latest else found - timedelta(days=1)
 
 
 class Window(NamedTuple):
-    """A range of offsets and of timestamps in ms since 1970, with both ends."""
+    """An inclusive range of offsets and of timestamps in ms since 1970."""
 
     first: int = 0
     last: int = NEVER

@@ -25,9 +25,9 @@ _UNVALIDATED_WORD: Final = re.compile(
     |org\.apache\.kafka\.((producer|consumer|admin|stream)[a-z.]*)?""",
     re.VERBOSE | re.IGNORECASE,
 )
-"""The entries of values that Kafka or Java enumerates without a validator: log levels, TLS, SASL, client metrics."""
+"""Matches keywords of configs that have no validator in Kafka: log levels, TLS, SASL and client metrics."""
 _AFTER_A_VERSION: Final = re.compile(r"(0\.\d+|[1-9]\d*)\.[\w-]+\.(?!\d+$)")
-"""The validator of versions ignores further segments, and so accepts an address."""
+"""Matches a version followed by extra segments. Kafka's validator ignores those, so it would accept an IP address."""
 _FREE_TEXT: Final = "value-1"
 _CONFIGS_CACHED_MAX: Final = 1_000
 

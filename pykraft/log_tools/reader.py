@@ -1,4 +1,12 @@
-"""Reads a metadata log on disk: its files, its batches and records in order, and the cluster at any point of it."""
+"""Reads a metadata log on disk: its batches, its records, and the metadata image at any offset or time.
+
+`StoredLog` yields validated batches, and `Replay` applies them to an image, starting from offset 0 or a snapshot.
+
+Most batches of a real log hold a single record, so the cost per batch dominates. `StoredLog.batches` has two bulk modes
+for that. With `no_ops="last"`, it yields only the last of consecutive NoOpRecord batches. With `joined`, it presents
+consecutive single-record batches as one batch with a `Joined` header. A caller that must stop inside such a group reads
+the group again, batch by batch, from `LoggedBatch.begin`.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +70,7 @@ class LogRecord(NamedTuple):
 
 
 class Place(NamedTuple):
-    """Where a batch begins: its file, its byte there and its first offset."""
+    """The location of a batch: its file, byte position and base offset."""
 
     path: Path
     position: int
@@ -93,7 +101,7 @@ class LoggedBatch(_BatchInFile):
         return Place(self.path, position, self.batch.header.base_offset - self.skipped)
 
     def position_of(self, offset: int) -> int:
-        """Return the byte position of the batch in the file that holds an offset of this one."""
+        """Return the file position of the batch that holds `offset`; this object may join several batches."""
         header = self.batch.header
         return self.position + (header.distance(offset) if isinstance(header, Joined) else 0)
 
@@ -120,7 +128,7 @@ class StoredLog:
         return self.records()
 
     def records(self, progress: Progress | None = None) -> Iterator[LogRecord]:
-        """Iterate over the log, and report the progress."""
+        """Yield the metadata records of the segments, or of the newest snapshot if there are no segments."""
         if not self.segments:
             end, path = self.checkpoints[-1]
             for batch in self.snapshot_batches(path):
@@ -131,9 +139,9 @@ class StoredLog:
             yield from _records(logged, range(header.base_offset, header.next_offset))
 
     def excerpt_batches(self) -> Iterator[LoggedBatch]:
-        """Yield only the records that the text of an excerpt has, without the stand-ins of `batches` and `records`.
+        """Yield the batches that an incomplete text dump really contains, without the placeholders for its gaps.
 
-        These are the records of the segments, or without any those of the newest snapshot. Raises OSError.
+        They come from the segments, or from the newest snapshot if there are no segments. Raises OSError.
         """
         suffix = ".log" if self.segments else ".checkpoint"
         for path in [path for path in files_as_read(self.root) if path.suffix == suffix][-1:]:
@@ -142,7 +150,7 @@ class StoredLog:
                     yield LoggedBatch(path, position, tolerant_batch_of(path, chunk, at, header, position))
 
     def excerpt_records(self) -> Iterator[LogRecord]:
-        """Yield the records of `excerpt_batches`."""
+        """Yield the records that an incomplete text dump really contains, without the placeholders for its gaps."""
         for logged in self.excerpt_batches():
             header = logged.batch.header
             if self.segments:
@@ -227,7 +235,7 @@ class StoredLog:
         if start.path not in self.segments:
             raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
         if start.path.stat().st_size < start.position:
-            # As a controller does with what no majority had when another one was elected.
+            # A controller truncates uncommitted records when another one is elected.
             raise NotALogError(f"{start.path} was cut off before offset {start.offset}: open it again")
 
     def _require_incomplete_append(self, path: Path, expected: int, bad: CorruptBatchError, *, is_live: bool) -> None:
@@ -266,7 +274,7 @@ class StoredLog:
         )
 
     def place_of(self, offset: int) -> Place:
-        """Return the position from which reading reaches `offset` first, without reading the batches before it.
+        """Seek to the batch that holds `offset`, or to the nearest position in the log, and return that position.
 
         The log must have segments. Raises OSError.
         """
@@ -293,9 +301,10 @@ class StoredLog:
         ]
 
     def offset_of_early_time(self, time_ms: int) -> int | None:
-        """Return the offset for a time before the log's first batch, if batches right after that one are so old.
+        """Resolve a time before the first batch's timestamp, in case the next few batches have older timestamps.
 
-        In Kafka 3.3 and 3.5, the first election can be some ms older than the batch before it. Raises OSError.
+        Returns the last offset among them that is not newer than `time_ms`, or None. In Kafka 3.3 and 3.5, the first
+        election can be some ms older than the batch before it. Raises OSError.
         """
         first = first_batch(self.segments[0]) if self.segments and not self.start_offset else None
         if first is None or first.max_timestamp_ms <= time_ms:
@@ -500,7 +509,7 @@ class Replay:
             else:
                 self._fast.apply(values, offsets, epoch)
         except (ReplayError, ProtocolError) as error:
-            # The image stands at the last record that went well.
+            # The offset of the image is that of the last record that was applied.
             offset = min(max(image.offset + 1, offsets[0]), offsets[-1])
             path, position = logged.path, logged.position_of(offset)
             if isinstance(error, ProtocolError):
@@ -546,7 +555,7 @@ def _records(logged: LoggedBatch, offsets: Iterable[int]) -> Iterator[LogRecord]
 
 
 def decoded(value: bytes, path: Path, offset: int, position: int) -> Message:
-    """The metadata record in `value`; RecordError."""
+    """Decode a metadata record. Raises RecordError with the given location."""
     try:
         return decode_record(value).message
     except ProtocolError as error:
@@ -559,7 +568,7 @@ def _unreadable(path: Path, offset: int, position: int, error: ProtocolError, va
 
 
 def _offset_or_time(at: Point | None) -> tuple[int | None, int | None]:
-    """(offset, None), (None, ms since 1970) or, for the end, (None, None); PointError."""
+    """Parse `at` into (offset, None) or (None, ms since 1970); None gives (None, None). Raises PointError."""
     if isinstance(at, str):
         if at.isascii() and at.isdecimal() and len(at) <= OFFSET_DIGITS_MAX:
             at = int(at)

@@ -1,4 +1,4 @@
-"""What the bytes of records tell without being decoded: their types, and which of them create one topic."""
+"""Inspects encoded records without decoding them, to find their types and the records that create one topic."""
 
 from __future__ import annotations
 

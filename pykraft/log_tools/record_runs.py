@@ -1,7 +1,12 @@
-"""Records of a batch that follow each other and have the same lengths in them, turned into lines of JSON in one go.
+"""Formats consecutive records with the same byte layout as JSON, without creating an object for each.
 
-A log of many partitions is mostly such runs. Their records have the same bytes in the same places, so that a regular
-expression finds where a run ends, and one `struct.Struct` reads it, without an object for each record.
+Records of one type and version whose strings and arrays have equal lengths have every field at the same byte position.
+That layout is their *shape*, and consecutive records of one shape in a batch are a *run*. The PartitionRecords of a new
+topic are a typical run.
+
+`Finder` learns a shape from one decoded record. A regular expression over the shape's constant bytes, such as length
+prefixes, then finds where a run ends. One `struct.Struct` unpacks the whole run, and a generated f-string formats it.
+The caller prints all other records one by one.
 """
 
 from __future__ import annotations
@@ -23,21 +28,22 @@ from pykraft.protocol.record_frame import FRAME_BYTES
 from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized
 
 RUN_MIN: Final = 4
-"""Fewer records are printed one by one."""
+"""The minimum number of same-layout records to format in bulk. Fewer are printed one by one."""
 SHAPES_MAX: Final = 256
-"""How many shapes are known at a time."""
+"""The maximum number of cached record layouts."""
 ITEMS_MAX: Final = 32
 """Records with a longer array are printed one by one: the code for a run has a variable for each item."""
 _DELTAS: Final = (64, 8192, BATCH_RECORDS_MAX)
-"""The first offset deltas that take two bytes and three, and the end of those that are looked at."""
+"""The exclusive upper bounds of the supported offset deltas whose varints take one, two and three bytes."""
 
 Lines = Callable[[bytes, int, str, str, str], list[str]]
 
 
 class RecordShape:
-    """Records of `size` bytes, of which `value_size` are the value, with the same lengths in them and no tagged fields.
+    """The byte layout shared by records of one type that have equal field lengths and no tagged fields.
 
-    `record` is one of them, in which the offset delta takes `delta_size` bytes from `delta_at` on.
+    `size` and `value_size` are in bytes. `record` is a sample, whose offset delta takes `delta_size` bytes at position
+    `delta_at`.
     """
 
     def __init__(self, record: bytes, value_size: int, body: Shaped, delta_at: int, delta_size: int) -> None:
@@ -51,7 +57,10 @@ class RecordShape:
         self._lines: dict[bool, Lines] = {}
 
     def count(self, batch: bytes, position: int, delta: int, left: int) -> int:
-        """How many of the next `left` records, the first of which has this offset delta, have this shape."""
+        """Count the consecutive records with this layout at `position`, up to `left`.
+
+        `delta` is the offset delta of the first record.
+        """
         run = self._match(batch, position)
         if run is None:
             return 0
@@ -63,9 +72,9 @@ class RecordShape:
         return count
 
     def lines(self, *, offsets: bool) -> Lines:
-        """The function `(records, first offset, head, middle, tail) -> lines`.
+        """Return a compiled formatter for this layout: `(records, first offset, head, middle, tail) -> lines`.
 
-        A line is head, offset, middle, the record's JSON, tail; without `offsets` middle, JSON, tail.
+        A line is head, offset, middle, the record's JSON and tail. Without `offsets`, it starts at middle.
         """
         found = self._lines.get(offsets)
         if found is None:
@@ -105,7 +114,7 @@ def lines(records, offset, head, middle, tail):
 
 
 def _json(part: Part, names: list[str]) -> str:
-    """The source, inside an f-string, of the JSON of a field that was read into variables, one for each item."""
+    """Return the f-string source that formats a field as JSON. `names` has one variable for each item."""
     if part.length < 0:
         return "null"
     items = ",".join(map(_SCALARS.get(part.field.kind, "{{{}}}").format, names))
@@ -113,7 +122,7 @@ def _json(part: Part, names: list[str]) -> str:
 
 
 _NUMBERS: Final = Cached[int](str)
-"""Ids of brokers and partitions, and epochs: a log has few, and looking one up takes half the time of writing it."""
+"""Cached strings of broker ids, partition ids and epochs. A lookup takes half as long as formatting."""
 _SCALARS: Final = {
     "bool": "{{BOOL[{}]}}",
     "float64": "{{FLOAT({})}}",
@@ -127,7 +136,7 @@ _SCALARS: Final = {
 
 @functools.cache
 def _delta_columns(size: int) -> tuple[bytes, ...]:
-    """The offset deltas that take so many bytes: what each of those is, by the delta."""
+    """Return tables in which `[i][delta]` is byte i of an offset delta encoded as a varint of `size` bytes."""
     return tuple(
         bytes(2 * delta >> 7 * number & 127 | (number + 1 < size) << 7 for delta in range(BATCH_RECORDS_MAX))
         for number in range(size)
@@ -135,14 +144,14 @@ def _delta_columns(size: int) -> tuple[bytes, ...]:
 
 
 class Run(NamedTuple):
-    """So many records of one shape."""
+    """A number of consecutive records with the same byte layout."""
 
     shape: RecordShape
     records: int
 
 
 class Finder:
-    """Finds runs of the shapes it has learned, in records as a release reads them."""
+    """Learns the byte layouts of records, and finds consecutive records that share one."""
 
     def __init__(self, release: str) -> None:
         self._release = release
@@ -150,7 +159,10 @@ class Finder:
         self._count = 0
 
     def find(self, batch: bytes, position: int, delta: int, left: int) -> Run | None:
-        """The run that begins at `position` with the offset delta `delta`, of at most `left` records; None for none."""
+        """Return the run of up to `left` same-layout records at `position`, or None.
+
+        `delta` is the offset delta of the first record.
+        """
         for shape in self._shapes.get(batch[position : position + 2], ()):
             count = shape.count(batch, position, delta, left)
             if count >= RUN_MIN:
@@ -158,8 +170,7 @@ class Finder:
         return None
 
     def learn(self, batch: bytes, position: int, delta: int, value: bytes) -> None:
-        """Learn the shape of the record at `position`, with this offset delta and value, if others follow that are as
-        long."""
+        """Remember the byte layout of the record at `position`, if the next records seem to have the same length."""
         size, delta_at = varint(batch, position)
         record = batch[position : delta_at + size]
         if batch[position : position + RUN_MIN * len(record) : len(record)] != record[:1] * RUN_MIN:
@@ -177,7 +188,7 @@ class Finder:
 
 
 def _body(value: bytes, release: str) -> Shaped | None:
-    """Where everything is in the fields of a record; None for one that is printed by itself."""
+    """Return the layout of a record's fields, or None if the record cannot be formatted in bulk."""
     try:
         message, version, read_as = parse(value, release)
     except UnreadableRecordError:

@@ -22,7 +22,7 @@ from pykraft.protocol.message import AnyStruct, Message
 FRAME_VERSION: Final = 1
 _SHORT_MAX: Final = 32_767
 _VARINT_BYTES_MAX: Final = 5
-# 3.4 has these records in a shape that nobody ever wrote: it takes none that were.
+# Kafka 3.4 defines these record types with a schema that was never used, so it cannot read real ones.
 _SHAPED_OTHERWISE: Final = {"3.4.1": frozenset({10, 11})}
 _WORD: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
@@ -33,7 +33,7 @@ class UnknownReleaseError(PykraftError, ValueError):
 
 @functools.cache
 def release_named(text: str) -> str:
-    """The known release that `3.9`, `3.9.1` or another patch of 3.9 stands for; UnknownReleaseError."""
+    """Return the known release with the same major and minor version as `text`. Raises UnknownReleaseError."""
     minor = ".".join(text.split(".")[:2])
     for release in releases():
         if release.startswith(minor + "."):
@@ -43,7 +43,7 @@ def release_named(text: str) -> str:
 
 
 def minor_of(release: str) -> tuple[int, int]:
-    """(3, 9) of 3.9.1."""
+    """Return (major, minor) of a release, such as (3, 9) for 3.9.1."""
     major, minor, *_ = release.split(".")
     return int(major), int(minor)
 
@@ -55,11 +55,11 @@ def type_name(name: str) -> str:
 
 
 class UnreadableRecordError(PykraftError):
-    """Bytes that a release takes for no record; the text is the message of Kafka's exception."""
+    """The chosen Kafka release cannot decode a record. The message is that of Kafka's exception."""
 
 
 class Parsed(NamedTuple):
-    """A record that was read; `read_as` is the version whose fields it has."""
+    """A decoded record. `version` is its declared version, and `read_as` the version used to decode it."""
 
     message: Message
     version: int
@@ -67,7 +67,7 @@ class Parsed(NamedTuple):
 
 
 def parse(value: bytes, release: str) -> Parsed:
-    """The record in `value` as `release` (one of `releases()`) reads it; UnreadableRecordError."""
+    """Decode a record as the given Kafka release, one of `releases()`, would. Raises UnreadableRecordError."""
     key, version, position = frame_of(value)
     highest = versions_by_key(release).get(key)
     if highest is None:
@@ -102,7 +102,7 @@ def data_text(parsed: Parsed) -> str:
 
 
 def payload(offset: int, value: bytes, release: str) -> str:
-    """The text after `payload: `."""
+    """Return the text that kafka-dump-log prints after `payload: `, which is the record's JSON or an error."""
     try:
         parsed = parse(value, release)
     except UnreadableRecordError as error:
@@ -122,10 +122,10 @@ def is_partition_change(value: bytes) -> bool:
 
 
 class Payloads:
-    """The JSON of records as one release reads them.
+    """Converts encoded records to JSON as one Kafka release would, with a cache for PartitionChangeRecords.
 
-    Most records that are not NoOpRecords are PartitionChangeRecords, and many partitions get the same leader and ISR.
-    So the text around the partition and topic id is kept, by the bytes around them.
+    Those are the most common records after NoOpRecords, and many differ only in partition and topic id. The cache maps
+    the remaining bytes to the text before and after these ids.
     """
 
     def __init__(self, release: str) -> None:
@@ -160,7 +160,7 @@ class Payloads:
 
 
 def frame_of(value: bytes) -> tuple[int, int, int]:
-    """(API key, version, position of the body) of a framed record; UnreadableRecordError."""
+    """Return (API key, version, position of the body) of a framed record. Raises UnreadableRecordError."""
     if len(value) >= 3 and value[0] == FRAME_VERSION and value[1] < 128 and value[2] < 128:
         return value[1], value[2], 3
     frame_version, position = _short(value, 0, "frame version")

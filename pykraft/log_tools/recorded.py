@@ -32,7 +32,7 @@ class RecordedLog:
     """
 
     reader: StoredLog
-    """Internal: the log tools take this."""
+    """The underlying reader, for internal use by the log tools."""
 
     @classmethod
     def at(cls, path: Path, *, skip_unknown: bool = False) -> Self:
@@ -42,7 +42,7 @@ class RecordedLog:
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> object:
-            """Keep the reader's members, such as `segments`, for programs that used them in earlier releases."""
+            """Delegate to the reader, for compatibility with programs that use its members, such as `segments`."""
             return getattr(object.__getattribute__(self, "reader"), name)
 
     def __repr__(self) -> str:

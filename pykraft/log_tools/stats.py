@@ -28,7 +28,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 _TOPIC_ID: Final = slice(7, 23)
-"""In the bytes of a PartitionRecord or PartitionChangeRecord."""
+"""The position of the topic id in an encoded PartitionRecord or PartitionChangeRecord."""
 _OF_PARTITIONS: Final = {
     bytes([each.API_KEY]): type_name(each.__name__) for each in (PartitionRecord, PartitionChangeRecord)
 }
@@ -153,7 +153,7 @@ class _Counter:
         return any(isinstance(key, bytes) and key not in self._names for key in self._topics)
 
     def shares(self) -> Iterator[Share]:
-        """Yield the result."""
+        """Yield the total, then the counts by type, topic, broker and hour."""
         topics = _tally()
         for key, (records, size) in self._topics.items():
             tally = topics[key if isinstance(key, str) else self._names.get(key) or f"id {uuid_to_text(key)}"]

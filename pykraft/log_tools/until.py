@@ -22,7 +22,7 @@ from pykraft.log_tools.reader import Point, Progress, StoredLog, time_text
 from pykraft.log_tools.record_bytes import KIND, TOPIC_KIND, new_partitions
 
 CLOCK_SKEW_MS_MAX: Final = 60_000
-"""How far beyond a time the log is searched for earlier records, which a leader with a slow clock writes."""
+"""How far past a requested time to search for older timestamps, which a leader with a slow clock can write."""
 _WHOLE_SECOND: Final = re.compile(r"(?:.*[T ])?\d\d:\d\d:\d\d(?:Z|[+-][\d:]+)?")
 
 log = logging.getLogger(__name__)

@@ -1,6 +1,6 @@
-"""Everything that is wrong with a recorded log, from the CRC of a batch to a record that cannot follow on the others.
+"""Finds all defects in a metadata log, from wrong CRCs to records that contradict earlier ones.
 
-Unlike the readers that stop at the first damage this goes on with the next batch, so that one look tells all.
+Unlike the normal readers, it continues after a damaged batch, so that one run reports everything.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ UNFINISHED: Final = "an incomplete append, as when a controller is killed or sti
 
 
 class Finding(NamedTuple):
-    """Something wrong at byte `position` of a file, where `offset` stands or should; None where that is unknown."""
+    """A defect at byte `position` of a file. `offset` is the actual or expected offset there, or None if unknown."""
 
     path: Path
     offset: int | None
@@ -54,7 +54,7 @@ class _BadBatch:
 
 
 class Verifier:
-    """Checks one log; `batches`, `records` count what was sound."""
+    """Verifies one log. `batches` and `records` count the valid batches and records."""
 
     def __init__(self, log: StoredLog, progress: Progress | None = None) -> None:
         self.batches = 0
@@ -66,7 +66,7 @@ class Verifier:
         self._total = log.size + sum(found.path.stat().st_size for found in log.checkpoints)
 
     def findings(self) -> Iterator[Finding]:
-        """All that is wrong, in the order of the files; OSError."""
+        """Yield every defect of the log, file by file. Raises OSError."""
         is_sound = True
         for finding in chain(*map(self._checkpoint, self._log.checkpoints), self._segments()):
             is_sound = False
@@ -147,7 +147,9 @@ class Verifier:
             replay.broken = True
 
     def _batches(self, path: Path, *, is_segment: bool = False) -> Iterator[_BadBatch | tuple[int, Batch, int]]:
-        """(position, batch, NoOp batches skipped before it) of each intact batch, and what is wrong with the others."""
+        """Yield (position, batch, number of NoOp batches skipped) for an intact batch, and
+        _BadBatch for a damaged one.
+        """
         with path.open("rb") as file:
             end = os.fstat(file.fileno()).st_size
             try:
@@ -228,7 +230,7 @@ class Verifier:
         replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
 
     def _files_beside(self) -> Iterator[Finding]:
-        """The epochs and the quorum's state, which must agree with the batches."""
+        """Check that leader-epoch-checkpoint and quorum-state agree with the batches."""
         path = self._log.root / EPOCHS_FILE_NAME
         if path.exists() and self._log.segments and self._log.start_offset == 0:
             said = read_state_file(path)
@@ -247,7 +249,7 @@ class Verifier:
 
 
 class _Replay:
-    """An image that is given up, without a further word, once what it needs is missing."""
+    """Applies records to an image until `broken` is set because records are missing, to avoid follow-on errors."""
 
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
@@ -256,7 +258,7 @@ class _Replay:
         self.fast = FastForward(image)
 
     def apply_batch(self, batch: Batch) -> int:
-        """Apply the records of a batch up to the first that needs a closer look, and return their number."""
+        """Apply a batch's records until one fails, and return how many were applied. The caller checks the rest."""
         header, values, control_types = batch
         first = header.base_offset
         if self.broken or control_types or first < self.first_offset:

@@ -20,7 +20,7 @@ class SharedAddress(NamedTuple):
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether a host is each machine's own."""
+    """Return whether a host is `localhost` or a loopback IP address."""
     try:
         return ip_address(host).is_loopback
     except ValueError:
@@ -28,7 +28,10 @@ def is_loopback(host: str) -> bool:
 
 
 def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
-    """Yield the shared addresses. A loopback listener beside others is left out: it serves each broker's own host."""
+    """Yield the addresses that several unfenced brokers advertise.
+
+    A loopback listener is ignored if its broker also has non-loopback ones, since it only serves local clients.
+    """
     found = defaultdict[tuple[str, str, int], list[int]](list)
     for key, broker in sorted(image.brokers.items()):
         is_local = all(is_loopback(each.host) for each in broker.listeners)
@@ -67,9 +70,9 @@ def shared_voter_addresses(
 
 
 def unreachable_voters(voters: VoterSet) -> dict[int, str]:
-    """Return the voters whose address leads the others to themselves, each with that address.
+    """Return, by voter id, the loopback addresses at which other voters cannot reach that voter.
 
-    Loopback addresses with different ports are those of a quorum on one machine.
+    If all addresses are loopback addresses and differ, the quorum runs on one machine, and nothing is reported.
     """
     every = [(each.key.id, name, HostPort(*address)) for each in voters for name, address in each.endpoints.items()]
     remote = {name for _, name, address in every if not is_loopback(address.host)}

@@ -12,17 +12,17 @@ from pykraft.log_tools.formatting import HOUR_MS
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 REPEATS_MIN: Final = 3
-"""So many fencings with at most FLAP_GAP_MS in between, or so many starts in a row, are a pattern."""
+"""The number of fencings at most FLAP_GAP_MS apart, or of starts in a row, that is reported as a pattern."""
 FLAP_GAP_MS: Final = HOUR_MS
 RESTARTS_MIN: Final = 5
-"""So many clean restarts in a row are more than an upgrade or a migration needs."""
+"""The number of clean restarts in a row that is reported; an upgrade or a migration needs fewer."""
 TOGETHER_MS: Final = 5_000
-"""Sessions that end for one cause end within a few heartbeat intervals."""
+"""Fencings within this time, a few heartbeat intervals, are assumed to have a common cause."""
 MASS_FENCINGS_KEPT: Final = 1_000
 LAG_GAP_MS: Final = 10_000
-"""A follower's drops from ISRs with shorter pauses are one event."""
+"""A follower's removals from ISRs within this time count as one lag event."""
 SAME_OPERATION_MS: Final = 1_000
-"""The changes of partitions that a fencing causes come before its record, and can be in earlier batches."""
+"""Partition changes up to this long before a fencing record are attributed to the fencing, even across batches."""
 
 
 class Stop(Enum):
@@ -36,31 +36,34 @@ class Stop(Enum):
 
 
 class Event(Enum):
-    """What is counted of a broker."""
+    """The kinds of event that are counted for each broker."""
 
     FENCING = auto()
-    """Known to be unplanned."""
+    """A fencing that is known to be unplanned."""
     RECENT_FENCING = auto()
     FLAPPING = auto()
-    """The latest RECENT_FENCING that became a pattern."""
+    """The latest series of at least REPEATS_MIN unplanned fencings in quick succession."""
     CRASH = auto()
-    """A FENCING that only the registration of the next process shows, since no controller was active to notice."""
+    """A crash that only the next registration reveals, because no controller was active to fence the broker."""
     UNCLEAR_STOP = auto()
     RECENT_RESTART = auto()
-    """After a stop that may have been clean."""
+    """A restart after a stop that may have been clean."""
     RESTARTS = auto()
-    """The latest RECENT_RESTART that became a pattern."""
+    """The latest series of at least RESTARTS_MIN restarts in quick succession."""
     FAILED_STARTS = auto()
-    """The latest pattern of starts before the broker was unfenced."""
+    """The latest series of at least REPEATS_MIN starts that the broker needed to become unfenced."""
     LAG = auto()
     REPLACED_DIRECTORY = auto()
     FAILED_DIRECTORY = auto()
-    """One that a restart has ended."""
+    """A log directory failure after which the broker was restarted."""
 
 
 class BrokerHealth(NamedTuple):
-    """`since` is the last change between fenced and unfenced. `starts` counts the incarnations since the broker was
-    last unfenced. `directories` are those of its registration, of which some have `failed` since."""
+    """The tracked state of one broker.
+
+    `since` is the last change between fenced and unfenced. `starts` counts the incarnations since the broker was last
+    unfenced. `directories` are the registered log directories, and `failed` those that have failed since.
+    """
 
     since: Mark
     registered: Mark
@@ -72,8 +75,11 @@ class BrokerHealth(NamedTuple):
 
 
 class Wave(NamedTuple):
-    """Fencings within TOGETHER_MS. Of the `brokers` that ran when it `began`, some were `fenced`, and some of those are
-    `back` with the same process. `events` are those that were counted before it."""
+    """A group of fencings within TOGETHER_MS.
+
+    `brokers` were running when the wave began, `fenced` were fenced in it, and `back` have returned without a restart.
+    `events` holds the event counts from before the wave.
+    """
 
     began: Mark
     brokers: frozenset[int]
@@ -91,10 +97,10 @@ class BrokerTracker:
         self._lag_before: dict[int, Repeats | None] = {}
         self.wave: Wave | None = None
         self.mass_fencings: tuple[Mark, ...] = ()
-        """The latest waves in which all brokers lost their sessions, and none its process."""
+        """The start of each recent incident in which all brokers were fenced and came back without a restart."""
 
     def forget_events(self) -> None:
-        """Forget what has happened so far."""
+        """Clear the counted events, but keep each broker's current state."""
         self.events, self._lag_before, self.wave, self.mass_fencings = {}, {}, None, ()
 
     def add(
@@ -107,7 +113,7 @@ class BrokerTracker:
         has_led: bool,
         running: frozenset[int],
     ) -> tuple[Uuid, ...]:
-        """Follow a change. Return the directories that the broker has lost if it has registered without some.
+        """Track a change of a broker's registration. Return the log directories that a new registration no longer has.
 
         `running` are the brokers that are neither fenced nor in controlled shutdown after the change.
         """
@@ -168,7 +174,10 @@ class BrokerTracker:
         self.wave = wave._replace(fenced=wave.fenced | {key})
 
     def _leave_wave(self, key: int) -> None:
-        """Once all brokers are back without a restart, the fencings count against the controller instead."""
+        """Record that a fenced broker is back without a restart.
+
+        Once all brokers that were fenced together are back, one mass fencing replaces their individual fencings.
+        """
         if (wave := self.wave) is None or key not in wave.fenced:
             return
         wave = self.wave = wave._replace(back=wave.back | {key})
@@ -184,7 +193,7 @@ class BrokerTracker:
         return any(-SAME_OPERATION_MS <= mark.time_ms - each.time_ms <= TOGETHER_MS for each in self.mass_fencings)
 
     def drop(self, key: int, mark: Mark) -> None:
-        """Note that a broker has left an ISR. Unless a change of the broker follows, its leader found it lagging."""
+        """Count a broker's removal from an ISR as lag. This is undone if its registration changes right afterwards."""
         health, earlier = self.health.get(key), self.events.get((key, Event.LAG))
         if health is None or health.shutdown or mark.time_ms == health.since.time_ms:
             return

@@ -1,4 +1,4 @@
-"""The problems of brokers, and the faults of theirs that are over."""
+"""Reports the current problems and past faults of brokers."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ def _failed_directories(
 
 
 def _past(moment: Moment, broker: BrokerRegistration, event: Event, repeats: Repeats) -> Explanation | None:
-    """Describe the events of one kind, unless another problem tells of them."""
+    """Explain a broker's past events of one kind, or return None if they need no finding of their own."""
     events, health = moment.health.brokers.events, moment.health.brokers.health[broker.id]
     last = f"last at {repeats.last.text(moment.now_ms)}"
     often, are_crashes = _often(moment, repeats), repeats == events.get((broker.id, Event.CRASH))

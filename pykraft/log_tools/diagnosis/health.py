@@ -1,4 +1,4 @@
-"""Follows a replay for the diagnosis. The page and the commands feed it the same entries of `Playback`."""
+"""Tracks the health of brokers, partitions and the quorum during a replay, for the CLI and the web UI alike."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ T = TypeVar("T")
 
 
 class HealthTracker:
-    """Follows a log from the image that it begins with, and the `voters` of that image's snapshot.
+    """Tracks the cluster's health during a replay, starting from an image and the `voters` of its snapshot.
 
-    `static_min_isr` stands for the brokers' own min.insync.replicas, which is not in the log.
+    `static_min_isr` is the min.insync.replicas in the brokers' properties files, which is not in the log.
     """
 
     def __init__(self, image: MetadataImage, voters: VoterSet | None = None, static_min_isr: int = 1) -> None:
         self.earlier_cause = "the log does not go back to the cause"
-        """What is said of a state that the first image has already."""
+        """The cause that is reported for a problem that already exists in the first image."""
         self.partitions, self.brokers, self.quorum = PartitionTracker(static_min_isr), BrokerTracker(), QuorumTracker()
         self.migration_since = start = Mark(image.offset, 0)
         self._has_shared_address = any(shared_addresses(image))
@@ -41,7 +41,7 @@ class HealthTracker:
         self.partitions.review(image.topics_by_id.values(), image, start)
 
     def copy(self) -> HealthTracker:
-        """Return a tracker that goes on independently."""
+        """Return an independent copy of this tracker."""
         other = copy(self)
         other.partitions, other.brokers, other.quorum = (
             _copied(self.partitions),
@@ -52,12 +52,12 @@ class HealthTracker:
         return other
 
     def forget_events(self) -> None:
-        """Forget what has happened so far, but not the states that last."""
+        """Clear past events, such as elections and outages, but keep current states."""
         for each in (self.partitions, self.brokers, self.quorum):
             each.forget_events()
 
     def add(self, entry: Entry, image: MetadataImage) -> None:
-        """Follow an entry, after which the cluster is `image`."""
+        """Track one replayed change, or a list of partition changes. `image` is the state afterwards."""
         if isinstance(entry, list):
             self.partitions.add_steps(entry, image, self._drop)
             return
@@ -124,7 +124,7 @@ class Moment(NamedTuple):
 
     @property
     def undated(self) -> Mark:
-        """Stands for the beginning of a state whose beginning is not tracked."""
+        """A mark with the current offset and no time, for a problem whose start is not tracked."""
         return Mark(self.image.offset, 0)
 
     def registrations(self) -> Iterator[BrokerRegistration]:
@@ -132,7 +132,7 @@ class Moment(NamedTuple):
         return (self.image.brokers[key] for key in sorted(self.brokers))
 
     def broker(self, key: int) -> Subject:
-        """Return a broker as the subject of a state whose beginning is not tracked."""
+        """Return a broker as the subject of a finding that has no known start time."""
         return Subject(self.undated, broker=key)
 
 

@@ -27,7 +27,10 @@ class MinIsr(NamedTuple):
 
 
 class MinIsrSettings:
-    """Looks the setting up once. `static` stands for the brokers' server.properties. `clear` follows each change."""
+    """Looks up and caches min.insync.replicas.
+
+    Call `clear` after the config changes. `static` is the value assumed for the brokers' server.properties.
+    """
 
     def __init__(self, static: int) -> None:
         self._static = MinIsr(static, True)
@@ -37,7 +40,7 @@ class MinIsrSettings:
         self._brokers: dict[str, MinIsr] | None = None
 
     def clear(self) -> None:
-        """Forget what was looked up."""
+        """Clear the cached values."""
         self.highest, self._topics, self._brokers = {}, {}, None
 
     def configured(self, topic: str, leader: int, image: MetadataImage) -> MinIsr:
@@ -67,7 +70,7 @@ def highest_level(node: BrokerRegistration | ControllerRegistration | None) -> M
 
 
 def oldest_release(image: MetadataImage, broker: int) -> Release:
-    """Return the oldest release that a broker can have. That is its release, unless it is in ZooKeeper mode."""
+    """Return the oldest Kafka release that a broker may be running. This is exact except in ZooKeeper mode."""
     return Release.of_metadata_version(highest_level(image.brokers.get(broker)) or image.metadata_version)
 
 

@@ -68,7 +68,7 @@ class _Conditions(NamedTuple):
     last_leader: int = NO_LEADER
     departure: Departure = Departure.FAILURE
     emptied: tuple[tuple[int, Uuid], ...] = ()
-    """Brokers, each with a directory that it has lost."""
+    """(broker id, directory id) for each electable replica whose broker came back without that log directory."""
 
 
 _NONE: Final = _Conditions()
@@ -90,7 +90,7 @@ class PartitionTracker:
         """The offset and the result of a recovery, for each partition that no broker has led since."""
 
     def unhealthy(self, image: MetadataImage) -> Iterator[PartitionHealth]:
-        """Yield the partitions that have any condition."""
+        """Yield the partitions that are offline, under-replicated, under min ISR or being reassigned."""
         for key in self._under_replicated | self._conditions:
             state, since = image.partition(*key), self._under_replicated.get(key)
             offline, under_min_isr, reassigning, last_leader, _, emptied = self._conditions.get(key, _NONE)
@@ -114,9 +114,9 @@ class PartitionTracker:
     def add_steps(
         self, steps: Iterable[PartitionStep], image: MetadataImage, on_drop: Callable[[int, Mark], None]
     ) -> None:
-        """Follow changes as `add` does, but faster for those that only change an ISR or elect from it.
+        """Track many partition changes, with a fast path for ISR changes and elections from the ISR.
 
-        `on_drop` is called with a follower that a leader which stays has left out of an ISR.
+        `on_drop` is called with a follower that left an ISR while the leader stayed the same.
         """
         under_replicated, conditions, highest = self._under_replicated, self._conditions, self.min_isr.highest.get
         led_until_ms, last_dropped, last_drop_ms = self.led_until_ms, NO_LEADER, 0
@@ -198,7 +198,7 @@ class PartitionTracker:
             )
 
     def _follow_recovery(self, key: PartitionKey, old_leader: int, leader: int, image: MetadataImage) -> bool:
-        """Return whether `leader` is the first to lead after a recovery, which had allowed that.
+        """Return whether `leader` is the partition's first leader after `log recover`, which had made it electable.
 
         With ELR, Kafka marks that election as unclean if the broker had crashed before the recovery.
         """
@@ -251,7 +251,7 @@ def _departure(before: PartitionRegistration, image: MetadataImage) -> Departure
 
 
 def _still_empty(emptied: tuple[tuple[int, Uuid], ...], image: MetadataImage) -> tuple[int, ...]:
-    """Leave out the brokers whose disks were only unmounted, and are back."""
+    """Return the brokers in `emptied` that still lack their lost directory; a disk may have been mounted again."""
     return tuple(key for key, lost in emptied if key in image.brokers and lost not in image.brokers[key].directories)
 
 

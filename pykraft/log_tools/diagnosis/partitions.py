@@ -1,4 +1,4 @@
-"""The problems of partitions. Those with the same cause are one problem, whose words are made once."""
+"""Reports the problems of partitions, grouping partitions with the same cause into one problem."""
 
 from __future__ import annotations
 
@@ -29,12 +29,15 @@ _CANNOT_LEAD: Final = (
 
 _THROTTLED: Final = "running but not in sync under a replication throttle"
 SIMILAR_PROBLEMS_MAX: Final = 3
-"""More problems that differ only in their brokers get one summary."""
+"""If more than this many problems differ only in their brokers, they are merged into one summary."""
 
 
 class _Replica(NamedTuple):
-    """A broker, the reason that its replica is not in sync, and the repair. Both texts follow the broker's name; in
-    the repair that name is the field `who`. `in_general` replaces a reason that names another broker in a summary."""
+    """An out-of-sync replica, with the text fragments that describe it.
+
+    `state` completes "broker N is ...". `repair` is a template with `{who}` for the broker. In a summary, `in_general`
+    replaces a `state` that names another broker.
+    """
 
     broker: int
     state: str
@@ -72,7 +75,7 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
 
 
 def assumption(setting: MinIsr) -> str | None:
-    """Name the setting if it is assumed."""
+    """Return `min.insync.replicas=N` if the value is assumed, or None if it comes from the log."""
     return f"{MIN_ISR}={setting.value}" if setting.is_assumed else None
 
 
@@ -85,7 +88,7 @@ class _Builder:
         self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
 
     def problems(self) -> list[Problem]:
-        """Return what was added, with the summaries of large families."""
+        """Return the collected problems. Large groups that differ only in their brokers get a shared summary."""
         summaries: dict[Explanation, Explanation] = {}
         for (summarize, facts), family in self._families.items():
             if len(family.members) > SIMILAR_PROBLEMS_MAX:
@@ -109,7 +112,7 @@ class _Builder:
     def _add_to_family(
         self, member: Explanation | None, summarize: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
     ) -> None:
-        """Note that `summarize` explains a problem together with all others that have these facts."""
+        """Add a problem to the group with the same `facts`, which `summarize` explains as a whole if it grows large."""
         if member is not None and replicas:
             family = self._families.setdefault((summarize, facts), _Family(set(), set()))
             family.members.add(member)
@@ -118,11 +121,11 @@ class _Builder:
     def _add_lagging(
         self, subject: Subject, explain: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
     ) -> None:
-        """Add a problem whose explanation also holds for the replicas of many partitions."""
+        """Add a problem about out-of-sync replicas, using `explain` also for the summary of similar problems."""
         self._add_to_family(self.add(subject, explain, replicas, *facts), explain, replicas, *facts)
 
     def examine(self, health: PartitionHealth) -> None:
-        """Add the worst state of a partition, and its reassignment."""
+        """Add a problem for a partition's worst condition, and another if it is being reassigned."""
         topic, number, state = health[:3]
         if health.offline:
             self._examine_offline(health, health.offline)
@@ -184,7 +187,7 @@ class _Builder:
         return None
 
     def _slowness(self, key: int, health: PartitionHealth) -> tuple[str, str, str]:
-        """Return the texts of a `_Replica` for a running follower that is not in sync."""
+        """Return (cause, repair, cause for a summary) for a running follower that is out of sync."""
         leader, image = health.state.leader, self._image
         if (shared := self._shared.get(leader)) is not None:
             cause = f"cut off from its leader, since {brokers_text(shared.brokers)} share the address {shared.address}"
@@ -253,7 +256,7 @@ def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
 def _under_min_isr(
     missing: _Replicas, in_sync: int, setting: MinIsr, too_few: int | None, is_sure: bool
 ) -> Explanation:
-    """`too_few` is the replication factor, if that is below the minimum."""
+    """Explain an ISR below min.insync.replicas. `too_few` is the replication factor if even that is too low."""
     needs = f"{MIN_ISR} is {'assumed to be ' if setting.is_assumed else ''}{setting.value}"
     cause = f"{needs} and {counted(in_sync, 'replica')} {'is' if in_sync == 1 else 'are'} in sync"
     predicate, repair = "{has} rejected writes with acks=all since {when}", _repairs(missing)

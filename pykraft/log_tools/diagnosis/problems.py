@@ -1,4 +1,4 @@
-"""The kinds of problem, and the forms in which a diagnosis gives them."""
+"""The data types of a diagnosis: kinds of problem, explanations, subjects and findings."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from pykraft.log_tools.formatting import BAD, DAY_MS, WARN, clock, duration
 
 PROBLEM: Final = "problem"
 RISK: Final = "risk"
-"""A risk or a leftover: clients are served."""
+"""The level of a finding that does not affect clients yet: a risk or a leftover."""
 PAST: Final = "past"
-"""A fault that is over, and has lost nothing."""
+"""The level of a fault that is over and lost no data."""
 
 
 class Kind(NamedTuple):
-    """The level of a kind of finding, its tone, and its name in a count such as `3 offline`."""
+    """The level of a kind of finding, its display severity (`tone`), and its label in a count such as `3 offline`."""
 
     level: str
     tone: str
@@ -62,7 +62,7 @@ KINDS: Final = {
         _PAST,
     ),
 }  # fmt: skip
-"""The worst first."""
+"""All kinds of finding by name, the most severe first."""
 
 
 class Mark(NamedTuple):
@@ -128,7 +128,7 @@ class Subject(NamedTuple):
 
     @property
     def noun(self) -> str:
-        """The kind of subject."""
+        """The kind of subject: `partition`, `topic`, `broker`, `controller` or `cluster`."""
         return next(
             (each for each in ("partition", "topic", "broker", "controller") if getattr(self, each) is not None),
             "cluster",
@@ -144,7 +144,10 @@ class Subject(NamedTuple):
 
 
 class Explanation(NamedTuple):
-    """The words of a problem. `predicate` may have the fields `has`, `is` and `when`, and no text from the log."""
+    """The texts that describe a problem, its cause and its repair.
+
+    `predicate` is a format string with the fields `has`, `is` and `when`, so it must not contain text from the log.
+    """
 
     kind: str
     predicate: str
@@ -169,7 +172,7 @@ class Problem(NamedTuple):
 
     @property
     def kind(self) -> Kind:
-        """The level and tone."""
+        """The level, display severity and label of this kind of problem."""
         return KINDS[self.explanation.kind]
 
     def text(self, now_ms: int) -> str:

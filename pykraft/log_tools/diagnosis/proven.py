@@ -1,7 +1,13 @@
-"""The problems that the records of an excerpt prove by themselves, whatever its gaps hold.
+"""Diagnoses an excerpt: a text dump that lacks some records, for example because it was filtered with grep.
 
-A value is known from the record that sets it up to the next gap. A finding says what was so at its own record, and
-whether that is known to have lasted.
+The normal diagnosis replays the log and examines the resulting image. For an excerpt that image can be wrong, since a
+missing record may have changed anything. This module therefore builds no image, and reports only what the records at
+hand prove, whatever the gaps contain.
+
+A value, such as an ISR, is known from the record that sets it up to the next gap in the offsets, where it is forgotten.
+For example, a record that sets a partition's leader to -1 proves that the partition was offline then. If no gap
+follows, the finding says that this lasts to the end of the excerpt. Otherwise it says that a missing record may have
+ended it.
 """
 
 from __future__ import annotations
@@ -60,7 +66,7 @@ def proven_problems(coverage: Coverage, window: Window, is_chosen: Callable[[str
 
 
 def proven_outages(coverage: Coverage, window: Window) -> Iterator[Problem]:
-    """Yield the outages of the quorum of which the excerpt has the records on both sides."""
+    """Yield the quorum outages for which the excerpt has both the last record before and the first record after."""
     silences, elections = Silences(), 0
     if coverage.is_exact:
         for each in coverage.records:
@@ -72,7 +78,7 @@ def proven_outages(coverage: Coverage, window: Window) -> Iterator[Problem]:
 
 
 class _Facts:
-    """Follows the records of an excerpt."""
+    """Collects the states and events that the records of an incomplete log prove."""
 
     def __init__(self, *, is_exact: bool) -> None:
         self._is_exact, self._offset = is_exact, -1
@@ -163,7 +169,7 @@ class _Facts:
         live_isr = new["isr"] if len(new.get("isr", ())) > 1 else ()
         for broker in (leader, *live_isr):
             if broker in self._fenced and self._fenced[broker][0].offset < self._known_from:
-                del self._fenced[broker]  # A gap has its return.
+                del self._fenced[broker]  # A missing record must have unfenced it.
         # Without a new assignment, whoever has been in the ISR is still a replica.
         holders = new.get("replicas") or [*values.get("holders", ()), *new.get("isr", ())]
         values.update(new, holders={*holders})

@@ -1,4 +1,4 @@
-"""The problems and risks of the controllers, from the log and from what a node or a running quorum says beside it."""
+"""Reports the problems and risks of the controllers, from the log, a node's state files and DescribeQuorum."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.uuids import ZERO_UUID
 
 VOTER_SILENCE_MS: Final = 5_000
-"""A voter is lost if it has not caught up for so long. A healthy one does twice a second."""
+"""A voter counts as lost if it has not caught up for this long. A healthy voter catches up twice a second."""
 REGISTRATION_MS: Final = 60_000
 """The time that a voter gets to register."""
 _START_VOTERS: Final = (
@@ -43,7 +43,7 @@ class QuorumView(NamedTuple):
 
     @classmethod
     def beside(cls, log: StoredLog) -> QuorumView:
-        """Read the files of the node whose directory a log is. Raises LogError, OSError."""
+        """Read the quorum-state and meta.properties files that belong to a log. Raises LogError, OSError."""
         if not log.root.is_dir():
             return cls()
         try:
@@ -56,7 +56,7 @@ class QuorumView(NamedTuple):
 
 
 def no_leader(reasons: str) -> Problem:
-    """Return the problem of running controllers none of which leads."""
+    """Return the problem to report when none of the contacted controllers is the leader."""
     repair = f"Name all controllers, in case another one leads. {_START_VOTERS}"
     return Explanation("no-quorum-leader", "has no active controller", reasons, repair).of(Subject(Mark(-1, 0)))
 
@@ -99,7 +99,7 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
 
 
 def known_voters(moment: Moment, view: QuorumView) -> set[int]:
-    """Return the voters, or none if nothing names them, as in the text of a static quorum's log before Kafka 4.1."""
+    """Return the voter ids, or an empty set if they are unknown, as in a static quorum's text dump before Kafka 4.1."""
     if view.described is not None:
         return {each.replica_id for each in view.described.current_voters}
     in_state_file = (view.state or QuorumStateData()).current_voters or ()

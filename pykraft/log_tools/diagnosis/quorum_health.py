@@ -11,7 +11,7 @@ from pykraft.raft.voter_set import VoterSet
 STORM_ELECTIONS_MIN: Final = 10
 STORM_WINDOW_MS: Final = 30 * 60_000
 ROLLING_RESTARTS_MAX: Final = 3
-"""A storm has more elections within its window than so many rolling restarts of the voters can cause."""
+"""An election storm needs more elections than this many rolling restarts of the voters could cause."""
 
 
 class Storm(NamedTuple):
@@ -22,7 +22,10 @@ class Storm(NamedTuple):
 
 
 class QuorumTracker:
-    """`voters` is empty while the log has not named them. `voter_set` is that of a dynamic quorum."""
+    """Tracks the voters and detects election storms.
+
+    `voters` is empty until the log names them. `voter_set` is set only for a dynamic quorum.
+    """
 
     def __init__(self) -> None:
         self.voters: tuple[int, ...] = ()
@@ -38,7 +41,7 @@ class QuorumTracker:
         self.storm, self._elections = None, ()
 
     def add(self, step: Step) -> None:
-        """Follow a step."""
+        """Track the voter changes, controller restarts and election in one replay step."""
         voters = self.voters
         if step.voters is not None:
             self.voter_set, self.voters = step.voters, tuple(step.voters.ids)

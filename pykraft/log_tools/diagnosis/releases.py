@@ -51,7 +51,7 @@ def release_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
 def _older_controllers(
     moment: Moment, controllers: Mapping[int, MetadataVersion], supported: MetadataVersion
 ) -> Iterator[Problem]:
-    """Yield the registered controllers that support less than the other nodes, be they voters or not."""
+    """Yield risks for registered controllers, voters or not, whose highest metadata.version is below `supported`."""
     repair = f"If it still runs, upgrade it. {former_controller_repair(moment.image)}"
     for own in sorted({level for level in controllers.values() if level < supported}):
         cause = f"metadata.version cannot go beyond {own.text}, although other nodes support {supported.text}"

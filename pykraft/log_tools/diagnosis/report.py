@@ -1,4 +1,4 @@
-"""Puts the diagnosis together, for the command, the library and the page."""
+"""Assembles a complete diagnosis for the CLI, the Python API and the web UI."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Diagnosis(NamedTuple):
         return [each for each in self.summarized() if each.kind.level == level]
 
     def summarized(self) -> list[Problem]:
-        """Return the problems as people read them: those that share a summary are one."""
+        """Return the problems for display, merging those that share a summary."""
         singles = [each for each in self.problems if each.summary is None]
         merged: dict[Explanation, Problem] = {}
         for each in self.problems:
@@ -118,7 +118,7 @@ def completed(
     window: Window,
     is_chosen: Callable[[str], bool] | None,
 ) -> Diagnosis:
-    """Add the outages of the quorum to a result of `diagnosis_of`, and take back what an excerpt does not support."""
+    """Add quorum outages to a diagnosis. If the log has gaps, drop or qualify the findings that it does not prove."""
     if coverage is None:
         outages = quorum_outages(silences.within(window))
     else:
@@ -159,7 +159,10 @@ def _of_excerpt(
 
 
 def _if_idle(explanation: Explanation) -> Explanation:
-    """Make a finding depend on the gaps. Its repair could do harm if they have changes, so it is not given."""
+    """Qualify a finding as valid only if the log's missing records change nothing.
+
+    The repair is withheld, because it could do harm if that assumption is wrong.
+    """
     return explanation._replace(
         cause=f"{explanation.cause} (if {GAPS_ARE_IDLE})",
         repair="Diagnose the unfiltered log to confirm this and to get the repair.",

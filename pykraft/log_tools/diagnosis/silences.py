@@ -1,6 +1,6 @@
-"""Finds the times in which the quorum wrote nothing, although an active controller writes NoOpRecords in a rhythm.
+"""Detects quorum outages as pauses in the log, since an active controller writes NoOpRecords at regular intervals.
 
-The rhythm is learned anew in each epoch, since another controller can have another metadata.max.idle.interval.ms.
+The interval is measured anew in each epoch, since each controller has its own metadata.max.idle.interval.ms.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import LoggedBatch
 
 OUTAGE_MS_MIN: Final = 10_000
-"""An ordinary failover takes a few seconds."""
+"""The shortest pause in the log that counts as an outage. An ordinary failover takes a few seconds."""
 MISSED_NO_OPS_MIN: Final = 5
 _RHYTHM_MS_MAX: Final = 30_000
 KEPT_MAX: Final = 10_000
@@ -37,7 +37,7 @@ class Silence(NamedTuple):
 
 
 class Silences:
-    """Follows the records of a log in order. `found` has the latest KEPT_MAX silences."""
+    """Detects unusually long pauses between consecutive records. `found` holds the latest KEPT_MAX."""
 
     def __init__(self) -> None:
         self.found = deque[Silence](maxlen=KEPT_MAX)
@@ -47,7 +47,7 @@ class Silences:
         self._image: MetadataImage | None = None
 
     def add(self, offset: int, time_ms: int, epoch: int, *, is_no_op: bool) -> None:
-        """Take the next record that is known. The time across a gap in the offsets is no silence."""
+        """Track the next record, and note an unusually long pause before it unless records are missing in between."""
         length_ms, epochs = time_ms - self._time_ms, epoch - self._epoch
         if length_ms >= OUTAGE_MS_MIN and offset == self._offset + 1 and not self._is_cluster_stopped():
             if self._rhythm_ms is None:  # One NoOpRecord shows that they are on, but not how far apart.
@@ -78,7 +78,10 @@ class Silences:
         return bool(brokers) and all(each.fenced or each.in_controlled_shutdown for each in brokers)
 
     def watched(self, batches: Iterable[LoggedBatch], image: MetadataImage) -> Iterator[LoggedBatch]:
-        """Follow batches, each of which the caller applies to the image before it takes the next. Raises OSError."""
+        """Pass batches through while looking for pauses.
+
+        The caller must apply each batch to `image` before taking the next. Raises OSError.
+        """
         self._image = image
         for logged in batches:
             header, values, _ = logged.batch
@@ -106,7 +109,7 @@ class Silences:
                 self.add(offset, time_ms, header.leader_epoch, is_no_op=True)
 
     def _passes(self, times: list[int], epoch: int) -> bool:
-        """Go to the last of these times if nothing is to be learned from their records."""
+        """Skip records with these timestamps and return True, if they cannot affect the detection of outages."""
         if epoch != self._epoch or (self._rhythm_ms or OUTAGE_MS_MIN) * MISSED_NO_OPS_MIN > OUTAGE_MS_MIN:
             return False
         if max(map(sub, times, [self._time_ms, *times])) >= OUTAGE_MS_MIN:

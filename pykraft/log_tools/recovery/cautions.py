@@ -17,10 +17,10 @@ from pykraft.protocol.uuids import Uuid
 
 
 class Cautions(NamedTuple):
-    """The reasons for further sentences in the output."""
+    """The conditions that add warnings to the output of a recovery."""
 
     assumed_retention: list[int]
-    """The brokers whose retention is not confirmed, and might explain a gap for which something is saved."""
+    """The brokers whose unconfirmed retention settings might explain missing messages that cause a backup."""
     may_drop_markers: bool
     """The cluster uses transactions, and a broker runs a release with KAFKA-20734."""
 

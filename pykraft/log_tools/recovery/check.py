@@ -26,7 +26,7 @@ from pykraft.protocol.uuids import Uuid
 
 
 def violations(image: MetadataImage, disks: Sequence[Disk], plan: Plan, deleted: Container[Uuid]) -> Iterator[str]:
-    """Say how the plan could lose messages. `deleted` has the ids of the topics that the cluster had deleted."""
+    """Yield a description of each way in which the plan could lose messages. `deleted` has deleted topics' ids."""
     replicas = [replica for disk in disks for replica in disk.replicas]
     names = Counter((copy.broker, plan.renamed.get(copy, copy.name)) for copy in replicas if copy not in plan.moved)
     by_partition = defaultdict[tuple[Uuid, int], list[Replica]](list)
@@ -45,7 +45,7 @@ def violations(image: MetadataImage, disks: Sequence[Disk], plan: Plan, deleted:
 
 
 class _Partition:
-    """The copies of one partition, after the plan was carried out."""
+    """Checks that the copies of one partition would lose no message under a recovery plan."""
 
     def __init__(
         self, state: PartitionRegistration, copies: list[Replica], plan: Plan, retention: Mapping[Replica, Retentions]
@@ -84,7 +84,7 @@ class _Partition:
                 yield from self._unfit(follower, leader)
 
     def _unsaved(self, copy: Replica, leader: Replica | None) -> Iterator[str]:
-        """Rule 1."""
+        """Report the messages of a copy that are neither on the new leader nor backed up (rule 1)."""
         for segment in {*copy.segments}.difference(self._plan.copied.get(copy, ())):
             if segment.has_unread_bytes:
                 yield f"the damaged {copy.directory}/{segment.name} is not saved"
@@ -93,7 +93,7 @@ class _Partition:
                     yield f"offset {offset} of {copy.directory} is neither on the leader nor saved"
 
     def _unfit(self, follower: Replica, leader: Replica) -> Iterator[str]:
-        """Rules 2 and 3."""
+        """Report how a follower could still differ from the leader when it becomes electable (rules 2 and 3)."""
         may_lead = follower.broker in self._electable
         can_truncate = follower.has_true_epochs and leader.has_true_epochs and not may_lead
         if follower.end_offset > leader.end_offset and not can_truncate:
@@ -115,7 +115,7 @@ class _Partition:
                     yield f"{follower.directory} could lead without offset {offset}"
 
     def _loaded_otherwise(self, copy: Replica) -> Iterator[str]:
-        """Rule 4."""
+        """Report why Kafka might load a copy differently from how it was surveyed (rule 4)."""
         if copy.is_future and copy not in self._plan.renamed:
             yield f"{copy.directory} could replace its broker's replica"
         for segment in copy.loaded:
@@ -130,7 +130,9 @@ class _Partition:
     def _lacks(
         self, replica: Replica, offset: int, epoch: int, holder: Replica, segment: Segment, *, may_assume: bool = False
     ) -> bool:
-        """Return whether `replica` lacks a message from a segment of `holder`, and nothing explains that."""
+        """Return whether `replica` lacks a message of `holder` that deletion, retention or
+        compaction does not explain.
+        """
         own_epoch = _epoch_at(replica, offset)
         if own_epoch == epoch or offset < holder.deleted_before:
             return False

@@ -25,9 +25,9 @@ from pykraft.log_tools.recovery.survey import Disk, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 MARK_FILE: Final = "recovery"
-"""With the mark, the name of an empty file by which the commands recognise their recovered directory."""
+"""The name prefix of an empty marker file by which the shell commands recognise their recovered directory."""
 _LABEL_CHARACTERS: Final = 180
-"""Leaves room for the rest of a saved file's name, which may have 255 bytes."""
+"""The length to which a partition directory's name is cut in a backup file's name, which is limited to 255 bytes."""
 _PARTITION_DIRECTORY: Final = PARTITION_DIRECTORY.pattern.replace("(?:", "(")
 
 _FUNCTIONS: Final = {
@@ -72,7 +72,7 @@ _FUNCTIONS: Final = {
 
 
 class NewLog(NamedTuple):
-    """The recovered directory, and the mark in the names of the files that are saved for it."""
+    """The recovered data directory. `saved_mark` is the tag in the names of this recovery's backup files."""
 
     directory: str
     node_id: int
@@ -98,7 +98,7 @@ class Host(msgspec.Struct, frozen=True):
 
 
 def saved_mark(batches: bytes, plan: Plan) -> str:
-    """Return a mark that tells the files of this recovery from those of any other."""
+    """Return a file name tag that distinguishes this recovery's backup files from those of any other."""
     # The commands skip what was done under their mark, so a copy that has changed since needs another one.
     directories = sorted(
         (copy.broker, copy.name, [(segment.name, segment.size_bytes) for segment in copy.segments])
@@ -193,7 +193,7 @@ def _needed_bytes(replica: Replica, plan: Plan) -> int:
 
 
 def _script(variables: dict[str, str], lines: list[str]) -> list[str]:
-    """Return lines that run in a shell of their own, which ends at the first error, with the functions they use."""
+    """Wrap commands in a `sh -eu` script, with the variables and the shell functions that they use."""
     words = {word for line in lines for word in line.split()}
     functions: list[str] = []
     for name, body in reversed(_FUNCTIONS.items()):

@@ -66,7 +66,7 @@ def require_stopped(data: Path, name: str) -> None:
 
 
 def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> list[Disk]:
-    """Survey those of the data directories that belong to a node. Raises RecoveryError."""
+    """Read the replicas of each data directory whose meta.properties has a node id. Raises RecoveryError."""
     try:
         meter = _Meter(sum(map(_segment_bytes, metas)), progress)
         return [_read_disk(path, meta, meta.node_id, meter) for path, meta in metas.items() if meta.node_id is not None]
@@ -201,7 +201,7 @@ def _base_offsets(names: set[str], suffix: str) -> set[int]:
 
 
 def _removed_segments(orphans: list[int], names: set[str], segments: list[Segment]) -> tuple[int, ...]:
-    """Return those base offsets of indexes without a segment that no crash explains.
+    """Return the base offsets of orphaned index files whose missing segment cannot be explained by a crash.
 
     Kafka renames a segment before its index, and at its start deletes the files that a `.swap` segment replaces in any
     order. Source: LogSegment.changeFileSuffixes, LogLoader.load.
@@ -212,7 +212,7 @@ def _removed_segments(orphans: list[int], names: set[str], segments: list[Segmen
 
 
 def _has_epochs(segments: list[Segment]) -> bool:
-    """Return whether the last batch has a leader epoch. With older messages, Kafka deletes the file of epochs."""
+    """Return whether the last batch has a leader epoch. For older formats, Kafka deletes leader-epoch-checkpoint."""
     return next((segment.runs[-1].epoch >= 0 for segment in reversed(segments) if segment.runs), False)
 
 
@@ -245,7 +245,7 @@ def _renamed_before(directory: Path, replica: Replica) -> int:
 
 
 def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:
-    """Return the entries of a replica's file of epochs, which has no byte until a follower gets its first message."""
+    """Return the entries of a replica's leader-epoch-checkpoint, which is empty until a follower gets a message."""
     return read_epochs(directory) if read_state_file(directory / EPOCHS) else []
 
 

@@ -29,14 +29,14 @@ from pykraft.log_tools.recovery.survey import Replica, Run, Segment
 
 
 class Lack(Enum):
-    """What a copy has in place of messages that it lacks."""
+    """The ways in which a replica can lack messages that another replica has."""
 
     BEHIND = auto()
-    """It ends before them."""
+    """The replica's log ends before the missing messages."""
     DIVERGED = auto()
-    """It has messages of another epoch at their offsets."""
+    """The replica has messages of another leader epoch at the same offsets."""
     HOLE = auto()
-    """It has nothing there, and goes on after them."""
+    """The replica has no messages at these offsets, but its log continues after them."""
     PERHAPS_COMPACTED = auto()
     """A hole between two cleaned segments. The cleaner leaves such holes, and so does a lost file."""
 
@@ -50,7 +50,10 @@ class Difference(NamedTuple):
 
 
 def differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
-    """Yield what `holder` has and `other` does not serve, without an explanation. `retention` is that of `other`."""
+    """Yield the messages that `holder` has and `other` lacks, unless deletion, retention or compaction explains that.
+
+    `retention` is the retention of `other`.
+    """
     # The checkpoints and the size of a copy that has missed an epoch may be those of a history that was truncated.
     is_outdated = other.leader_epoch < holder.last_epoch
     for segment in holder.segments:
@@ -65,14 +68,14 @@ def differences(holder: Replica, other: Replica, retention: Retention) -> Iterat
 
 
 def served_differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
-    """Yield those of the `differences` that consumers could read from `holder`."""
+    """Yield the messages that consumers could read from `holder` and that `other` lacks without explanation."""
     for difference in differences(holder, other, retention):
         if difference.segment.is_loaded and difference.run.end > holder.start_offset:
             yield difference
 
 
 def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return ranges of offsets, each with its exclusive end, in order and without overlaps."""
+    """Sort half-open offset ranges, and merge those that overlap or touch."""
     found: list[tuple[int, int]] = []
     for first, end in sorted(ranges):
         if found and first <= found[-1][1]:
@@ -83,7 +86,7 @@ def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 
 
 def _removed_before(segment: Segment, other: Replica, retention: Retention, *, is_outdated: bool) -> int:
-    """Return the offset before which `other` had a reason to remove the messages of another copy's segment."""
+    """Return the offset below which retention or deletion explains why `other` lacks the messages of `segment`."""
     if not other.loaded:
         return 0
     if (limit_ms := retention.expired_before_ms) is not None:
@@ -106,7 +109,10 @@ def _removed_before(segment: Segment, other: Replica, retention: Retention, *, i
 def _compare(
     other: Replica, offset: int, run: Run, retention: Retention, *, is_outdated: bool
 ) -> tuple[int, Lack | None]:
-    """Return how `other` lacks the message of `run` at `offset`, if it does, after the offset where that may change."""
+    """Compare `other` with `run` at `offset`, and return (end, lack).
+
+    `lack` is None if the message is present or was compacted away. The result holds for all offsets up to `end`.
+    """
     if offset >= other.end_offset:
         return run.end, Lack.BEHIND
     if offset < other.start_offset:

@@ -1,4 +1,4 @@
-"""Enters what becomes of each partition directory into the plan and the report; no IO."""
+"""Records in the plan and the report whether each partition directory is kept, backed up or renamed; no IO."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pykraft.log_tools.recovery.survey import Replica, Run, Segment
 
 
 class DiskChanges:
-    """Keeps the plan and the report in step, so that every change to a disk is named."""
+    """Adds each disk change to both the recovery plan and the report, so that none goes unreported."""
 
     def __init__(self, plan: Plan, report: Report) -> None:
         self._plan = plan
         self._report = report
 
     def add_placement(self, key: Partition, leader: Replica, placement: Placement, assigned: tuple[int, ...]) -> None:
-        """Add the copies of a partition that has a leader."""
+        """Record which copies of a partition are kept and which are moved aside, given its chosen leader."""
         fetching = {*assigned} - placement.kept.keys()
         for copy, differences in placement.beyond_leader.items():
             lacked = [run for _, run, lack in differences if lack is not Lack.PERHAPS_COMPACTED]
@@ -34,13 +34,19 @@ class DiskChanges:
                 self._list_as_stray(copy, assigned)
 
     def add_leaderless(self, key: Partition, copies: Iterable[Replica]) -> None:
-        """Add the copies of a partition whose leader was not surveyed. The current ones among them are empty."""
+        """Plan to move aside the future, stray and damaged copies of a partition whose leader was not surveyed.
+
+        Its current copies are empty.
+        """
         for copy in copies:
             if not copy.is_current or any(segment.has_wrong_index for segment in copy.segments):
                 self._move(key, copy, copy.served)
 
     def add_unusable(self, replicas: Iterable[Replica], kept: Mapping[int, Replica]) -> None:
-        """Add directories without a segment or a live topic's id. `kept` has the copies of the partition they name."""
+        """Move aside or report partition directories that have no segment, or no id of an existing topic.
+
+        `kept` has, by broker, the retained copies of the partition with the same name.
+        """
         for replica in replicas:
             key = Partition(replica.topic, replica.partition)
             # If the input was a partial copy, the directory on the broker has segments that nobody has compared.

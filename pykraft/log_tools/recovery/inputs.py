@@ -33,7 +33,7 @@ class Inputs(msgspec.Struct):
     """The data directories that are still to be surveyed, each with the name of the input that holds it."""
     surveyed: list[Disk] = []
     lost_brokers: Sequence[int] = ()
-    """These have no data but what the inputs show."""
+    """The brokers that the user has declared to have no data beyond the inputs."""
 
     @classmethod
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
@@ -77,7 +77,7 @@ def _has_log(directory: Path) -> bool:
 
 
 def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
-    """Count a disk or a replica once that several inputs show. Raises RecoveryError if their states differ."""
+    """Deduplicate disks and replicas that appear in several inputs. Raises RecoveryError if their states differ."""
     seen: dict[tuple[int, str, Uuid | None], Replica] = {}
 
     def is_new(replica: Replica) -> bool:

@@ -1,4 +1,4 @@
-"""What a recovery may have lost, and how the cluster is started on it, in words."""
+"""Builds the text that `log recover` prints: possible losses, repairs, and the steps to restart the cluster."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def outcome(found: Recovery) -> str:
 
 
 def losses(found: Recovery) -> Iterator[str]:
-    """Yield what may be lost, what more inputs could save first."""
+    """Yield a sentence for each possible loss, starting with those that more inputs could prevent."""
     when = clock(found.timestamp_ms, with_day=True)
     if missing := [each for each in found.missing_brokers if each not in found.disks.lost_brokers]:
         yield (
@@ -146,7 +146,7 @@ def repaired(disks: Report) -> Iterator[str]:
 
 
 def saved(disks: Report) -> Iterator[str]:
-    """Name each copy of which the steps save something, by broker."""
+    """Yield a line for each replica that the recovery backs up in whole or in part, ordered by broker."""
     for copy in sorted(disks.saved_replicas, key=lambda copy: copy.broker):
         what = (
             "all messages, by moving its files"

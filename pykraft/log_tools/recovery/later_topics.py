@@ -29,7 +29,7 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 PARTITIONS_MAX: Final = 100_000
 """The most partitions that are restored for one topic."""
 KEEP_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
-"""The configs of a restored topic, whose own are lost. The brokers' defaults could delete its messages."""
+"""The configs for a restored topic, whose original configs are lost. Broker defaults could delete its messages."""
 _COMPACTED_TOPICS: Final = "__consumer_offsets", "__transaction_state"
 _KINDS: Final = bytes([TopicRecord.API_KEY]), bytes([RemoveTopicRecord.API_KEY])
 
@@ -57,7 +57,7 @@ def _topic_ids(batch: Batch) -> Iterator[Uuid]:
 
 
 def restoring_records(image: MetadataImage, replicas: Sequence[Replica]) -> list[ApiMessageAndVersion]:
-    """Return the records that create what the image lacks of these replicas. Raises RecoveryError."""
+    """Return records that create the topics and partitions found on disk but not in the image. Raises RecoveryError."""
     by_name = defaultdict[str, dict[Uuid, list[Replica]]](dict)
     live = {replica.topic_id: replica.topic for replica in replicas if replica.is_future}
     live |= {replica.topic_id: replica.topic for replica in replicas if replica.is_current}

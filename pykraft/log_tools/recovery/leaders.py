@@ -43,7 +43,7 @@ from pykraft.log_tools.recovery.survey import Replica, Segment
 def choose_leader(
     state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retentions]
 ) -> Replica:
-    """Return the copy that is to lead. Among equal ones, that is one which the log already allows to lead."""
+    """Choose the copy that becomes the partition's leader. Ties go to a copy that is in the ISR or ELR."""
     originals = {copy.with_swaps_completed: copy for copy in copies}
     return originals[_choose(state, [*originals], {each: retentions[copy] for each, copy in originals.items()})]
 
@@ -58,7 +58,7 @@ def _choose(
     shared = {copy: min(_shared_end(copy, tip), tip.end_offset) for copy in copies} | {tip: tip.end_offset}
 
     def lacked(copy: Replica, retention: Retention, *, as_if_undamaged: bool = False) -> list[tuple[int, int]]:
-        """Return the offsets of the tip's history that only other copies have."""
+        """Return the offset ranges that this copy lacks and others have, ignoring diverged messages."""
         compared = replace(copy, is_damaged=False) if as_if_undamaged else copy
         return joined(
             (run.first, min(run.end, shared[holder]))
@@ -69,13 +69,13 @@ def _choose(
         )
 
     def lacked_by_damage(copy: Replica) -> list[tuple[int, int]]:
-        """Return the lacked offsets at the places of damage, except those that Kafka would now remove as expired."""
+        """Return the offset ranges that a copy lacks where its files are damaged, except expired ones."""
         if not (places := _damaged_places(copy, is_tiered=retentions[copy].possible.is_tiered)):
             return []
         return _within(lacked(copy, retentions[copy].likely._replace(is_compacted=False)), places)
 
     def lacked_by_accident(copy: Replica) -> list[tuple[int, int]]:
-        """Return those of the `lacked` offsets that neither a setting nor a checkpoint explains."""
+        """Return the offset ranges that a copy lacks and that neither a setting nor a checkpoint explains."""
         retention = retentions[copy].possible
         if not retention.is_compacted:  # Only a cleaner leaves a gap inside a segment, whatever the policy is now.
             retention = retention._replace(is_compacted=True, has_benefit_of_doubt=False)
@@ -139,7 +139,7 @@ def _gaps_after(copy: Replica, segments: Iterable[Segment]) -> list[tuple[int, i
 
 
 def _within(ranges: Sequence[tuple[int, int]], places: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return the parts of the ranges that lie in one of the places."""
+    """Return the intersection of two lists of offset ranges."""
     return joined((max(first, low), min(end, high)) for first, end in ranges for low, high in places)
 
 

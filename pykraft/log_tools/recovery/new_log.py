@@ -60,7 +60,7 @@ _LEAVING_OUT: Final = f"on a broker, move {METADATA_DIRECTORY} out of the data d
 
 
 class ConflictError(RecoveryError):
-    """The copies cannot be of one history. `copies` has what each holds."""
+    """The copies of the metadata log contradict each other. `copies` describes each of them."""
 
     def __init__(self, copies: list[Copy]) -> None:
         super().__init__(
@@ -72,7 +72,7 @@ class ConflictError(RecoveryError):
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """The new controller. What is None is taken from the inputs."""
+    """The identity of the new controller. Fields that are None are derived from the inputs."""
 
     node_id: int | None = None
     cluster_id: str | None = None
@@ -113,7 +113,7 @@ class Recovery(msgspec.Struct, frozen=True):
 
 
 class _Content:
-    """The intact files of a copy, and what its control records say. Raises LogError, OSError."""
+    """Scans a metadata log for its intact snapshots, voters, epochs and end. Raises LogError, OSError."""
 
     def __init__(self, log: StoredLog, progress: Progress | None) -> None:
         self.checkpoints = [each for each in reversed(log.starting_points()) if _is_intact(each)]
@@ -207,13 +207,16 @@ def _check_inputs(inputs: Inputs, target: Path) -> None:
 
 
 def _cluster_ids(metas: Mapping[Path, MetaProperties], surveyed: Sequence[Disk]) -> dict[str, str | None]:
-    """Return the cluster id of each data directory and surveyed disk, by its name in an error."""
+    """Map the display name of each data directory and surveyed disk to its cluster id."""
     cluster_ids = {str(data): meta.cluster_id for data, meta in metas.items()}
     return cluster_ids | {f"{disk.path} of node {disk.node_id}": disk.cluster_id for disk in surveyed}
 
 
 class _Compared(NamedTuple):
-    """The `copies` with their `images`, their places with the most advanced first, and what that one holds."""
+    """The result of comparing the copies of the metadata log.
+
+    `ranked` has their indexes, the most advanced first. `image` and `content` belong to the most advanced copy.
+    """
 
     copies: list[Copy]
     images: Sequence[MetadataImage | None]
@@ -223,7 +226,7 @@ class _Compared(NamedTuple):
 
 
 def _most_advanced(inputs: Inputs, progress: Progress | None) -> _Compared:
-    """Compare the copies. Raises RecoveryError unless they are of one history, which has a cluster."""
+    """Find the most advanced copy of the log. Raises RecoveryError if the copies conflict, are damaged or are empty."""
     logs, names = inputs.logs, inputs.names
     try:
         copies, images = compare_with_images(logs, names, progress)
@@ -267,7 +270,7 @@ def _lacking_topics(image: MetadataImage, copies: Sequence[Copy], images: Sequen
 
 
 def _apply_and_check(image: MetadataImage, disks: Sequence[Disk], plan: Plan, deleted: set[Uuid]) -> None:
-    """Replay the records as they will be written, and raise RecoveryError unless the plan passes the check."""
+    """Apply the plan's records to the image, and raise RecoveryError if the plan could lose messages."""
     for value in plan.records:
         image.apply(decode_record(value).message, image.offset + 1, image.epoch)
     if found := [*violations(image, disks, plan, deleted)]:
@@ -295,7 +298,7 @@ def _deleted_topics(
 
 
 def _repair(logs: Sequence[StoredLog], damaged: Path, position: int) -> str:
-    """Return the change to a damaged copy that loses the fewest records."""
+    """Return advice on how to repair a damaged log while losing the fewest records."""
     log = next((each for each in logs if damaged in each.segments[:-1]), None)
     if log is None:
         return f"cut that file off at byte {position}"
@@ -386,7 +389,10 @@ def _new_batches(
 
 
 def _voter_sets(voters: VoterSet, only: VoterNode) -> Iterator[VoterSet]:
-    """Yield sets that each remove at most one voter and add at most one, as Kafka's VoterSetHistory expects."""
+    """Yield the voter sets that lead from `voters` to the single voter `only`.
+
+    Each step removes at most one voter and adds at most one, as Kafka's VoterSetHistory expects.
+    """
     for node_id in voters.ids[1:]:
         voters = voters.minus(node_id)
         yield voters

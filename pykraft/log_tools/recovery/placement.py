@@ -25,13 +25,13 @@ class Placement(NamedTuple):
     """The brokers whose copy is as good as the leader's."""
     copied: dict[Replica, list[Segment]]
     beyond_leader: dict[Replica, list[Difference]]
-    """What each copy holds and the leader does not serve."""
+    """For each copy, the messages that it holds and the leader does not serve."""
 
 
 def place(
     leader: Replica, copies: Sequence[Replica], assigned: Container[int], retentions: Mapping[Replica, Retentions]
 ) -> Placement:
-    """Return the placement for any choice of a leader among the copies. `assigned` has the partition's brokers."""
+    """Decide which copies stay and which segments are backed up. `assigned` has the partition's brokers."""
     beyond_leader = {copy: [*differences(copy, leader, retentions[leader].confirmed)] for copy in copies}
     to_save = {copy: {difference.segment for difference in beyond_leader[copy]} for copy in copies}
     kept = {leader.broker: leader}

@@ -1,4 +1,4 @@
-"""What a recovery has decided: the input of the check, and of the commands for each host."""
+"""The plan of a recovery, which `check` verifies and `commands` turns into shell commands."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ class Plan(msgspec.Struct):
     records: list[bytes] = []
     """The encoded records that are appended to the log."""
     leaders: dict[tuple[Uuid, int], int] = {}
-    """The broker whose copy counts, by topic id and partition. A partition without a surveyed copy has none."""
+    """The chosen leader's broker id, by topic id and partition. Partitions without a surveyed copy are absent."""
     moved: set[Replica] = set()
     """All files of these directories are moved to the top of their log directory, where Kafka ignores them."""
     copied: dict[Replica, list[Segment]] = {}
-    """These segments are copied to the same place."""
+    """The segments to back up by copying them to the top of their log directory."""
     reindexed: dict[Replica, list[Segment]] = {}
-    """The offset indexes of these segments are moved there, so that Kafka validates the segments."""
+    """The segments whose offset index is moved aside, so that Kafka validates them at startup."""
     renamed: dict[Replica, str] = {}
     """The future and stray copies that become current, with their new names."""
     fetched_bytes: dict[Replica, int] = {}
-    """How much a broker will fetch in place of a moved directory."""
+    """For each replica that is moved aside, the bytes that its broker will fetch again."""

@@ -72,10 +72,10 @@ def has_partitions(image: MetadataImage) -> bool:
 def decide(
     image: MetadataImage, disks: Sequence[Disk], lost: Collection[int], deleted: Collection[Uuid]
 ) -> tuple[Plan, Report]:
-    """Return the plan for an image without an open transaction. No argument is changed.
+    """Plan a recovery, and return the plan and its report. No argument is modified.
 
-    `lost` are the brokers that have no data beyond `disks`, and `deleted` the ids of deleted topics. Raises
-    RecoveryError.
+    The image must have no open transaction. `lost` are the brokers that have no data beyond `disks`, and `deleted` the
+    ids of deleted topics. Raises RecoveryError.
     """
     if not has_partitions(image):
         if lost:
@@ -115,7 +115,7 @@ class _Planner:
         self._retentions: dict[Replica, Retentions] = {}
         self._restored: set[Partition] = set()
         self._undecided: dict[Partition, set[int]] = {}
-        """The partitions without a safe leader, each with the brokers whose replicas would decide."""
+        """The partitions without a safe leader, each with the brokers that must still be surveyed."""
         self._endangered: set[str] = set()
         """The topics in which an unclean election could choose a replica that lacks messages."""
 
@@ -130,7 +130,7 @@ class _Planner:
         return named is not None and self._registered_directories(broker) <= named
 
     def _may_be_elsewhere(self, state: PartitionRegistration, broker: int) -> bool:
-        """Return whether a replica that no input has may be in a directory that is not named."""
+        """Return whether a broker's missing replica may be in a log directory that is not among the inputs."""
         if broker in self._lost:
             return False
         if broker in self._unnamed or not self._registered_directories(broker):
@@ -206,7 +206,10 @@ class _Planner:
     def _repaired(
         self, key: Partition, state: PartitionRegistration, copies: Sequence[Replica], unusable: Sequence[Replica]
     ) -> PartitionRegistration:
-        """Decide one partition. `unusable` directories have its name, but not its topic id or no segment."""
+        """Return a partition's state after the recovery, and plan the changes to its directories.
+
+        `unusable` directories have the partition's name, but lack its topic id or have no segment.
+        """
         unidentified = [replica for replica in unusable if replica.topic_id is None and not replica.is_stray]
         in_use = [copy for copy in copies if not copy.is_stray or copy.broker in state.replicas]
         used = [copy for copy in (*in_use, *unidentified) if copy.size_bytes or copy.end_offset]
@@ -266,13 +269,13 @@ class _Planner:
             self.report.deletions.append(Deletion(key.topic, key.partition, offset))
 
     def _without_replicas(self, key: Partition, state: PartitionRegistration) -> PartitionRegistration:
-        """Let a partition begin again empty, on a broker that is sure to return if it has one."""
+        """Report a partition as lost and restart it empty, preferring a leader that was not declared lost."""
         self.report.lost_partitions.append(key)
         preferred = (*state.isr, *state.elr, *state.replicas)
         return _led_by(state, [next((broker for broker in preferred if broker not in self._lost), preferred[0])])
 
     def _unchecked(self, key: Partition, state: PartitionRegistration, unseen: set[int]) -> PartitionRegistration:
-        """Trust the log's ISR, without the replicas that are known to be empty."""
+        """Return the state of a partition with unsurveyed replicas: the log's ISR, minus replicas known to be empty."""
         brokers = tuple(each for each in state.replicas if each in unseen)
         self.report.unchecked_partitions.append(UncheckedPartition(key.topic, key.partition, brokers))
         if not unseen.intersection(state.isr) >= {*state.replicas}:
@@ -286,7 +289,10 @@ class _Planner:
         return state
 
     def suspend_unclean_elections(self) -> None:
-        """Override the controllers' static setting, which is not in the log, and each dynamic one that is true."""
+        """Add records that disable unclean leader election if it could elect a replica that lacks messages.
+
+        They override the controllers' static setting, which is not in the log, and the dynamic settings that are true.
+        """
         if not self._endangered:
             return
         configs, default = self._image.configs, ConfigResource(ResourceType.BROKER, "")
@@ -311,6 +317,9 @@ def _electable(state: PartitionRegistration) -> set[int]:
 
 
 def _led_by(state: PartitionRegistration, isr: list[int]) -> PartitionRegistration:
-    """Name a leader although none runs: with ELR, only the last leader is elected after an unclean shutdown."""
+    """Return the partition state with this ISR, a leader from it, and no ELR.
+
+    A leader is set although no broker runs, because with ELR only the last leader is elected after an unclean shutdown.
+    """
     leader = state.leader if state.leader in isr else isr[0]
     return replace(state, leader=leader, isr=tuple(isr), elr=(), last_known_elr=())

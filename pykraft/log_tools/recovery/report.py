@@ -27,13 +27,13 @@ class RepairedPartition(Partition, frozen=True):
 
 
 class UncheckedPartition(Partition, frozen=True):
-    """A partition of which no input has a message, and whose replicas on `brokers` are not among the inputs."""
+    """A partition whose messages were not checked, because its replicas on `brokers` are not among the inputs."""
 
     brokers: tuple[int, ...]
 
 
 class StrayReplica(Partition, frozen=True):
-    """A copy that its broker will not serve. The log assigns the partition to `replicas`, or lacks it."""
+    """A replica directory that its broker will not serve. `replicas` is the partition's assignment, if known."""
 
     broker: int
     directory: str
@@ -78,7 +78,7 @@ class SuspendedConfig(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct):
-    """What the brokers' directories have shown, and what the repairs do about it."""
+    """The findings on the brokers' disks, and the repairs that the recovery makes."""
 
     checked_replicas: int = 0
     lost_brokers: list[int] = []

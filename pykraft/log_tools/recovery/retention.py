@@ -26,7 +26,7 @@ _COARSER_TIMES: Final = {"log.retention.minutes": 60_000, "log.retention.hours":
 
 
 class Retention(NamedTuple):
-    """What a broker may remove from its disk by itself. With tiered storage, the limits are the local ones."""
+    """The retention and compaction settings of a replica. With tiered storage, the limits are the local ones."""
 
     is_compacted: bool
     expired_before_ms: int | None = None
@@ -34,19 +34,22 @@ class Retention(NamedTuple):
     has_benefit_of_doubt: bool = False
     """A hole between segments counts as compacted unless the surveys show that the cleaner cannot have left it."""
     covers_unknown_ages: bool = False
-    """Messages of unknown age count as expired, unless the first one of their segment has not expired."""
+    """Whether messages of unknown age count as expired.
+
+    They never do if their segment's first message is too recent.
+    """
     is_tiered: bool = False
 
 
 class Retentions(NamedTuple):
-    """The retention of one replica, by the strength of the evidence. Each explains all that the previous one does."""
+    """Three estimates of a replica's retention. Each explains at least the missing messages that the previous does."""
 
     confirmed: Retention
-    """Stated in the metadata log or in the node's own file. Only this excuses from saving a segment."""
+    """The retention stated in the metadata log or the node's own file. Only this makes a backup unnecessary."""
     likely: Retention
-    """Also by an unconfirmed file, and by Kafka's default where a file is silent. This lets a replica stay."""
+    """The retention including an unconfirmed properties file and its defaults. It decides whether a replica stays."""
     possible: Retention
-    """Also by Kafka's default without the node's own file. This counts only in the choice of the leader."""
+    """The retention including Kafka's defaults if the node's own file is missing. It only affects the leader choice."""
 
 
 def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[str] = ()) -> dict[Replica, Retentions]:
@@ -104,7 +107,7 @@ def _agreed(first: Retention, second: Retention) -> Retention:
 
 
 def _either(first: Retention, second: Retention) -> Retention:
-    """Return a retention that explains whatever one of two could explain."""
+    """Combine two retentions into one that allows removing whatever either of them allows."""
     times_ms = [time_ms for time_ms in (first.expired_before_ms, second.expired_before_ms) if time_ms is not None]
     sizes = [size for size in (first.size_bytes, second.size_bytes) if size is not None]
     return Retention(

@@ -40,7 +40,10 @@ class _Batch(NamedTuple):
 
 
 def read_segment(path: Path, on_position: Callable[[int], None], *, is_trusted: bool) -> tuple[Segment, bool]:
-    """Return a segment, and whether it is torn. Kafka will not validate one that `is_trusted`. Raises OSError."""
+    """Return a segment's offsets and epochs, and whether invalid bytes follow its batches.
+
+    `is_trusted` means that Kafka will not validate the segment, so only some headers are read. Raises OSError.
+    """
     if is_trusted:
         with path.open("rb") as file, path.with_suffix(".index").open("rb", 0) as index:
             if (segment := _Reader(path, file).skim(index)) is not None:
@@ -64,7 +67,7 @@ def _indexed_position(index: BinaryIO, entry: int) -> int:
 
 
 class _Reader:
-    """One pass over a segment."""
+    """Reads the offsets and leader epochs of one segment file."""
 
     def __init__(self, path: Path, file: BinaryIO) -> None:
         self._path = path
@@ -85,7 +88,7 @@ class _Reader:
         return replace(self._segment(), has_unread_bytes=has_unread_bytes), self._position < self._size
 
     def skim(self, index: BinaryIO) -> Segment | None:
-        """Return the segment, or None if the headers or the index show damage."""
+        """Summarize the segment from a few batch headers, found through its index. Return None on signs of damage."""
         position_of = partial(_indexed_position, index)
 
         def is_past_the_epoch(entry: int) -> bool:

@@ -25,7 +25,7 @@ RETENTION_SETTINGS: Final = (
     "log.local.retention.bytes",
     CLEANUP_POLICY,
 )
-"""All that a survey takes from a broker's properties file."""
+"""The only settings that `log survey` copies from a broker's properties file."""
 
 FileName = Annotated[str, msgspec.Meta(pattern=r"\A[a-zA-Z0-9._-]+\Z")]
 Id = Annotated[Uuid, msgspec.Meta(min_length=16, max_length=16)]
@@ -55,9 +55,9 @@ class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
     is_loaded: bool = True
     """False if Kafka may remove the file at its start, as it does with the segments that follow a torn one."""
     is_torn: bool = False
-    """The file goes on after its valid batches, if only with zeros."""
+    """Whether any bytes, even zeros, follow the valid batches."""
     is_cut: bool = False
-    """It is torn or shorter than its index although Kafka had flushed it, so no crash has done that."""
+    """Whether the segment is torn or shorter than its index although it was flushed, which no crash explains."""
 
     @property
     def end_offset(self) -> int:
@@ -89,16 +89,18 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     cleaner_offset: int
     high_watermark: int | None
     is_damaged: bool
-    """A segment is torn, or has an index that does not fit it or that is left without it. A crash can do that too."""
+    """Whether a segment is torn, or an index is wrong or has no segment. An ordinary crash can cause this too."""
     renamed_before: int = 0
     """The end of the `.deleted` segments at the log's start, if the leader-epoch-checkpoint does not show it yet."""
     removed_segments: tuple[int, ...] | None = None
-    """The base offset of each index whose segment Kafka has not renamed. None in a survey of 0.7.0 or earlier, which
-    also lacks the following fields, `is_torn` and `is_cut`."""
+    """The base offsets of index files whose segment is missing and was not renamed by Kafka.
+
+    None if the survey file lacks this field. It then also lacks the following fields, `is_torn` and `is_cut`.
+    """
     lacks_epoch_file: bool = False
     """The batches have leader epochs, and there is no leader-epoch-checkpoint. Kafka never removes that file."""
     cleaning_before: int = 0
-    """The offset that the cleaner's temporary files show it to have reached. It writes its checkpoint only later."""
+    """The offset that the log cleaner has reached, judging by its temporary files; its checkpoint lags behind."""
 
     @property
     def directory(self) -> str:
@@ -165,12 +167,14 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def has_checkpointed_start(self) -> bool:
-        """Whether the leader-epoch-checkpoint begins with the replica. Retention trims that file, and `rm` does not."""
+        """Whether leader-epoch-checkpoint begins at the replica's start offset, as after retention
+        but not after `rm`.
+        """
         return bool(self.checkpointed_epochs) and self.checkpointed_epochs[0][1] == self.start_offset
 
     @property
     def trimmed_before(self) -> int:
-        """The offset before which the disk does not show that anything but Kafka has removed messages.
+        """The offset below which missing messages appear to have been removed by Kafka itself.
 
         Kafka trims the leader-epoch-checkpoint whenever it raises the log start offset, after DeleteRecords also to the
         middle of a segment. Source: UnifiedLog.maybeIncrementLogStartOffset.
@@ -182,7 +186,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     def with_swaps_completed(self) -> Replica:
         """The replica after Kafka has renamed each `.swap` segment whose predecessor is gone. Source: LogLoader.load.
 
-        Nothing that is saved may rely on this, but it shows what a crash of the cleaner has not taken away.
+        This shows which messages survive a crash of the cleaner. No backup may be omitted because of it.
         """
         live = {segment.base_offset for segment in self.segments if not segment.is_swap}
         swaps = [segment for segment in self.segments if segment.is_swap and segment.base_offset not in live]
@@ -197,16 +201,16 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def locates_damage(self) -> bool:
-        """Whether the survey tells where the damage is, and tells it from what a crash leaves."""
+        """Whether the survey file has the fields that locate damage and distinguish it from the effects of a crash."""
         return self.removed_segments is not None
 
     @property
     def first_base_offset(self) -> int:
-        """That of the first segment, which may be a `.swap` file of the cleaner."""
+        """The base offset of the first segment, which may be a `.swap` file of the cleaner."""
         return self.segments[0].base_offset if self.segments else 0
 
     def gap_after(self, base_offset: int, first: int) -> tuple[int, int]:
-        """Return the offsets from `first` to the segment that follows a base offset. The last segment has no gap."""
+        """Return the offset range from `first` up to the next segment after `base_offset`; empty if none follows."""
         at = bisect_right(self.segments, base_offset, key=lambda segment: segment.base_offset)
         return first, self.segments[at].base_offset if at < len(self.segments) else first
 
@@ -238,11 +242,11 @@ class ConfigFile(StrEnum):
     """How far the properties file of a survey is trusted."""
 
     OWN = "own"
-    """It names the surveyed directories, and nothing in it contradicts them."""
+    """The properties file names the surveyed directories, and nothing in it contradicts them."""
     SAME_ID = "same-id"
-    """It has the node's id and other paths. A disk may be mounted elsewhere, or a sample file may have that id."""
+    """The properties file has the node's id but other paths, as with a disk mounted elsewhere or a sample file."""
     UNCONFIRMED = "unconfirmed"
-    """Nothing ties it to the node, or a config provider supplies a retention setting."""
+    """Nothing ties the properties file to the node, or a config provider supplies a retention setting."""
 
 
 class Disk(msgspec.Struct, frozen=True):
@@ -250,7 +254,7 @@ class Disk(msgspec.Struct, frozen=True):
 
     path: str
     host: str | None
-    """None unless `log survey` has read the directory on its own host."""
+    """The host name, or None unless `log survey` has read the directory on its own host."""
     surveyed_ms: int
     cluster_id: str | None
     node_id: int
@@ -259,13 +263,16 @@ class Disk(msgspec.Struct, frozen=True):
     checkpointed_partitions: int | None
     """The number of entries in the recovery-point-offset-checkpoint, or None without that file."""
     partition_directories: int
-    """Their number on the disk, which stays when `replicas` drops those that another input shows too."""
+    """The number of partition directories on the disk, including duplicates that were removed from `replicas`."""
     ends_checksum: int
-    """That of all these directories."""
+    """A checksum over the log ends of all partition directories, which detects writes after the survey."""
     settings: dict[str, str]
     replicas: tuple[Replica, ...]
     config_file: ConfigFile | None = None
-    """None without a usable file, and in a survey of 0.5.0, which took `settings` from any file."""
+    """How far the properties file is trusted.
+
+    None if there was no usable file, or if the survey lacks this field; its `settings` may then come from any file.
+    """
 
     def __post_init__(self) -> None:
         if "\n" in self.path:
@@ -275,5 +282,5 @@ class Disk(msgspec.Struct, frozen=True):
 
     @property
     def shows_replicas(self) -> bool:
-        """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
+        """Whether the input includes the disk's partitions. False for a copy that was made without them."""
         return self.checkpointed_partitions == 0 or any(replica.segments for replica in self.replicas)

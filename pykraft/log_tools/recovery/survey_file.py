@@ -122,7 +122,7 @@ def _metadata_files(directories: Sequence[Path]) -> dict[str, Path]:
 
 
 def unpack(path: Path) -> Path:
-    """Return a directory's path, or a private copy of an archive or a survey. Raises PykraftError, OSError."""
+    """Unpack an archive or survey to a temporary path; return other paths unchanged. Raises PykraftError, OSError."""
     try:
         found = with_replicas(path)
     except NotALogError as error:

@@ -26,15 +26,17 @@ from pykraft.log_tools.text.parser import UNKNOWN, Parser, TextRecord, TextSnaps
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 
 RECORDS_MAX: Final = 10_000_000
-"""The limit of the entries of a text, and of the offsets from its first record to its last."""
+"""The maximum span of offsets in a text dump. The text may have twice as many entries, since batches count too."""
 _OF_THE_QUORUM: Final = (ControlRecordType.KRAFT_VERSION, ControlRecordType.KRAFT_VOTERS)
 _BOOTSTRAP_OFFSET_MAX: Final = 3
 _OFFSET_BYTES: Final = 8
 
 
 class Conversion:
-    """The log in a text file. `lacks` has a sentence for each thing that the text lacks, and `early_changes` are the
-    changes of partitions that the log cannot hold. An excerpt has a `coverage`, and `files_as_read` without stand-ins.
+    """Converts a text dump to binary log files.
+
+    `lacks` has a sentence for each thing that is missing from the text. `early_changes` are changes of partitions whose
+    earlier state is unknown. An incomplete text also gets a `coverage`, and `files_as_read` with only its real records.
     """
 
     def __init__(self, path: Path, shown: Path, directory: Path) -> None:
@@ -128,7 +130,10 @@ class Conversion:
     def _placed(
         self, snapshots: Sequence[TextSnapshot], records: Sequence[TextRecord]
     ) -> Iterator[tuple[OffsetAndEpoch, list[TextRecord]]]:
-        """Yield each snapshot that can be used, with its end. The bootstrap snapshot only stands for an empty log."""
+        """Yield (end, records) for each usable snapshot.
+
+        The bootstrap snapshot is used only if there are no records.
+        """
         found: dict[OffsetAndEpoch, list[TextRecord]] = {}
         for each in snapshots:
             end = each.end or _end_by_time(each.records, records)
@@ -138,7 +143,7 @@ class Conversion:
         yield from (complete if complete or (records and not records[0].offset) else found).items()
 
     def _check(self, start: int, records: Sequence[TextRecord], base: Sequence[TextRecord], parser: Parser) -> bool:
-        """Note what is missing after the beginning, and return whether nothing is."""
+        """Add the text's gaps and defects to `lacks`. Return True if it is complete from offset `start` on."""
         if records and records[-1].offset - start > RECORDS_MAX:
             raise self._too_large()
         if parser.damaged_batches:
@@ -162,7 +167,7 @@ class Conversion:
     def _mend(
         self, records: list[TextRecord], base: tuple[OffsetAndEpoch, list[TextRecord]] | None
     ) -> tuple[list[TextRecord], tuple[OffsetAndEpoch, list[TextRecord]] | None]:
-        """Return records and a snapshot that can be replayed, although others are missing."""
+        """Make an incomplete text replayable: return repaired records, and a snapshot with placeholders if needed."""
         first = records[0] if records else None
         lacks_beginning = first is not None and first.offset > 0 if base is None else not _is_complete(base[1])
         if base is None and first is not None and lacks_beginning:

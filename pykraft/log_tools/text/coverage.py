@@ -1,4 +1,4 @@
-"""What the text of a log holds and lacks, for the tools that must not take a stand-in for a fact."""
+"""Describes which records an incomplete text dump really has, so that tools do not treat placeholders as facts."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ _PAUSED_SHARE_MAX: Final = 0.1
 
 
 class Coverage(NamedTuple):
-    """The readable `records` of an excerpt. Those of its snapshot come first, with its last offset and no time.
+    """The records that an incomplete text dump has, and the offsets that it lacks.
 
-    `gaps` are the missing offsets before the last record, from 0 on, and `unread` counts the records of the text that
-    cannot be read. Without `is_exact`, offsets or times are made up, and more may be missing anywhere. With
-    `seems_idle`, nothing speaks against gaps that have only NoOpRecords and elections.
+    `records` starts with those of the snapshot, which get its last offset and no time. `gaps` are the missing offsets
+    from 0 to the last record, and `unread` counts unreadable records. If `is_exact` is false, offsets or times were
+    made up, and more may be missing anywhere. `seems_idle` means that the gaps appear to hold only NoOpRecords and
+    elections.
     """
 
     records: Sequence[TextRecord]
@@ -53,9 +54,9 @@ def gaps_in(start: int, records: Sequence[TextRecord]) -> list[range]:
 
 
 def fits_idle_time(records: Sequence[TextRecord], idle_offsets: Collection[int]) -> bool:
-    """Return whether the gaps between records can be those of a filter that removes the NoOpRecords.
+    """Return whether the gaps between records look as if only NoOpRecords were filtered out.
 
-    The lines of their batches tell, if the text has any. Otherwise the gaps must fit the rhythm of NoOpRecords.
+    Batch header lines decide this if the text has any. Otherwise the gaps must match the usual interval of NoOpRecords.
     """
     gaps = [(before, after) for before, after in pairwise(records) if after.offset > before.offset + 1]
     if idle_offsets or not gaps:

@@ -22,7 +22,7 @@ _CONTENT_BEGUN: Final = re.compile(r"\{|controlType:|payload:\s*Error")
 
 
 def entries(lines: Iterable[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield the kind and the parts of each entry. Text before the first has the kind `other`."""
+    """Group wrapped lines into dump entries, and yield (kind, lines). Leading text has the kind `other`."""
     kind, parts, size = "other", list[str](), 0
     for line in (piece for each in lines for piece in _pieces(COLOUR.sub("", each).rstrip("\r\n"))):
         start = _START.search(line)
@@ -45,7 +45,7 @@ def _continues(kind: str | None, parts: list[str], start: re.Match[str]) -> bool
 
 
 def _pieces(line: str) -> Iterator[str]:
-    """Split a line that has several entries. The strings in a record begin none."""
+    """Split a line in which several dump entries were joined. Never splits inside a JSON string."""
     begin = 0
     heads = line.count("baseOffset:") + line.count(" offset:") + line.count('{"offset":')
     payloads = line.count('"data"')

@@ -49,12 +49,12 @@ class EarlyChange(NamedTuple):
 
 
 class Excerpt:
-    """Repairs records one after the other.
+    """Repairs the records of an incomplete dump, in order, so that they can be replayed.
 
-    `stand_ins` are the records of the snapshot that has to come before them, for the `unknown_brokers` and for
-    `unknown_topics`. `unknown_partitions` appear without their creation, `early_changes` are their changes before
-    that, and `left_out` counts the other records that do not fit. `misses_changes` says that a record shows a
-    change of a broker or partition to be missing, and `had_running_broker` that some broker has been unfenced.
+    `stand_ins` are placeholder records for `unknown_brokers` and `unknown_topics`, to be put in a preceding snapshot.
+    `unknown_partitions` lack their creation, and `early_changes` are their changes before their state is known.
+    `left_out` counts other records that cannot be applied. `misses_changes` means that a change of a broker or
+    partition is provably missing, and `had_running_broker` that some broker was unfenced.
     """
 
     def __init__(self, records: Sequence[TextRecord], *, lacks_beginning: bool) -> None:
@@ -67,14 +67,14 @@ class Excerpt:
         self._image = MetadataImage()
         self._holders = defaultdict[TopicPartition, dict[int, None]](dict)
         self._stopping: dict[int, int] = {}
-        """By batch, the broker that stops in it: the batch takes this broker out of its partitions."""
+        """Maps a batch number to the one broker that is fenced, shut down or unregistered in that batch."""
         self._survey(records)
         if lacks_beginning:
             self._stand_in(each for _, each in _messages(records))
 
     @property
     def is_plausible(self) -> bool:
-        """Whether the records so far leave a registered broker, and each topic with its partitions from 0 on."""
+        """Whether the replayed state has a registered broker, and every topic has consecutive partitions from 0."""
         partitions = (each.partitions for each in self._image.topics_by_id.values())
         return bool(self._image.brokers) and all(max(each, default=0) == len(each) - 1 for each in partitions)
 
@@ -84,7 +84,7 @@ class Excerpt:
         return self._image.transaction_start_offset
 
     def repaired(self, record: TextRecord) -> TextRecord:
-        """Return a record that fits after the earlier ones; it has no value if it is left out."""
+        """Adjust a record so that it applies after the earlier ones. If that is impossible, its value becomes None."""
         if record.control_type is not None or record.value in (None, NO_OP_VALUE):
             return record
         message, version = decode_record(record.value or b"")
@@ -161,7 +161,7 @@ class Excerpt:
                         self._holders[key] |= dict.fromkeys(one for one in named if one >= 0)
 
     def _stand_in(self, messages: Iterable[Any]) -> None:
-        """Give the image each broker and topic that a record needs before another one has created it."""
+        """Create placeholders for the brokers and topics that records refer to before any record creates them."""
         topics, brokers, changed = (
             dict[Uuid, TopicRecord | None](),
             dict[int, RegisterBrokerRecord | None](),

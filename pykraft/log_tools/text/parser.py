@@ -90,7 +90,7 @@ class _Batch(NamedTuple):
     size: int = 0
 
     def has_size_of(self, known: Mapping[int, bytes | None]) -> bool:
-        """Return whether the batch has its size with these values by offset, and NoOpRecords at the other offsets."""
+        """Return whether the batch's size matches the `known` values plus a NoOpRecord at every other offset."""
         values = [known.get(each) or NO_OP_VALUE for each in range(self.first, self.last + 1)]
         try:
             return len(encode_batch(values, base_offset=0, leader_epoch=0, timestamp_ms=0)) == self.size
@@ -110,20 +110,20 @@ class Parser:
         self.records: list[TextRecord] = []
         self.snapshots: list[TextSnapshot] = []
         self.idle_offsets: set[int] = set()
-        """The missing records that, by the line of their batch, are control records or as small as a NoOpRecord."""
+        """The offsets of missing records that their batch header shows to be control records or NoOpRecord-sized."""
         self.busy_offsets: set[int] = set()
-        """For each batch whose size shows that it lacks more than NoOpRecords, the first offset that it lacks."""
+        """The first missing offset of each batch whose size shows that more than NoOpRecords is missing."""
         self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0
         self._target = self.records
         self._batch, self._batch_number = _Batch(), 0
         self._last = TextRecord(0, UNKNOWN, 0, 0, None, None)
         self._next_in_batch = 0
         self._loose: set[int] = set()
-        """The places in `records` of those that came without an offset or a batch."""
+        """The indexes in `records` of the records that had neither an offset nor a batch header."""
         self._has_offsets = False
 
     def read(self, lines: Iterable[str]) -> Iterator[None]:
-        """Take the lines of a text, and yield after each entry."""
+        """Parse the lines, yielding after each entry so that the caller can enforce a limit."""
         handlers = {
             "segment": self._on_segment,
             "snapshot": self._on_snapshot,
@@ -153,7 +153,11 @@ class Parser:
             self.unnumbered -= len(quoted)
 
     def _end_batch(self, next_offset: int | None) -> None:
-        """Payloads get their offsets by counting, which is wrong if a line among them is missing."""
+        """Finish the current batch, and note its missing records.
+
+        Bare payloads got their offsets by counting, so they are added to `unnumbered` if a line may be missing among
+        them.
+        """
         batch = self._batch
         own = takewhile(
             lambda each: each.batch == self._batch_number and batch.first <= each.offset <= batch.last,
@@ -169,12 +173,12 @@ class Parser:
         self._batch, self._next_in_batch = _Batch(), 0
 
     def _may_be_its_own(self, batch: _Batch, known: Mapping[int, bytes | None]) -> bool:
-        """Return whether the counted payloads fit a batch's size, or cannot be compared with it."""
+        """Return whether the payloads read add up to the batch's size; True if the sizes cannot be compared."""
         is_comparable = batch.size and known and all(known.values()) and not self.adjusted
         return not is_comparable or batch.has_size_of(known)
 
     def _note_missing(self, batch: _Batch, known: Mapping[int, bytes | None]) -> None:
-        """Note what the line of a batch shows about its missing records."""
+        """Use a batch's header to classify its missing records as NoOpRecords and control records, or real changes."""
         offsets = range(batch.first, batch.last + 1)
         if not (missing := len(offsets) - len(known)):
             return
@@ -219,7 +223,7 @@ class Parser:
         self._add(offset, batch.epoch if is_inside else UNKNOWN, timestamp_ms, control_type, value, is_inside)
 
     def _on_payload(self, text: str) -> None:
-        """Take a record of --skip-record-metadata, whose batch tells the offset."""
+        """Parse a bare payload, as --skip-record-metadata prints it, and derive its offset from the current batch."""
         batch, (control_type, value) = self._batch, _content(text)
         is_numbered = self._last.batch == self._batch_number and self._last.offset >= self._next_in_batch
         if self._next_in_batch <= batch.last and not batch.is_control and not is_numbered:
@@ -337,7 +341,10 @@ def _known_fields(cls: Any, data: Any, version: int) -> Any:
 
 
 def _control_value(kind: int, data: Any) -> bytes | None:
-    """Kafka's tool prints the fields of version 0, whatever the version of the record."""
+    """Encode a control record from its JSON, or return None if that is invalid.
+
+    Falls back to version 0, because Kafka's tool prints that version's fields for every version.
+    """
     try:
         try:
             return from_json(CONTROL_RECORDS[kind], data, data["version"]).encode(data["version"])

@@ -16,7 +16,7 @@ from pykraft.log_tools.text.entries import BARE_RECORD, COLOUR
 from pykraft.log_tools.text.excerpt import EarlyChange
 
 SEARCHED_BYTES: Final = 1024 * 1024
-"""The first record may come after this much other text."""
+"""How many bytes at the start of a file are searched for a line of a dump."""
 _RECORD: Final = re.compile(
     r'baseOffset: [0-9]+\s|\| offset: [0-9]|offset: [0-9]+ CreateTime|payload:\s*\\?\{\s*"type"|tarting offset: [0-9]'
     rf'|\{{\s*"offset": ?[0-9]+,\s*"epoch"|{BARE_RECORD}'
@@ -25,14 +25,14 @@ _conversions: Final[dict[Path, Conversion]] = {}
 
 
 def is_text(path: Path) -> bool:
-    """Return whether a file that does not begin with a batch has lines of a dump, in any Unicode. Raises OSError."""
+    """Return whether a file contains lines of a dump, in UTF-8, UTF-16 or UTF-32. Raises OSError."""
     with path.open("rb") as file:
         text = file.read(SEARCHED_BYTES).replace(b"\0", b"").decode("latin-1")
     return _RECORD.search(COLOUR.sub("", text)) is not None
 
 
 def converted(path: Path, shown: Path) -> Path:
-    """Return a private directory with the log in a text, and warn of what the text lacks.
+    """Convert a text dump to a log in a temporary directory, return the directory, and warn of missing records.
 
     Raises NotALogError, LogError, OSError.
     """
@@ -65,15 +65,15 @@ def require_binary(root: Path, needed_by: str) -> None:
 
 
 def early_changes(root: Path) -> Sequence[EarlyChange]:
-    """Return the changes of an excerpt that its log cannot hold, since the partition's state was not known yet."""
+    """Return the partition changes of an incomplete text dump that precede any known state of their partition."""
     return _conversions[root].early_changes if root in _conversions else ()
 
 
 def coverage_of(root: Path) -> Coverage | None:
-    """Return what the log at `root` holds and lacks, if it was made from an excerpt."""
+    """Return the records and gaps of a log that was converted from an incomplete text dump, otherwise None."""
     return _conversions[root].coverage if root in _conversions else None
 
 
 def files_as_read(root: Path) -> list[Path]:
-    """Return files with only the records of an excerpt, without stand-ins; none for any other log."""
+    """Return files with only the real records of an incomplete text dump, or an empty list for any other log."""
     return _conversions[root].files_as_read if root in _conversions else []
