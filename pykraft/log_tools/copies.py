@@ -214,7 +214,7 @@ def _incarnations(image: MetadataImage) -> set[tuple[int, int, bytes]]:
 def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None) -> list[Copy]:
     ends = [end_of(log) for log in logs]
     ranked = sorted(range(len(logs)), key=lambda at: (-ends[at].epoch, -ends[at].offset))
-    found = {}
+    copies = {}
     for rank, at in enumerate(ranked):
         end, best = ends[at], ends[ranked[0]]
         state, text, difference = _state(end, best, is_compared=not rank or end.offset < 0)
@@ -233,10 +233,10 @@ def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress 
                 state, text, _ = _state(end, best, is_compared=True)
                 if first <= logs[at].start_offset:
                     break  # Every record of this copy was compared.
-        found[at] = Copy(
+        copies[at] = Copy(
             names[at], state, *end, state == "most-advanced", difference, text, diverges_within_epoch=is_same_epoch
         )
-    return [found[at] for at in range(len(logs))]
+    return [copies[at] for at in range(len(logs))]
 
 
 def _state(end: End, best: End, *, is_compared: bool) -> tuple[str, str, int | None]:

@@ -142,7 +142,7 @@ class Dump(ABC):
         if None in payloads:
             self._one_by_one_until = position + series.size
             return None
-        self._follow(series.base_offset, series.next_offset - 1)
+        self._track_offsets(series.base_offset, series.next_offset - 1)
         return self.joined(series, payloads), series.size
 
     def _no_ops(self, data: Buffer, position: int, header: BatchHeader) -> tuple[str, int] | None:
@@ -152,7 +152,7 @@ class Dump(ABC):
         if not count or payload is None:
             return None
         size = count * NO_OP_BATCH_BYTES
-        self._follow(header.base_offset, header.base_offset + count - 1)
+        self._track_offsets(header.base_offset, header.base_offset + count - 1)
         return self.no_ops(header.leader_epoch, position, run_rows(data[position : position + size]), payload), size
 
     def _plain_batch(self, batch: bytes, position: int, header: BatchHeader) -> str | None:
@@ -171,7 +171,7 @@ class Dump(ABC):
         payloads: list[Any] = [*map(self._payloads.of, values)]
         if None in payloads:
             return None
-        self._follow(header.base_offset, header.base_offset + header.last_offset_delta)
+        self._track_offsets(header.base_offset, header.base_offset + header.last_offset_delta)
         return self.plain_batch(header, position, values, payloads)
 
     def _batch(self, data: Buffer, position: int, header: BatchHeader) -> Iterator[str]:
@@ -187,12 +187,12 @@ class Dump(ABC):
                 yield text
                 at, done = at + run.records * run.shape.size, done + run.records
                 continue
-            for record, behind in records(batch, header, at, done, 1):
-                self._follow(record.offset, record.offset)
+            for record, next_position in records(batch, header, at, done, 1):
+                self._track_offsets(record.offset, record.offset)
                 yield from self.record(record, header)
                 if may_run and not done % LEARN_EVERY:
                     self._finder.learn(batch, at, done, record.value or b"")
-                at = behind
+                at = next_position
             done += 1
 
     def _run(self, run: Run, batch: bytes, at: int, header: BatchHeader, done: int) -> str | None:
@@ -206,10 +206,10 @@ class Dump(ABC):
             text = "".join(run.shape.lines(offsets=offsets)(batch[at:end], offset, head, middle, tail))
         except UnicodeDecodeError:
             return None
-        self._follow(offset, offset + run.records - 1)
+        self._track_offsets(offset, offset + run.records - 1)
         return text
 
-    def _follow(self, first: int, last: int) -> None:
+    def _track_offsets(self, first: int, last: int) -> None:
         if self._last_offset not in (-1, first - 1):
             self.gaps.append(Gap(self._last_offset, first))
         self._last_offset = last

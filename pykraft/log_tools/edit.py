@@ -93,7 +93,7 @@ class Edits:
                 types.add(entry)
             else:
                 raise ValueError(
-                    f"{entry!r} is neither a record type{_meant(entry, known)} nor an offset or a range such as 12-40"
+                    f"{entry!r} is neither a record type{_hint(entry, known)} nor an offset or a range such as 12-40"
                 )
         return lambda offset, kind: kind in types or any(offset in each for each in ranges)
 
@@ -242,7 +242,7 @@ def _decoded(value: bytes, offset: int) -> ApiMessageAndVersion:
         raise NotALogError(f"offset {offset} has no readable record: {error}; {remedy}") from error
 
 
-def _meant(entry: str, known: Iterable[str]) -> str:
+def _hint(entry: str, known: Iterable[str]) -> str:
     """Return a hint for the error about an unknown record type: the closest name, or an example."""
     short = {name.removesuffix("_RECORD"): name for name in known}
     found = nearest(entry.upper().removesuffix("_RECORD"), short)
@@ -326,10 +326,10 @@ class _Copy:
         for checkpoint in self._log.checkpoints:
             # The empty snapshot from formatting and the one at the log start cannot be rebuilt from segments.
             if self._edits.drop and checkpoint.end.offset > self._log.start_offset:
-                self._make_anew(checkpoint)
+                self._rebuild_snapshot(checkpoint)
             else:
                 self._rewrite(checkpoint)
-        self._files_beside()
+        self._copy_state_files()
         return self._editor
 
     def _segments(self, progress: Progress | None) -> None:
@@ -360,7 +360,7 @@ class _Copy:
             for batch in self._log.snapshot_batches(source):
                 file.writelines(editor.batch(batch))
 
-    def _make_anew(self, checkpoint: Checkpoint) -> None:
+    def _rebuild_snapshot(self, checkpoint: Checkpoint) -> None:
         """Rebuild a snapshot from the edited log, because the original includes the effects of dropped records."""
         offset, epoch = checkpoint.end
         end = OffsetAndEpoch(self._editor.new_end(offset), epoch)
@@ -386,7 +386,7 @@ class _Copy:
         finally:
             writer.abandon()
 
-    def _files_beside(self) -> None:
+    def _copy_state_files(self) -> None:
         """Copy meta.properties, partition.metadata, quorum-state and the bootstrap checkpoint, mapping node ids."""
         log, edits = self._log, self._edits
         source = log.root / PARTITION_METADATA_NAME

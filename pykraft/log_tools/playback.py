@@ -98,17 +98,21 @@ class RecordPlayer:
         while image.offset + 1 < end and unread < end:
             if (applied := image.offset + 1 - unread) > 0:
                 next(islice(rows, applied, applied), None)
-            found: list[PartitionStep] = []
-            left = next(rows) if control_types or image.in_transaction else self._fast.change(rows, found)
+            partition_steps: list[PartitionStep] = []
+            left = next(rows) if control_types or image.in_transaction else self._fast.change(rows, partition_steps)
             offset = end if left is None else left[0]
             if offset > max(unread, image.offset + 1):
                 image.offset, image.epoch, self.time_ms = offset - 1, header.leader_epoch, times[offset - 1 - base]
-            if found:
+            if partition_steps:
                 if total is not None:
                     self._fast.flush()
                     total.merge(image.take_delta() or MetadataDelta())
                 coverage = self._coverage(logged.path)
-                yield found if coverage is None else [_in_excerpt(change, coverage) for change in found]
+                yield (
+                    partition_steps
+                    if coverage is None
+                    else [_in_excerpt(change, coverage) for change in partition_steps]
+                )
             unread = offset + 1
             if left is not None:
                 self.time_ms = left[1]
@@ -170,14 +174,14 @@ class Playback:
         points = source.starting_points(window.last)
         # Only its snapshot can stand for the beginning of a log, or for records that the segments lack.
         start = points[-1] if points and (source.start_offset or not source.segments) else None
-        for each in points:
-            time_ms = last_contained_timestamp_ms(each.path)
+        for checkpoint in points:
+            time_ms = last_contained_timestamp_ms(checkpoint.path)
             if is_whole:
-                is_better = time_ms <= window.last_ms and source.gap_before(each) is not None
+                is_better = time_ms <= window.last_ms and source.gap_before(checkpoint) is not None
             else:
-                is_better = each.end.offset <= window.first or time_ms < window.first_ms
+                is_better = checkpoint.end.offset <= window.first or time_ms < window.first_ms
             if is_better:
-                start = each
+                start = checkpoint
                 break
         if start is None:
             self._replay = Replay.starting(source, None if window.last == NEVER else window.last)

@@ -72,9 +72,9 @@ class Verifier:
             is_sound = False
             yield finding
         if is_sound:
-            yield from self._start_of_a_node()
+            yield from self._check_node_startup()
         if self._log.root.is_dir():
-            yield from self._files_beside()
+            yield from self._check_state_files()
 
     def _segments(self) -> Iterator[Finding]:
         log = self._log
@@ -121,7 +121,7 @@ class Verifier:
             text = f"the log ends within the transaction that began at offset {replay.image.transaction_start_offset}"
             yield Finding(log.segments[-1], expected, log.segments[-1].stat().st_size, text)
 
-    def _start_of_a_node(self) -> Iterator[Finding]:
+    def _check_node_startup(self) -> Iterator[Finding]:
         """Replay from the newest checkpoint, as a node does. It may belong to another history than the segments."""
         points = self._log.starting_points()
         if self._log.segments and len(points) > (self._log.start_offset > 0):  # Otherwise `_segments` began there.
@@ -180,7 +180,7 @@ class Verifier:
         for offset, value in enumerate(batch.values[first:], header.base_offset + first):
             try:
                 if header.is_control:
-                    text = _control_trouble(batch.control_types[offset - header.base_offset], value)
+                    text = _control_record_error(batch.control_types[offset - header.base_offset], value)
                     if text is not None:
                         yield Finding(path, offset, position, text)
                         continue
@@ -229,12 +229,12 @@ class Verifier:
             yield Finding(path, expected, last, "the checkpoint does not end with a snapshot footer")
         replay.image.offset, replay.image.epoch = end.offset - 1, end.epoch
 
-    def _files_beside(self) -> Iterator[Finding]:
+    def _check_state_files(self) -> Iterator[Finding]:
         """Check that leader-epoch-checkpoint and quorum-state agree with the batches."""
         path = self._log.root / EPOCHS_FILE_NAME
         if path.exists() and self._log.segments and self._log.start_offset == 0:
-            said = read_state_file(path)
-            if said != self._epochs.text():
+            stored = read_state_file(path)
+            if stored != self._epochs.text():
                 rows = " ".join(f"{epoch}@{start}" for epoch, start in self._epochs.entries())
                 yield Finding(path, None, 0, f"the file disagrees with the batches, which have the epochs {rows}")
         try:
@@ -277,7 +277,7 @@ class _Replay:
             self.image.apply(message, offset, epoch)
 
 
-def _control_trouble(control_type: int, value: bytes) -> str | None:
+def _control_record_error(control_type: int, value: bytes) -> str | None:
     cls = CONTROL_RECORDS.get(control_type)
     if cls is None:
         return f"control records of type {control_type} do not belong here"

@@ -96,7 +96,7 @@ class _Builder:
                     _Replica(each.broker, each.in_general or each.state, each.repair) for each in family.replicas
                 }
                 summaries |= dict.fromkeys(family.members, summarize(tuple(sorted(general)), *facts))
-        return [problem._replace(summary=summaries.get(words)) for words, problem in self._found.items()]
+        return [problem._replace(summary=summaries.get(explanation)) for explanation, problem in self._found.items()]
 
     def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> Explanation | None:
         """Add a partition of a chosen topic to the problem that `explain` describes from the facts."""

@@ -58,22 +58,22 @@ def proven_problems(coverage: Coverage, window: Window, is_chosen: Callable[[str
         if record.offset <= window.last:
             facts.add(record, is_inside=record.offset >= window.first and record.timestamp_ms >= window.first_ms)
     facts.reach(window.last + 1)
-    found: dict[Explanation, Problem] = {}
+    problems: dict[Explanation, Problem] = {}
     for explanation, subject in (*facts.states(), *facts.events()):
         if is_chosen is None or (subject.topic is not None and is_chosen(subject.topic)):
-            found.setdefault(explanation, explanation.of()).subjects.append(subject)
-    return [*found.values()]
+            problems.setdefault(explanation, explanation.of()).subjects.append(subject)
+    return [*problems.values()]
 
 
 def proven_outages(coverage: Coverage, window: Window) -> Iterator[Problem]:
     """Yield the quorum outages for which the excerpt has both the last record before and the first record after."""
     silences, elections = Silences(), 0
     if coverage.is_exact:
-        for each in coverage.records:
-            if each.timestamp_ms and each.offset <= window.last:
+        for record in coverage.records:
+            if record.timestamp_ms and record.offset <= window.last:
                 # A gap can hide epochs, and lines without their batch have none, so only the elections seen count.
-                elections += each.control_type == ControlRecordType.LEADER_CHANGE
-                silences.add(each.offset, each.timestamp_ms, elections, is_no_op=each.value == NO_OP_VALUE)
+                elections += record.control_type == ControlRecordType.LEADER_CHANGE
+                silences.add(record.offset, record.timestamp_ms, elections, is_no_op=record.value == NO_OP_VALUE)
     yield from quorum_outages(silences.within(window), "; that was planned if all brokers had been shut down")
 
 
@@ -178,7 +178,7 @@ class _Facts:
     def _subject(self, key: PartitionKey, mark: Mark) -> Subject:
         return Subject(mark, self._names.get(key[0]) or uuid_to_text(key[0]), key[1])
 
-    def _said(
+    def _explanation(
         self, kind: str, predicate: str, cause: str, repair: str = READ_ALL, assumed: str | None = None
     ) -> Explanation:
         return Explanation(
@@ -187,8 +187,8 @@ class _Facts:
 
     def _state(self, kind: str, predicate: str, mark: Mark) -> Explanation:
         if mark.offset >= self._known_from:
-            return self._said(kind, predicate, "that lasts to the end of the excerpt")
-        return self._said(kind, predicate, "a missing record may have ended that", assumed=NOT_ENDED)
+            return self._explanation(kind, predicate, "that lasts to the end of the excerpt")
+        return self._explanation(kind, predicate, "a missing record may have ended that", assumed=NOT_ENDED)
 
     def states(self) -> Iterator[tuple[Explanation, Subject]]:
         for key, mark in self._offline.items():
@@ -204,22 +204,28 @@ class _Facts:
                 if len(values["isr"]) < needed:
                     cause += f", and {MIN_ISR} is {needed}"
                 kind = "under-min-isr" if len(values["isr"]) < needed else "under-replicated"
-                yield self._said(kind, f"had only {counted(len(values['isr']), 'replica')} in sync", cause), subject
+                yield (
+                    self._explanation(kind, f"had only {counted(len(values['isr']), 'replica')} in sync", cause),
+                    subject,
+                )
 
     def events(self) -> Iterator[tuple[Explanation, Subject]]:
         for key, (mark, leader) in self._unclean.items():
             cause = f"broker {leader} became leader although it may have lacked messages"
             repair = "Check consumers for offset resets."
-            yield self._said("unclean-election", "had an unclean election", cause, repair), self._subject(key, mark)
+            yield (
+                self._explanation("unclean-election", "had an unclean election", cause, repair),
+                self._subject(key, mark),
+            )
         for key, mark in self._outages.items():
             cause, repair = "a later record shows a leader again", "None, if you had stopped its brokers."
-            yield self._said("past-outage", "had no leader", cause, repair), self._subject(key, mark)
+            yield self._explanation("past-outage", "had no leader", cause, repair), self._subject(key, mark)
         for broker, (first, _, times) in self._lost_sessions.items():
             kind = "flapping-broker" if times >= REPEATS_MIN else "past-fencing"
             how_often = f", and that happened at least {times} times" if times > 1 else ""
             cause = f"the same process came back{how_often}"
-            yield self._said(kind, "lost a session", cause), Subject(first, broker=broker)
+            yield self._explanation(kind, "lost a session", cause), Subject(first, broker=broker)
         if self._quorum.storm is not None:
             elections = self._quorum.storm.elections
             cause = f"the quorum elected at least {elections.times} leaders in {elections.span}"
-            yield self._said("election-storm", "was in an election storm", cause), Subject(elections.first)
+            yield self._explanation("election-storm", "was in an election storm", cause), Subject(elections.first)

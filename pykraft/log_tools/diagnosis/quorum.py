@@ -69,7 +69,7 @@ def silence_ms(described: PartitionData, voter: ReplicaState) -> int | None:
 
 def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
     """Yield the problems and risks of the quorum."""
-    yield from _of_node(moment, view)
+    yield from _node_problems(moment, view)
     if view.described is not None:
         yield from _lost_voters(moment, view.described)
     if (storm := moment.health.quorum.storm) is not None:
@@ -95,7 +95,7 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
             *(Subject(moment.undated, controller=key) for key in local)
         )
     if voters := known_voters(moment, view):
-        yield from _of_registrations(moment, voters, view.described)
+        yield from _registration_problems(moment, voters, view.described)
 
 
 def known_voters(moment: Moment, view: QuorumView) -> set[int]:
@@ -115,7 +115,7 @@ def former_controller_repair(image: MetadataImage) -> str:
     )
 
 
-def _of_node(moment: Moment, view: QuorumView) -> Iterator[Problem]:
+def _node_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
     end, state, meta, _ = view
     node = "this node" if meta is None or meta.node_id is None else f"node {meta.node_id}"
     if state is not None and state.leader_epoch > end.epoch:
@@ -177,11 +177,11 @@ def _non_voters(moment: Moment, voters: set[int], described: PartitionData | Non
     running = set() if described is None else _fetching_observers(described)
     may_grow = moment.health.quorum.voter_set is not None
     for key in sorted(image.controllers.keys() - voters):
-        cause, own = "it cannot take over from the active controller", highest_level(image.controllers[key])
+        cause, level = "it cannot take over from the active controller", highest_level(image.controllers[key])
         if key not in running:
             cause += ", and if it no longer runs, it will hold metadata.version back once the other nodes are upgraded"
-        if own is not None and supported is not None and own < supported:
-            cause = f"it holds metadata.version back at {own.text}, although the other nodes support {supported.text}"
+        if level is not None and supported is not None and level < supported:
+            cause = f"it holds metadata.version back at {level.text}, although the other nodes support {supported.text}"
         repair = "If it is meant to vote, add it with `kafka-metadata-quorum add-controller`"
         repair += "." if may_grow else ", which needs a dynamic quorum."
         if key not in running:
@@ -196,7 +196,7 @@ def _fetching_observers(described: PartitionData) -> set[int]:
     return {each.replica_id for each in described.observers if now_ms - each.last_fetch_timestamp <= VOTER_SILENCE_MS}
 
 
-def _of_registrations(moment: Moment, voters: set[int], described: PartitionData | None) -> Iterator[Problem]:
+def _registration_problems(moment: Moment, voters: set[int], described: PartitionData | None) -> Iterator[Problem]:
     image = moment.image
     yield from _non_voters(moment, voters, described)
     is_due = moment.now_ms - moment.health.quorum.changed_ms > REGISTRATION_MS

@@ -104,11 +104,13 @@ def diagnose(
     if topic is not None and topic not in image.topics_by_name and (coverage is None or coverage.seems_idle):
         raise unknown_topic(topic, image.topics_by_name)
     is_chosen, window = None if topic is None else topic.__eq__, window._replace(last=offset)
-    found = diagnosis_of(health, image, playback.time_ms, view, is_chosen)
-    found = completed(found._replace(problems=found.problems + risks), silences, coverage, window, is_chosen)
+    diagnosis = diagnosis_of(health, image, playback.time_ms, view, is_chosen)
+    diagnosis = completed(
+        diagnosis._replace(problems=diagnosis.problems + risks), silences, coverage, window, is_chosen
+    )
     if topic is not None and topic not in image.topics_by_name:
-        return found._replace(is_conclusive=False, unchecked=f"topic {topic}, whose name is not in the excerpt")
-    return found
+        return diagnosis._replace(is_conclusive=False, unchecked=f"topic {topic}, whose name is not in the excerpt")
+    return diagnosis
 
 
 def completed(
@@ -205,9 +207,9 @@ def diagnosis_of(
     if is_chosen is not None:
         brokers &= {each for states in chosen for state in states.values() for each in state.replicas}
     moment = Moment(health, image, now_ms, topics, brokers)
-    found = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
-    found += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
-    found += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
+    problems = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
+    problems += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
+    problems += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
     settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
     beside = [
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None
@@ -224,7 +226,7 @@ def diagnosis_of(
             f" and by default needs {_OFFSETS_REPLICAS} brokers"
         )
     return Diagnosis(
-        image.offset, now_ms, _sorted(found), next(filter(None, map(assumption, settings)), None), checked, unchecked
+        image.offset, now_ms, _sorted(problems), next(filter(None, map(assumption, settings)), None), checked, unchecked
     )
 
 

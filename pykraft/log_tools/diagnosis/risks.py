@@ -104,7 +104,7 @@ def _migration(image: MetadataImage) -> Explanation:
 
 def broker_risks(moment: Moment) -> Iterator[Problem]:
     """Yield the risks of the chosen brokers."""
-    found: dict[Explanation, Problem] = {}
+    problems: dict[Explanation, Problem] = {}
     running = [each for each in moment.image.brokers.values() if not each.fenced and each.listeners]
     endpoints = [each for broker in running for each in broker.listeners]
     protocols = Counter((each.name, each.security_protocol) for each in endpoints)
@@ -114,10 +114,10 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
 
     def add(subject: Subject, *words: str) -> None:
         explanation = Explanation(*words)
-        found.setdefault(explanation, explanation.of()).subjects.append(subject)
+        problems.setdefault(explanation, explanation.of()).subjects.append(subject)
 
     for broker in moment.registrations():
-        own, shutdown = moment.broker(broker.id), moment.health.brokers.health[broker.id].shutdown
+        broker_subject, shutdown = moment.broker(broker.id), moment.health.brokers.health[broker.id].shutdown
         if broker.fenced:
             continue
         if shutdown is not None and shutdown.time_ms and moment.now_ms - shutdown.time_ms > SHUTDOWN_MS_MAX:
@@ -134,7 +134,7 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
                 if endpoint is None or endpoint.security_protocol != protocol:
                     what = "is missing" if endpoint is None else "has another security protocol"
                     add(
-                        own,
+                        broker_subject,
                         "listener-mismatch",
                         "{has} other listeners than the rest",
                         f"{name} {what}, so its clients cannot reach the leaders there",
@@ -142,7 +142,7 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
                     )
                 elif name in remote and is_loopback(endpoint.host):
                     add(
-                        own,
+                        broker_subject,
                         "loopback-address",
                         "{is} not reachable from other machines",
                         f"the listener {name} is advertised on {endpoint.host}",
@@ -150,7 +150,7 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
                     )
         if not broker.has_uncordoned_directory:
             add(
-                own,
+                broker_subject,
                 "cordoned-broker",
                 "{is} given no new replicas",
                 "all log directories are cordoned",
@@ -158,13 +158,13 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
             )
         if has_racks and broker.listeners and not broker.rack:
             add(
-                own,
+                broker_subject,
                 "missing-rack",
                 "{has} no rack",
                 "other brokers have one, and placement treats those without one as a rack of their own",
                 "Set broker.rack on every broker.",
             )
-    yield from found.values()
+    yield from problems.values()
 
 
 def _share_a_rack(replicas: tuple[int, ...], racks: dict[int, str]) -> bool:
@@ -193,16 +193,19 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
         is_any_moving |= is_moving
         if name not in moment.topics:
             continue
-        own, assignments = Subject(moment.undated, name), {state.replicas for state in topic.partitions.values()}
+        topic_subject, assignments = (
+            Subject(moment.undated, name),
+            {state.replicas for state in topic.partitions.values()},
+        )
         fewest = min(map(len, assignments), default=0)
         if 1 < fewest <= settings.configured(name, -1, image).value:
-            no_spare.append(own)
+            no_spare.append(topic_subject)
         if fewest == 1 and name in _COORDINATOR_TOPICS and len(image.brokers) > 2:
-            single.append(own)
+            single.append(topic_subject)
         if allows_unclean_elections(image, name):
-            unclean.append(own)
+            unclean.append(topic_subject)
         if not is_moving and any(image.topic_configs(name).get(each) for each in THROTTLED_REPLICAS):
-            throttled.append(own)
+            throttled.append(topic_subject)
         if has_racks and (bad := {replicas for replicas in assignments if _share_a_rack(replicas, racks)}):
             one_rack += [
                 Subject(moment.undated, name, number)

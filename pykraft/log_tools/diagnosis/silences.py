@@ -90,7 +90,7 @@ class Silences:
                 self._add_run(logged)
             if not isinstance(header, Joined):
                 self.add(first, header.max_timestamp_ms, epoch, is_no_op=NO_OP_VALUE in values)
-            elif not self._passes(header.times, epoch):
+            elif not self._try_skip(header.times, epoch):
                 for offset, (time_ms, value) in enumerate(zip(header.times, values, strict=True), first):
                     self.add(offset, time_ms, epoch, is_no_op=value == NO_OP_VALUE)
             self._offset = header.next_offset - 1
@@ -104,11 +104,11 @@ class Silences:
             return  # A running node has truncated its log.
         header = logged.batch.header
         samples = [read_header(run, at).max_timestamp_ms for at in range(0, len(run), _SAMPLE_BYTES)]
-        if not self._passes([*samples, header.max_timestamp_ms], header.leader_epoch):
+        if not self._try_skip([*samples, header.max_timestamp_ms], header.leader_epoch):
             for offset, _, time_ms in run_rows(run):
                 self.add(offset, time_ms, header.leader_epoch, is_no_op=True)
 
-    def _passes(self, times: list[int], epoch: int) -> bool:
+    def _try_skip(self, times: list[int], epoch: int) -> bool:
         """Skip records with these timestamps and return True, if they cannot affect the detection of outages."""
         if epoch != self._epoch or (self._rhythm_ms or OUTAGE_MS_MIN) * MISSED_NO_OPS_MIN > OUTAGE_MS_MIN:
             return False

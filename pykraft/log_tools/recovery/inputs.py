@@ -38,7 +38,7 @@ class Inputs(msgspec.Struct):
     @classmethod
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
         """Find the inputs. A path may hold surveys, or no metadata log. Raises PykraftError, OSError."""
-        found = cls(lost_brokers=lost_brokers)
+        inputs = cls(lost_brokers=lost_brokers)
         named = [(unpack(path), str(shown_path(path))) for path in paths]
         held = {path: [*surveys_below(path)] for path, _ in named}
         named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]
@@ -46,21 +46,21 @@ class Inputs(msgspec.Struct):
             directories = [path] if (path / SURVEY_NAME).exists() else [*data_directories(path)]
             for data in directories:
                 if survey := read_survey(data):
-                    found.surveyed += survey.disks
+                    inputs.surveyed += survey.disks
                 else:
-                    found.directories[data.resolve()] = name
+                    inputs.directories[data.resolve()] = name
             if held.get(path) and not directories:
                 directories = [directory for directory, _ in searched_directories(path)]
             if not directories or any(map(_has_log, directories)):
-                found._add_log(opened(path), name)
-        if not found.logs:
+                inputs._add_log(opened(path), name)
+        if not inputs.logs:
             for path, name in named:
                 if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
                     with suppress(NotALogError):
-                        found._add_log(opened(path), name)
-        if not found.logs:
+                        inputs._add_log(opened(path), name)
+        if not inputs.logs:
             raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
-        return found
+        return inputs
 
     def _add_log(self, log: StoredLog, name: str) -> None:
         require_binary(log.root, "a recovery")

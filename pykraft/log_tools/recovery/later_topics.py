@@ -70,7 +70,7 @@ def restoring_records(image: MetadataImage, replicas: Sequence[Replica]) -> list
     _require_one_name_for_each_id(image, by_name)
     records = []
     for name, by_id in sorted(by_name.items()):
-        [(topic_id, own)] = by_id.items()
+        [(topic_id, topic_replicas)] = by_id.items()
         if topic_id not in image.topics_by_id:
             if (earlier := image.topics_by_name.get(name)) is not None:
                 records.append(ApiMessageAndVersion(RemoveTopicRecord(earlier.id), 0))
@@ -79,7 +79,7 @@ def restoring_records(image: MetadataImage, replicas: Sequence[Replica]) -> list
             records += [
                 ApiMessageAndVersion(ConfigRecord(ResourceType.TOPIC.value, name, *each), 0) for each in configs.items()
             ]
-        records += _partition_records(image, topic_id, own)
+        records += _partition_records(image, topic_id, topic_replicas)
     return records
 
 
@@ -88,14 +88,14 @@ def _require_one_name_for_each_id(
 ) -> None:
     names, doubles = {topic.id: topic.name for topic in image.topics_by_id.values()}, []
     for name, by_id in sorted(by_name.items()):
-        for topic_id, own in by_id.items():
+        for topic_id, replicas in by_id.items():
             if names.setdefault(topic_id, name) != name:
                 raise RecoveryError(
-                    f"{own[0].directory} has the topic id of {names[topic_id]}: move copies out of the log.dirs"
+                    f"{replicas[0].directory} has the topic id of {names[topic_id]}: move copies out of the log.dirs"
                 )
             if len(by_id) > 1:
                 in_log = ", as the log has it" if topic_id in image.topics_by_id else ""
-                doubles.append(f"{own[0].directory} has the topic id {uuid_to_text(topic_id)}{in_log}")
+                doubles.append(f"{replicas[0].directory} has the topic id {uuid_to_text(topic_id)}{in_log}")
     if doubles:
         raise RecoveryError(
             f"a topic was deleted and created again, and no copy of the log shows that: {'; '.join(doubles)}. Move the"

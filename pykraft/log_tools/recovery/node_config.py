@@ -54,10 +54,10 @@ def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties], pr
 
     The `provided` keys get their values from a config provider. Raises ConfigError.
     """
-    own = next(iter(metas.values()))
+    surveyed_meta = next(iter(metas.values()))
     has_id = config.node_id not in (None, -1)  # In ZooKeeper mode, a broker may have a generated id.
-    if has_id and config.node_id != own.node_id:
-        return f"it is for node {config.node_id}, and the directories are of node {own.node_id}"
+    if has_id and config.node_id != surveyed_meta.node_id:
+        return f"it is for node {config.node_id}, and the directories are of node {surveyed_meta.node_id}"
     directories = _directories(config)
     are_all_known = not any(key in provided for key in ("log.dirs", "metadata.log.dir"))
     if are_all_known and config.log_directories and len(directories) < len(metas):
@@ -67,10 +67,10 @@ def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties], pr
             other = read_meta_properties(directory)
         except (OSError, LogStateError):
             continue
-        if other is not None and other.cluster_id != own.cluster_id:
+        if other is not None and other.cluster_id != surveyed_meta.cluster_id:
             return f"its directory {directory} is of another cluster"
         # With the right id, the disk may be mounted on another broker's host, which uses the same paths.
-        if other is not None and other.node_id != own.node_id and not has_id:
+        if other is not None and other.node_id != surveyed_meta.node_id and not has_id:
             return f"its directory {directory} is of node {other.node_id}"
     return None
 

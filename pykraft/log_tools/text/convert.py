@@ -61,7 +61,7 @@ class Conversion:
         is_whole = self._check(start, records, [] if base is None else base[1], parser)
         if not is_whole or (base is None and first > 0):
             readable, snapshot = [each for each in records if each.value is not None], base
-            records, base = self._mend(records, base)
+            records, base = self._make_replayable(records, base)
             self.coverage = self._coverage(readable, snapshot, parser, len(records) - len(readable))
             if not is_whole and not self.coverage.seems_idle:
                 self.lacks.append(
@@ -110,22 +110,22 @@ class Conversion:
 
     def _in_order(self, records: list[TextRecord]) -> list[TextRecord]:
         """Return the records by offset, each once, with epochs that never go back."""
-        found: list[TextRecord] = []
+        ordered: list[TextRecord] = []
         records.sort(key=lambda each: (each.offset, each.value is None))
         epoch, conflicts = next((each.epoch for each in records if each.epoch != UNKNOWN), 0), list[int]()
         for each in records:
-            if found and found[-1].offset == each.offset:
-                if each.value not in (None, found[-1].value):
+            if ordered and ordered[-1].offset == each.offset:
+                if each.value not in (None, ordered[-1].value):
                     conflicts.append(each.offset)
                 continue
             epoch = max(epoch, each.epoch)
-            found.append(each if each.epoch == epoch else each._replace(epoch=epoch))
+            ordered.append(each if each.epoch == epoch else each._replace(epoch=epoch))
         if conflicts:
             raise NotALogError(
                 f"{self._shown} has different records at offset {conflicts[0]}: put the text of each log or snapshot"
                 " into a file of its own"
             )
-        return found
+        return ordered
 
     def _placed(
         self, snapshots: Sequence[TextSnapshot], records: Sequence[TextRecord]
@@ -164,7 +164,7 @@ class Conversion:
             self.lacks.append("the snapshot is incomplete")
         return len(self.lacks) == known
 
-    def _mend(
+    def _make_replayable(
         self, records: list[TextRecord], base: tuple[OffsetAndEpoch, list[TextRecord]] | None
     ) -> tuple[list[TextRecord], tuple[OffsetAndEpoch, list[TextRecord]] | None]:
         """Make an incomplete text replayable: return repaired records, and a snapshot with placeholders if needed."""

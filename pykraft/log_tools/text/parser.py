@@ -135,7 +135,7 @@ class Parser:
         for kind, parts in entries(lines):
             text = _unwrapped(parts)
             self.unplaced += max(0, len(_DATA.findall(text)) - (kind in ("record", "payload", "json")))
-            self.unplaced += sum(map(_is_stump, parts))
+            self.unplaced += sum(map(_is_truncated_line, parts))
             if kind != "other":
                 handlers[kind](text)
             if kind in ("batch", "payload") and any(map(_ELLIPSIS.fullmatch, parts[1:])):
@@ -165,14 +165,14 @@ class Parser:
         )
         known = {each.offset: each.value for each in own}
         if self._next_in_batch != batch.last + 1 or not (
-            next_offset == self._next_in_batch or (next_offset is None and self._may_be_its_own(batch, known))
+            next_offset == self._next_in_batch or (next_offset is None and self._payloads_fit_batch(batch, known))
         ):
             self.unnumbered += self._next_in_batch - batch.first
         if self._target is self.records:
             self._note_missing(batch, known)
         self._batch, self._next_in_batch = _Batch(), 0
 
-    def _may_be_its_own(self, batch: _Batch, known: Mapping[int, bytes | None]) -> bool:
+    def _payloads_fit_batch(self, batch: _Batch, known: Mapping[int, bytes | None]) -> bool:
         """Return whether the payloads read add up to the batch's size; True if the sizes cannot be compared."""
         is_comparable = batch.size and known and all(known.values()) and not self.adjusted
         return not is_comparable or batch.has_size_of(known)
@@ -262,7 +262,7 @@ class Parser:
             self._target = self.records
 
 
-def _is_stump(line: str) -> bool:
+def _is_truncated_line(line: str) -> bool:
     """Return whether the line of a record was cut before its first colon."""
     return len(line) > 1 and any(each.startswith(line) for each in ('{"offset"', "| offset"))
 
