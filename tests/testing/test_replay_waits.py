@@ -1,6 +1,8 @@
 """A replay's Fetch stays cheap, and `wait_for` neither passes a starting broker nor blames a step for a timeout."""
 
 import shutil
+import socket
+import struct
 from contextlib import contextmanager
 from unittest.mock import patch
 
@@ -14,6 +16,7 @@ from pykraft.log.batch import encode_batch
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import api_name, response_class
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
@@ -44,6 +47,15 @@ def fetch(send, offset):
     partition = {"current_leader_epoch": epoch, "fetch_offset": offset, "last_fetched_epoch": epoch}
     topics = [{"topic_id": METADATA_TOPIC_ID, "partitions": [partition]}]
     return send(K.FETCH, 13, replica_id=11, max_bytes=8 << 20, topics=topics).responses[0].partitions[0].records
+
+
+def test_an_api_versions_request_of_a_newer_client_gets_unsupported_version():
+    request = struct.pack(">hhihb", K.API_VERSIONS, 99, 1, -1, 0)
+    with replay(INCIDENT) as r, socket.create_connection(HostPort.parse(r.address), WAIT_S) as connection:
+        connection.sendall(len(request).to_bytes(4) + request)
+        with connection.makefile("rb") as response:
+            _size, correlation_id, error_code = struct.unpack(">iih", response.read(10))
+    assert (correlation_id, error_code) == (1, ErrorCode.UNSUPPORTED_VERSION)
 
 
 def test_a_fetch_across_idle_hours_is_small_and_its_journal_decodes_only_the_changes(tmp_path):

@@ -212,10 +212,14 @@ class RecordedBrokers:
         self._cursor, self._last, self._followers, self._emit = cursor, last, followers, emit
         self._offset_when_registered: dict[int, int] = {}
 
-    async def api_versions(self, context: RequestContext, request: ApiVersionsRequestData) -> object:
-        """Respond as a controller does, and note if the request comes from the Raft client of Kafka's broker."""
+    async def api_versions(self, context: RequestContext, request: ApiVersionsRequestData | None) -> object:
+        """Respond as a controller does, and note if the request comes from the Raft client of Kafka's broker.
+
+        `request` is None if its version is too new. The client then repeats it in a supported version.
+        """
+        software = None if request is None else request.client_software_name
         client_id = context.requester.client_id or ""
-        is_kafka = request.client_software_name == _KAFKA_SOFTWARE and client_id.startswith("raft-client-")
+        is_kafka = software == _KAFKA_SOFTWARE and client_id.startswith("raft-client-")
         if is_kafka and (broker_id := broker_of(client_id)) is not None:
             self._followers.kafka_connected(broker_id)
         return await read_only_handler(ApiKey.API_VERSIONS).handle(context, request)
