@@ -1,4 +1,4 @@
-"""What an implementation can do so far, and where that departs from the rules."""
+"""Summarizes the results of cases as abilities of the target, such as registering a broker."""
 
 from __future__ import annotations
 
@@ -51,24 +51,27 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "survive a controller failover": ("B-LDR-01", "B-LDR-03"),
     "shut down cleanly": ("B-SHD-03 Z-STP-09", "B-SHD-01 Z-STP-07"),
 }
-"""For each ability, the cases of which any one shows that it works, and the cases of its details.
+"""Maps each ability to two lists of case ids: any case of the first shows that it works; the second tests details.
 
 Controllers come first, then brokers, each in the order in which most are implemented.
 """
 NEEDS_ALL: Final = frozenset({"migrate from ZooKeeper", "migrate ACLs"})
-"""The abilities of which each case shows only a part, such as the copy or the dual writes, so that all must pass."""
+"""The abilities that need all their main cases to pass, since each case tests one part, such as the dual writes."""
 COMBINED: Final[Mapping[str, Sequence[str]]] = {
     "unfence and fence brokers": ("unfence a broker", "fence a broker"),
     "create and delete topics": ("create a topic", "delete a topic"),
     "shrink and expand an ISR": ("shrink an ISR", "expand an ISR", "send AlterPartition"),
 }
-"""The abilities of 0.2.0 that are now several. Programs look them up in the JSON, and people see only their parts."""
+"""Maps each combined ability to its parts.
+
+The JSON keeps it for programs that look it up; people see only the parts.
+"""
 _NOT_SELECTED: Final = "not all of its cases were selected"
 _NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
 def abilities(results: Sequence[Result]) -> list[Ability]:
-    """Judge each ability that a case among the results can show."""
+    """Decide from the results which abilities the target has. Abilities without a relevant result are left out."""
     by_id, found = {each.id: each for each in results}, []
     for name, ids in ABILITIES.items():
         proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)

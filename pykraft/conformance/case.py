@@ -23,7 +23,7 @@ from pykraft.protocol.message import AnyStruct
 T = TypeVar("T")
 Check: TypeAlias = Callable[[T], Awaitable[None]]
 Mutant: TypeAlias = Mapping[str, object]
-"""A small fault with which the case must fail: the options of a rule (`pykraft.faults.kinds.ON`), or KEEPS_OPEN."""
+"""A small fault that must make a case fail: the options of a fault rule (`pykraft.faults.kinds.ON`), or KEEPS_OPEN."""
 
 KEEPS_OPEN: Final[Mutant] = {"keeps_open": True}
 """The mutant that keeps a connection open when the target closes it."""
@@ -33,7 +33,7 @@ class Level(StrEnum):
     """How serious a failure of a case is."""
 
     MUST = "MUST"
-    """A real broker, controller or client depends on it. Its other parts are checked in `recommended`."""
+    """A real broker, controller or client depends on the behaviour. Harmless details are checked in `recommended`."""
     SHOULD = "SHOULD"
     """Recommended behaviour. A failure is a warning."""
     KAFKA = "KAFKA"
@@ -41,7 +41,7 @@ class Level(StrEnum):
 
 
 class Option(StrEnum):
-    """A flag that some cases need."""
+    """A command-line flag without which some cases are skipped."""
 
     DISRUPTIVE = "--disruptive"
     """The case forces a new quorum election."""
@@ -106,7 +106,7 @@ class MissingApiError(SkippedError):
 
 @contextmanager
 def setting_up(step: str) -> Iterator[None]:
-    """Mark a failure in the block as one of the set-up, such as "registering a broker". The innermost step counts."""
+    """Attribute a failure in the block to a set-up step, such as "registering a broker". The innermost step counts."""
     try:
         yield
     except FailedError as failure:
@@ -116,7 +116,7 @@ def setting_up(step: str) -> Iterator[None]:
 
 @contextmanager
 def own_check() -> Iterator[None]:
-    """Count a failure in the block as the case's own, where a step of the usual set-up is what the case tests."""
+    """Attribute a failure in the block to the case, not to its set-up. This is for cases that test a set-up step."""
     try:
         yield
     except FailedError as failure:
@@ -156,7 +156,7 @@ _omissions: Final = ContextVar[list[tuple[str, Exception]]]("omissions")
 
 @contextmanager
 def collected_omissions(found: list[tuple[str, Exception]]) -> Iterator[None]:
-    """Append to `found` the parts of the set-up without which the block has run, each with its error."""
+    """Collect in `found` the optional set-up steps that fail or are skipped in the block, each with its error."""
     token = _omissions.set(found)
     try:
         yield
@@ -171,7 +171,7 @@ def omit(part: str, error: Exception) -> None:
 
 @contextmanager
 def if_possible(part: str) -> Iterator[None]:
-    """Set up a part that the rule does not need. If the target lacks it or gets it wrong, the case goes on without."""
+    """Run an optional set-up step. If the target lacks it or gets it wrong, note that and let the case continue."""
     try:
         yield
     except (FailedError, SkippedError) as error:
@@ -200,7 +200,7 @@ class Case(Generic[T]):
     tests_listener: bool = False
     """Whether the target itself must list `apis`, so that no broker can take the admin requests."""
     symptom: str = ""
-    """Words of the row in which a broker case differs with its mutant."""
+    """Text that the failure of a broker case must contain when the case runs with its mutant (an injected fault)."""
     deposes: bool = False
     """Whether the case needs --disruptive besides the flag in `needs`."""
 
@@ -216,7 +216,7 @@ class Case(Generic[T]):
 
 @dataclass(frozen=True)
 class EarlyStart(Generic[T]):
-    """A long wait of a group, which `start` begins in the background when the earlier group `beside` begins."""
+    """A group's long wait, started early to save time: `start` runs when the earlier group `beside` begins."""
 
     beside: str
     start: Callable[[T, trio.Nursery], None]
@@ -231,7 +231,7 @@ class Group(Generic[T]):
     cases: list[Case[T]] = field(default_factory=list)
     tests_listener: bool = False
     runs: Callable[[Case[T], T], Awaitable[None]] | None = None
-    """Runs the function of a case, if that takes more than one call."""
+    """An optional wrapper that runs each case's check, for groups that do more than call it once."""
     early_start: EarlyStart[T] | None = None
     require_target: Callable[[T], Awaitable[None]] | None = None
     """Raises an error before any case runs, if the group must not be run against this target."""
@@ -301,7 +301,7 @@ def one_of(*values: object) -> OneOf:
 
 
 def above(bound: int) -> Above:
-    """Return a value for `expect` that matches any higher number. Nodes only compare epochs, and count no steps."""
+    """Return a value for `expect` that matches any number above `bound`, since an epoch may grow by any amount."""
     return Above(bound)
 
 
@@ -313,7 +313,7 @@ def expect(response: AnyStruct, **wanted: object) -> None:
 
 
 def fields_differ(struct: Any, wanted: Mapping[str, object], found: Mapping[str, object]) -> FailedError:
-    """Return the failure for fields of a struct, which are keyed by attribute, with a row for each."""
+    """Build a FailedError that compares a struct's fields. `wanted` and `found` are keyed by attribute name."""
     names, path = {each.attr: each.name for each in layout(struct)}, path_of(struct)
     rows = [compared(f"{path}.{names[name]}", value, found[name]) for name, value in wanted.items()]
     expected, got = ({names[name]: value for name, value in each.items()} for each in (wanted, found))
@@ -321,18 +321,18 @@ def fields_differ(struct: Any, wanted: Mapping[str, object], found: Mapping[str,
 
 
 def require(condition: object, field: str, expected: object, got: object) -> None:
-    """Raises FailedError unless the condition holds. Two mappings or structs get a row for each key, after `field`."""
+    """Raise FailedError unless the condition holds. The error compares mappings and structs key by key."""
     if not condition:
         raise FailedError(expected, got, field)
 
 
 def expect_equal(field: str, expected: object, got: object) -> None:
-    """Raises FailedError unless the two values are equal, with rows as in `require`."""
+    """Raise FailedError unless the two values are equal. The error compares mappings and structs key by key."""
     require(got == expected, field, expected, got)
 
 
 def expect_all(found: Mapping[str, int], error_code: object) -> None:
-    """Expect the same error code of several requests, by their labels. Raises FailedError."""
+    """Raise FailedError unless every code in `found`, which is keyed by request label, matches `error_code`."""
     expect_errors(dict.fromkeys(found, error_code), found)
 
 
@@ -344,13 +344,16 @@ def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> Non
 
 
 def expect_rejection(response: Any, error_code: int, **wanted: object) -> None:
-    """Require an error that Kafka's nodes treat like any other. Its code and the `wanted` fields are recommended."""
+    """Fail if the response has no error, and only warn if its code or the `wanted` fields differ.
+
+    This is for errors that Kafka's nodes treat like any other.
+    """
     with recommended(is_harmless=bool(response.error_code)):
         expect(response, error_code=error_code, **wanted)
 
 
 def expect_rejections(found: Mapping[str, int], error_code: int) -> None:
-    """As `expect_rejection`, for the error codes of several requests by their labels."""
+    """Fail if any request in `found` succeeded, and only warn if one got an error other than `error_code`."""
     with recommended(is_harmless=all(found.values())):
         expect_all(found, error_code)
 
@@ -377,7 +380,7 @@ async def concurrently(*tasks: Callable[[], Awaitable[T]]) -> list[T]:
 
 
 def decisive(error: Exception) -> BaseException:
-    """Return the error that decides a verdict, of those in an exception group: a bug, else a failure, else a skip."""
+    """Pick the error of an exception group that decides the verdict: a bug, else a failure, else a skip."""
     return min(root_causes(error), key=lambda each: (isinstance(each, SkippedError), is_expected(each)))
 
 

@@ -14,7 +14,7 @@ MISSING: Final = "Missing APIs"
 WARNINGS: Final = "Warnings"
 _FAILED: Final = (Verdict.FAIL, Verdict.WARN)
 _WITH_CAUSE: Final = (*_FAILED, Verdict.SKIP)
-"""In the order of urgency, which decides between causes with the same number of cases."""
+"""The verdicts that can have a cause, most urgent first. The order breaks ties between causes with as many cases."""
 _STORED_MISSING: Final = re.compile(r"ApiVersions does not list (.+)")
 """The reason for a skipped case in reports that have no `missing`."""
 _PATH: Final = re.compile(r"[A-Z]\w+\.[\w.\[\]]+")
@@ -39,7 +39,10 @@ def causes(results: Sequence[Result]) -> list[Cause]:
 
 
 def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, list[Cause]]:
-    """Return the causes under their headings, so that missing APIs, which block many cases, hide no wrong behaviour."""
+    """Group the causes into wrong behaviour, missing APIs and warnings.
+
+    Missing APIs block many cases, so in one sorted list they would hide the wrong behaviour.
+    """
     warned = {each.id for each in results if each.verdict is Verdict.WARN}
     sections: dict[str, list[Cause]] = {WRONG: [], MISSING: [], WARNINGS: []}
     for cause in found:

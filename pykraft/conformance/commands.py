@@ -1,4 +1,4 @@
-"""The command that tests one rule, for readers who have no report yet."""
+"""Builds the command line that runs a single conformance case, for readers who have no report yet."""
 
 from __future__ import annotations
 

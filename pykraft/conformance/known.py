@@ -31,14 +31,17 @@ RELAXED: Final = frozenset(
     C-ISR-08 C-ISR-10
     """.split()  # noqa: SIM905 - a table
 )
-"""The cases that accept more than in an earlier release. A list from then must not fail a run for them."""
+"""The cases whose rule was relaxed.
+
+If one passes while an older known-failures file lists it, that is only a warning.
+"""
 RELAXED_GROUP: Final = "C-MIG"
-"""Its steps share one reader of ZooKeeper, and one set of quotas, so that holds for all of them."""
+"""The group whose cases all count as relaxed, because they share one ZooKeeper reader and one set of quotas."""
 
 
 @dataclass
 class KnownFailures:
-    """`listed` has the note of each case id."""
+    """The cases that are expected to fail. `listed` maps each case id to its note."""
 
     listed: dict[str, str] = field(default_factory=dict)
     is_strict: bool = False
@@ -60,7 +63,10 @@ class KnownFailures:
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
     def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
-        """Change the verdict of a known failure, and of a listed case that passes. A wider id covers the case too."""
+        """Mark a listed failure as KNOWN. If the list is strict, a listed case that passes fails or warns.
+
+        A case also counts as listed if one of `wider_ids` is.
+        """
         notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
         is_listed = bool(notes)
         if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):

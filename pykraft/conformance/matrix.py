@@ -45,9 +45,9 @@ class Row(NamedTuple):
 
 
 class Matrix:
-    """Reports by name, of which `references` are only there for comparison.
+    """A table of cases against named reports. The reports named in `references` are only there for comparison.
 
-    Cases and groups have their titles and levels from `current`, by id: a report may have older ones.
+    Titles and levels come from the groups in `current`, because a report may have older ones.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class Matrix:
         """The rows of each group."""
 
     def is_own(self, row: Row) -> bool:
-        """Return whether the case did not pass in a report that is no reference."""
+        """Return whether the case did not pass in one of the user's reports, as opposed to a reference report."""
         return not Row(row.case, [row.results[number] for number in self._own]).is_same
 
     def markdown(self, *, brief: bool = False) -> str:

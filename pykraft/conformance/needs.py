@@ -40,7 +40,7 @@ class Need(NamedTuple):
         return version if version is not None and version >= self.lowest else None
 
     def lacking(self, versions: NodeApiVersions) -> str:
-        """Name what a target lacks that does not meet the need: the whole API, or only these versions."""
+        """Name what the target lacks for this unmet need: the whole API, or only the required versions."""
         if self.key not in versions:
             return api_name(self.key)
         return str(self) if self.lowest or self.highest is not None else f"{self} in a version of Apache Kafka's"
@@ -52,5 +52,5 @@ def parse_needs(text: str) -> tuple[Need, ...]:
 
 
 def unmet(needs: Iterable[Need], versions: NodeApiVersions) -> list[str]:
-    """Return what a target with these versions lacks."""
+    """Return the names of the needed APIs and versions that are absent from the target's `versions`."""
     return list(dict.fromkeys(need.lacking(versions) for need in needs if need.version(versions) is None))

@@ -28,7 +28,7 @@ from pykraft.transport import KafkaRequest
 log = logging.getLogger(__name__)
 
 IGNORED: Final = ("observers",)
-"""DescribeQuorum lists the observers of the last minutes, and so those of the recorded run."""
+"""The fields that are not compared. DescribeQuorum lists recent observers, which include those of the recorded run."""
 
 
 async def replay_case(
@@ -59,8 +59,10 @@ async def replay_case(
 
 
 def _without_polls(wire: list[Exchange]) -> tuple[list[Exchange], set[Uuid]]:
-    """Leave out the rejected retries of registrations that waited for a session to expire, and return their
-    incarnations. Which retry is the first to be accepted differs from run to run."""
+    """Return the frames without repeatedly rejected registrations, and the incarnation ids of those registrations.
+
+    They were retried until a session expired, and the number of retries differs from run to run.
+    """
     last_sent: dict[int, int] = {}
     rejected, waiting, left_out = set[tuple[Uuid, int]](), set[Uuid](), set[int]()
     for index, exchange in enumerate(wire):
@@ -196,7 +198,10 @@ class CaseReplay:
                     self.topics.update(topic.name for topic in response.topics if not topic.error_code)
 
     async def _expect_no_response(self, number: int, pending: list[Request], *, is_cut: bool) -> None:
-        """The end of a cut recording does not tell whether there was a response, so nothing is shown for it."""
+        """Check that a request with no recorded response gets none now.
+
+        Report nothing if the recording is truncated.
+        """
         label = f"{pending[0].api} v{pending[0].version}"
         found = []
         with suppress(FailedError):

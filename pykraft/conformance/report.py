@@ -31,7 +31,7 @@ FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
 REPORT_BYTES_MAX: Final = 128 * MIB
 CONNECT: Final = "connect"
-"""No ability of its own: a report names the clients that cannot connect, and lists the abilities as if they could."""
+"""The key in `Result.stops` for clients that cannot connect. A report names them apart from the list of abilities."""
 
 
 class Verdict(StrEnum):
@@ -70,7 +70,7 @@ class Result(msgspec.Struct):
     """A case and its verdict. `rows` has each compared part; `expected` and `got` have the same values in one piece."""
 
     id: Annotated[str, msgspec.Meta(pattern=r"^(?!(?i:index)\Z)[\w-]{1,100}\Z")]
-    """Also the file name of the case's page, beside index.html."""
+    """The case id. It is also the file name of the case's page, beside index.html."""
     group: str
     level: str
     title: str
@@ -97,11 +97,11 @@ class Result(msgspec.Struct):
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET
-    """The APIs and versions in which that difference was seen."""
+    """For an endpoint result, the APIs and versions in which the difference was seen."""
     rerun: str | msgspec.UnsetType = msgspec.UNSET
-    """The command that finds that difference again."""
+    """For an endpoint result, the command that reproduces the difference."""
     stops: dict[str, list[str]] | msgspec.UnsetType = msgspec.UNSET
-    """For each ability of an endpoint, and for `connect`, the clients that lack it because of that difference."""
+    """Maps each ability of an endpoint, and `connect`, to the clients for which this result's difference breaks it."""
 
 
 class CauseKind(StrEnum):
@@ -140,7 +140,7 @@ class Ability(msgspec.Struct):
 
 
 class Coverage(msgspec.Struct):
-    """The versions of an endpoint's API that were compared, and its other ones. `reason` says why none was."""
+    """Lists which versions of an endpoint's API were compared and which were not. If none was, `reason` says why."""
 
     api: str
     requests: int
@@ -181,7 +181,10 @@ class Report(msgspec.Struct):
     format: int = FORMAT
     abilities: list[Ability] = []
     causes: list[Cause] = []
-    """Most cases first. Like `abilities`, it is derived from `cases`, and empty in the reports of pykraft 0.1.0."""
+    """The causes of failures, with the most cases first.
+
+    Like `abilities`, it derives from `cases` and may be absent.
+    """
     coverage: list[Coverage] = []
     notes: list[str] = []
 
@@ -281,7 +284,7 @@ def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchang
 
 
 def _without_secrets(request: bytes | None, response: bytes) -> bytes:
-    """Blank a response with its size prefix. Of a response to no known request, only size and correlation id stay."""
+    """Blank the secrets in a size-prefixed response. For an unknown request, zero all after the correlation id."""
     if request is None:
         return response[:8].ljust(len(response), b"\0")
     blanked = blank_response(request, response[4:])

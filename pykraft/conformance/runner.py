@@ -40,7 +40,7 @@ STALL_S: Final = 0.2
 TICK_S: Final = 0.05
 ATTEMPTS: Final = 3
 PASSED_BYTES_MAX: Final = 1 << 16
-"""The traffic kept for a case that did not fail: some cases read the whole metadata log of a large cluster."""
+"""The most bytes of traffic kept for a case that did not fail. Some cases read a large cluster's whole metadata log."""
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
 UNREACHABLE: Final = "the target accepts no more connections"
@@ -62,7 +62,7 @@ class Target(Protocol):
     def leader_epoch(self) -> int: ...
 
     def take_exit(self) -> str | None:
-        """Describe, once, an exit of the target's process that no case has caused on purpose."""
+        """Return a description of an unexpected exit of the target's process, or None. Each exit is returned once."""
         ...
 
     def case(self) -> AbstractAsyncContextManager[Iterable[Sent]]:
@@ -189,7 +189,7 @@ async def run(
 
 
 async def require_target(groups: Iterable[Group[T]], target: T, selection: Selection) -> None:
-    """Raises SkippedError if a group that is about to run refuses the target, and the errors of its check."""
+    """Let each group that will run check that the target is suitable. Raises SkippedError or the check's errors."""
     for group in groups:
         if group.require_target and any(_will_run(case, target, selection) for case in group):
             async with target.case():
@@ -199,7 +199,7 @@ async def require_target(groups: Iterable[Group[T]], target: T, selection: Selec
 def _with_early_starts(
     groups: Sequence[Group[T]], target: T, selection: Selection, nursery: trio.Nursery
 ) -> Iterator[Group[T]]:
-    """Yield the selected groups, and before each one begin the waits of later groups that may run beside it."""
+    """Yield the selected groups. Before each, start the background waits of later groups that may overlap with it."""
     selected = [group for group in groups if any(map(selection.includes, group))]
     may_lose_leader = bool(selection.allowed)  # The flags add cases that depose, restart or crash the target.
     # A wait that no case awaits is cancelled at the end of the run, maybe before it knows what it has to remove.
@@ -253,7 +253,7 @@ async def _run_groups(
 
 
 def _failed_by_exit(found: Result, ended: str, cause: str) -> Result:
-    """Return the result as a failure, whatever the case's level, its own verdict and the known failures say."""
+    """Turn a result into a failure because the target exited, regardless of level, verdict and known failures."""
     verdict, fields = _judged(FailedError("a running process", ended, "target", cause=cause))
     fields["rows"] = [*fields["rows"], *found.rows]
     return msgspec.structs.replace(found, verdict=verdict, reason=None, **fields)

@@ -21,7 +21,7 @@ from pykraft.conformance.transcript import text_lines
 from pykraft.image.metadata_version import MetadataVersion
 
 Line: TypeAlias = Sequence[tuple[str, str]]
-"""Texts with their tones: bad, good, warn, quiet, title, or empty."""
+"""A line of output as pairs of text and style. The style is bad, good, warn, quiet, title, or empty."""
 
 _SHOWN: Final[Mapping[Verdict, tuple[str, str]]] = {
     Verdict.PASS: ("passed", "good"),
@@ -211,7 +211,7 @@ def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
 
 
 def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> Iterator[Line]:
-    """Yield each cause with its cases. Of a shared fault only one case is in full, unless `verbose`."""
+    """Yield each cause with its cases. If cases share a fault, only the first is shown in full, unless `verbose`."""
     left = {each.id: each for each in report.cases if each.verdict in _IN_FULL}
 
     def in_full(result: Result) -> Iterator[Line]:

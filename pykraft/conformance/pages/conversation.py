@@ -1,4 +1,4 @@
-"""The frames of a case, each with its fields indented. A frame with a differing field is unfolded, and marks it."""
+"""Renders a case's requests and responses as HTML. A frame with a wrong field is expanded, with the field marked."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ENTRIES_MAX: Final = 100
 VALUE_MAX: Final = 300
 """The most characters shown of a value."""
 _CONTEXT_FRAMES: Final = 8
-"""The last frames before a failed check that stay in view when no field is marked."""
+"""The number of frames before a failed check that stay visible when no field is marked."""
 _ERROR: Final = re.compile(r"-?\d+ [A-Z_]+")
 _RESPONSE: Final = " response"
 
@@ -49,7 +49,7 @@ def conversation(result: Result) -> Iterator[Element]:
 
 
 def _rows(result: Result) -> list[Comparison]:
-    """Return the rows of a result. A report without rows has the error codes of several requests by their labels."""
+    """Return a result's comparisons. If the report stores none, derive them from its expected and actual values."""
     if result.rows:
         return result.rows
     labelled = rows_of("", result.expected, result.got)
@@ -63,7 +63,7 @@ def _folded(title: str, frames: list[Element]) -> Element:
 
 
 def _name(line: Line) -> str:
-    """Return the name of a message as the paths of rows have it."""
+    """Return a message's name as it appears in field paths, such as `FetchResponse`."""
     return f"{line.exchange.api}Request" if line.exchange.api else f"{line.label.removesuffix(_RESPONSE)}Response"
 
 

@@ -1,4 +1,4 @@
-"""Finds the fields of a conversation that the differing rows of a verdict are about."""
+"""Locates the fields that failed a comparison in a case's recorded messages, so that a page can highlight them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ def marks(messages: Sequence[tuple[str, Any]], rows: Sequence[Comparison]) -> di
 
 
 def _of_parts(fields: Sequence[_Field], rows: Sequence[Comparison]) -> dict[Place, Comparison]:
-    """Find rows that compare one field of several requests: the last run of a path that has exactly their values."""
+    """Locate comparisons of one field across several requests.
+
+    They match the last consecutive occurrences of the field that have exactly their actual values.
+    """
     by_path: dict[str, list[_Field]] = {}
     for each in reversed(fields) if rows else ():
         if each.path.rpartition(".")[2] == rows[0].field.rpartition(".")[2]:

@@ -28,7 +28,7 @@ _ABILITIES: Final = (
 )
 _TABS: Final = {"differences": "Differences", "blocked": "Blocked", "kafka": "Only Kafka departs", "all": "All"}
 _UPRIGHT_COLUMNS_MAX: Final = 2
-"""With more reports, a phone shows their names turned."""
+"""The most report columns with horizontal headings on a phone. With more, the headings are rotated."""
 
 
 def overview(matrix: Matrix) -> Iterator[Element]:
@@ -101,7 +101,7 @@ def _views(matrix: Matrix, row: Row) -> Iterator[str]:
 
 
 def _filters(matrix: Matrix, rows: Sequence[Row]) -> Element:
-    """Return the form of filter.js. Without the script it stays hidden, and the table has all cases."""
+    """Return the filter form that filter.js drives. Without the script it stays hidden, and all cases are shown."""
     counts = Counter(name for row in rows for name in _views(matrix, row))
     views = [name for name in _TABS if counts[name] or name == "all"]
     tabs = (

@@ -12,7 +12,7 @@ from pykraft.ui.elements import Element, Node, e
 
 
 class Look(NamedTuple):
-    """A CSS class, a symbol, and the word after a count."""
+    """The display style of a verdict: a CSS class, a symbol, and a word such as "passed"."""
 
     name: str
     symbol: str
@@ -37,7 +37,7 @@ _AFTER_DOT: Final = re.compile(r"(?<=\S\.)(?=[A-Za-z])")
 
 
 def look(result: Result) -> Look:
-    """Return the look of a result. A case that the target kept from running is blocked, not merely skipped."""
+    """Return a result's display style. A case that the target kept from running is shown as blocked, not skipped."""
     return BLOCKED if is_blocked(result) else _LOOKS[result.verdict]
 
 

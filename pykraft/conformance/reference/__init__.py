@@ -65,6 +65,6 @@ def load_reference(kind: str, name: str) -> Report:
 
 
 def packed(report: Report) -> bytes:
-    """Return the file of a report. It has no time stamp, so the same report has the same bytes."""
+    """Return a report as gzipped JSON without titles and sources. The same report always gives the same bytes."""
     bare = replace(report, cases=[replace(each, title="", source="") for each in report.cases])
     return gzip.compress(msgspec.json.encode(bare), mtime=0)
