@@ -24,7 +24,7 @@ MODULES: Final = (
     "directories",
     "shutdown",
 )
-"""The order of execution. A case reuses the broker process of the previous case if possible."""
+"""The modules of broker cases, in the order in which they run. A case reuses the previous case's broker if it can."""
 
 
 def groups() -> list[Group[Broker]]:

@@ -19,7 +19,7 @@ from pykraft.security.settings import HandshakeError
 
 
 class BrokerClient:
-    """The client of one case. `address` returns the broker's listener, and `exits` closes the connections."""
+    """A Kafka client that one case uses. `address` returns the broker's listener; `exits` closes the connections."""
 
     def __init__(self, address: Callable[[], str], traffic: Traffic, timeout_s: float, exits: AsyncExitStack) -> None:
         self._address = address
@@ -30,7 +30,7 @@ class BrokerClient:
         self.versions: NodeApiVersions | None = None
         """The broker's API versions, which are known after the first `send`."""
         self.needs: set[Need] = set()
-        """What the case has asked for, which must be what it declares."""
+        """The APIs and versions that the case has used. They must match those that the case declares."""
 
     async def connect(self, address: str | None = None, security: ClientSecurity | None = None) -> WireConnection:
         """Open a connection, which lasts until the case ends. Raises FailedError."""
@@ -53,7 +53,7 @@ class BrokerClient:
         return await (await self._usable()).send(request, self.version(request, at_least, at_most))
 
     async def send_if_listed(self, request: Message) -> Any:
-        """Send a request that a case can do without. Returns None if the broker lacks the API. Raises FailedError."""
+        """Send a request and return the response, or None if the broker lacks the API. Raises FailedError."""
         versions = await self._listed(request)
         return await (await self._usable()).send(request, versions[-1]) if versions else None
 

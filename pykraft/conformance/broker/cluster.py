@@ -31,7 +31,7 @@ PEER_ID: Final = 102
 SECOND_PEER_ID: Final = 103
 PEER_HEARTBEAT_INTERVAL_S: Final = 0.1
 PEER_SETTINGS: Final = {"replica.fetch.wait.max.ms": "50", "replica.fetch.backoff.ms": "50"}
-"""Far below the replica.lag.time.max.ms of the broker under test."""
+"""The peer brokers' configs. Their fetch waits are far below replica.lag.time.max.ms of the broker under test."""
 
 
 class OtherVoter(NamedTuple):
@@ -47,7 +47,10 @@ class OtherVoter(NamedTuple):
 
 
 class BrokerCluster:
-    """Tasks in `nursery` run until the suite ends; `exits` undoes the changes of each case."""
+    """The simulated peer brokers and controller proxies around the broker under test.
+
+    Tasks in `nursery` run until the suite ends; `exits` undoes the changes of each case.
+    """
 
     def __init__(
         self, controller: AsyncController, release: Release, nursery: trio.Nursery, exits: AsyncExitStack
@@ -61,7 +64,9 @@ class BrokerCluster:
         self._exits = exits
         self._peers: dict[int, ClientService] = {}
         self._running: dict[int, tuple[SimulatedBroker, trio.CancelScope, trio.Event]] = {}
-        """Each peer, the scope that kills it, and the event of its end."""
+        """For each peer broker's id: the broker, the cancel scope that kills it, and an event that is set when it
+        stops.
+        """
         self._is_peer_fenced = False
 
     async def _serve(self, peer: SimulatedBroker, *, task_status: trio.TaskStatus[None]) -> None:
@@ -81,7 +86,10 @@ class BrokerCluster:
         await self.peer()
 
     async def peer(self, peer_id: int = PEER_ID) -> ClientService:
-        """Return the client side of another, simulated broker, once it is unfenced, unless a case fences it."""
+        """Start a simulated peer broker if needed, and return its client service.
+
+        Waits until the peer is unfenced, unless the case has fenced it.
+        """
         if peer_id not in self._peers:
             peer = SimulatedBroker(
                 peer_id,

@@ -27,7 +27,7 @@ FUTURE_VERSION: Final = 99
 UNKNOWN: Final = 999
 """An API key and a field tag that no release has."""
 UNKNOWN_TAG: Final = 50
-"""Unlike UNKNOWN, it fits into one byte."""
+"""An unknown field tag that, unlike UNKNOWN, fits into one byte."""
 OFFLINE_VOTERS: Final = (0, 2, 3)
 """The ids of voters that do not run: below and above the controller's."""
 KNOWN: Final = 2

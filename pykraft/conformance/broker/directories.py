@@ -47,7 +47,10 @@ def stored_directory_id(directory: Path) -> Uuid | None:
 
 
 async def are_assigned(broker: Broker, partitions: Sequence[Topic], ids: list[Uuid]) -> None:
-    """Wait until the metadata has each replica in one of `ids`, as DescribeLogDirs has it. Raises FailedError."""
+    """Wait until the controller has each replica assigned to a directory in `ids`.
+
+    The assignment must agree with the broker's DescribeLogDirs. Raises FailedError.
+    """
 
     async def check() -> None:
         assigned = {str(partition): (await partition.state()).directory(broker.id) for partition in partitions}

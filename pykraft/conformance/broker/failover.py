@@ -26,7 +26,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 GROUP: Final = Group[Broker]("B-LDR", "controller failover")
 
 OUTAGE_QUIET_PERIODS: Final = 10
-"""By default this is longer than a broker's session."""
+"""How long the controller stays down, in multiples of `Settings.quiet_s`. By default it outlasts a broker's session."""
 
 
 @GROUP.case(

@@ -20,7 +20,7 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 
 NO_LIMIT: Final = sys.maxsize
 RESPONSE_DELAY_S: Final = 0.02
-"""A broker repeats its Fetch at once when the records are withheld."""
+"""A delay of Fetch responses that prevents a busy loop: a broker fetches again at once if it gets no records."""
 
 
 def partition_of(fetch: Request) -> FetchPartition:
@@ -31,7 +31,7 @@ def partition_of(fetch: Request) -> FetchPartition:
 
 
 def _with_room(fetch: Request) -> None:
-    """Let a response have all new batches, however few bytes the broker asks for: the cases edit them together."""
+    """Raise the byte limits of a Fetch, so that one response has all new batches and a case can edit them together."""
     fetch.message.max_bytes = max(fetch.message.max_bytes, FETCH_BYTES)
     for partition in (partition for topic in fetch.message.topics for partition in topic.partitions):
         partition.partition_max_bytes = max(partition.partition_max_bytes, FETCH_BYTES)
@@ -53,12 +53,12 @@ class Feed:
         self._batches: dict[int, Batch] = {}
         self._injected: dict[int, bytes] = {}
         self._to_inject: list[tuple[int, bytes]] = []
-        """Each record that waits for a NoOpRecord behind an offset."""
+        """Pairs of an offset and an encoded record, which is to replace the next NoOpRecord after that offset."""
         broker.on("Fetch", change_request=_with_room, change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
 
     @classmethod
     async def of_serving(cls, broker: Broker) -> Feed:
-        """Bring the broker to SERVING, and return a feed through which it fetches by now. Raises FailedError."""
+        """Bring the broker to SERVING, and return a Feed once it has edited a first response. Raises FailedError."""
         await broker.serving()
         feed = cls(broker)
         await broker.until(lambda: feed._high_watermark >= 0 or None, "a Fetch without an error")
@@ -99,7 +99,9 @@ class Feed:
         self._injected.clear()
 
     def batches_of(self, topic: Topic) -> list[BatchHeader]:
-        """Return the batches with a topic's id that the controller has responded with, also if they were withheld."""
+        """Return the headers of the fetched batches that contain the topic's id, including those withheld from the
+        broker.
+        """
         found = [batch.header for batch in list(self._batches.values()) if topic.id in b"".join(batch.values)]
         require(found, "Fetch requests", "one at the offset of the topic's records", "none")
         return found
@@ -109,12 +111,15 @@ class Feed:
         return min(offset for offset, batch in self._batches.copy().items() if batch.header.leader_epoch == epoch)
 
     async def position(self) -> FetchPartition:
-        """Return what the broker fetches after a response with the present settings. Raises FailedError."""
+        """Return the partition of the broker's next Fetch that reflects the feed's current settings.
+
+        Raises FailedError.
+        """
         broker = self._broker
         return partition_of(await broker.next("Fetch", await broker.next("Fetch", broker.requests.latest)))
 
     async def fail_over(self) -> int:
-        """Tell the broker of a new leader epoch without any of its records. Returns that epoch, and stays frozen."""
+        """Restart the controller, and return its new epoch once the broker fetches in it. Records stay withheld."""
         self.is_frozen = True
         epoch = await self._broker.fail_over()
         await fetches_in(self._broker, epoch)

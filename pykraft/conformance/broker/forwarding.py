@@ -81,7 +81,7 @@ async def expect_forwarded(broker: Broker, connection: WireConnection | None = N
 
 
 async def expect_each_version_forwarded(broker: Broker) -> None:
-    """Validate a topic in each version of CreateTopics that can. Raises FailedError for one without an Envelope."""
+    """Send a validate-only CreateTopics in each version from v1. Raises FailedError unless each is forwarded."""
     latest = broker.requests.latest
     request = CreateTopicsRequestData([CreatableTopic(Topic.new_name(), 1, 1)], timeout_ms=5000, validate_only=True)
     responses = await broker.client.in_each_version(request, 1)
@@ -92,7 +92,10 @@ async def expect_each_version_forwarded(broker: Broker) -> None:
 
 
 def _expect_sender(envelope: EnvelopeRequestData, user: str = "ANONYMOUS", host: str = HOST) -> None:
-    """The controller has accepted the Envelope, so its principal is a version and a DefaultPrincipalData."""
+    """Check the client address and the principal of an Envelope that the controller has accepted.
+
+    The principal of an accepted Envelope is always a version followed by a DefaultPrincipalData.
+    """
     expect(envelope, client_host_address=ip_address(host).packed)
     found = DefaultPrincipalData.decode((envelope.request_principal or b"")[2:], 0)
     wanted = DefaultPrincipalData("User", user)

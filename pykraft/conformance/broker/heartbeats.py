@@ -21,7 +21,7 @@ GROUP: Final = Group[Broker]("B-HB", "BrokerHeartbeat")
 
 HEARTBEATS: Final = 12
 REQUEST_TIMEOUT_MS: Final = 1000
-"""Shortens the wait for a heartbeat that gets no response."""
+"""The broker's controller.socket.timeout.ms, lowered to shorten the wait for a heartbeat without a response."""
 BURST_MIN: Final = 3
 """The number of additional heartbeats in one quiet period that counts as a burst."""
 SESSION_S: Final = 9.0

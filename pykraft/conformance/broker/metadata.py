@@ -55,7 +55,10 @@ async def leader(broker: Broker) -> None:
 
 
 async def expect_new_leader(partition: Topic) -> None:
-    """Raises FailedError unless the broker shows a partition as the controller has it, and serves it from offset 0."""
+    """Check that the broker's Metadata for a new partition matches the controller, and that it serves from offset 0.
+
+    Raises FailedError.
+    """
 
     async def is_shown() -> None:
         state, found = await partition.state(), await partition.partition()
@@ -151,7 +154,7 @@ async def leader_again(broker: Broker) -> None:
 
 
 async def _append_at_peer(partition: Topic) -> int:
-    """Write a record where the peer leads, and return the log's end once the ISR has it."""
+    """Append a record on the peer broker, which leads, and return the log end offset once the ISR has it."""
     broker = partition.broker
     replicas = (await broker.cluster.peer()).replicas
     replica = replicas.partitions[TopicPartition(partition.id, partition.index)]
@@ -196,7 +199,10 @@ async def deleted(broker: Broker) -> None:
 
 
 async def deleted_and_recreated(broker: Broker) -> list[Topic]:
-    """Check the deletion of topics that the broker leads, follows and does not host. Returns their successors."""
+    """Delete topics that the broker leads, follows or does not host, and check that they are gone.
+
+    Recreates the topics that it hosted, and returns their partitions.
+    """
     partitions = await served(broker, [], [PEER_ID])
     if partitions[1:]:
         with if_possible("a partition that the broker follows"):

@@ -28,7 +28,9 @@ GROUP: Final = Group[Broker]("B-FET", "Fetch of the metadata log")
 TOPIC_IDS_FROM: Final = 13
 WAIT_MS_MAX: Final = 5_000
 KEPT_BYTES: Final = (-1, 70, 61, 30, 12, 5)
-"""Where a batch is cut: before its last byte, in its records, and behind and inside its header and its length."""
+"""The lengths to which a batch is truncated: before its last byte, in its records, and after or in its header and
+length.
+"""
 FIRST_AFTER_API_VERSIONS: Final = 2
 
 
@@ -148,7 +150,10 @@ async def uncommitted(broker: Broker) -> None:
 
 
 async def _restart_with_uncommitted(broker: Broker, feed: Feed) -> None:
-    """A starting broker serves no client yet, so only its heartbeats show what it has applied."""
+    """Restart the broker with uncommitted records in its metadata log, and check that it does not apply them.
+
+    A starting broker serves no client yet, so only its heartbeats show what it has applied.
+    """
     feed.is_frozen, feed.commit_limit = False, 0
     topic = await Topic.create(broker)
     await broker.has_read()

@@ -20,17 +20,18 @@ GROUP: Final = Group[Broker]("B-PID", "producer ids")
 
 PRODUCERS: Final = 10
 FROM_ZOOKEEPER: Final = range(5000)
-"""A migrated broker may still have the first blocks, which its own controller has allocated."""
+"""The producer ids that a migrated broker may still hold from its ZooKeeper-mode controller."""
 BLOCK: Final = 20
-"""The cases shorten the controller's blocks to this, so that they end soon and have gaps between them."""
+"""The length to which cases shorten producer id blocks, so that blocks run out soon and have gaps between them."""
 BLOCKS: Final = 3
 FIELD: Final = "InitProducerIdResponse.producerId"
 
 
 class Producers:
-    """Requests producer ids, and checks that each is new and of a valid block. `overlaps` spoils the next blocks.
+    """Requests producer ids from the broker, and checks that each is unique and from a valid block.
 
-    An overlap is where a block starts, counted from the start of the last valid one. None leaves a block valid.
+    `overlaps` has an entry for each of the next blocks. A number moves the block to that distance from the start of the
+    last valid block, so that they overlap. None leaves the block valid.
     """
 
     def __init__(self, broker: Broker, overlaps: Sequence[int | None] = ()) -> None:
@@ -38,7 +39,7 @@ class Producers:
         self._broker, self._overlaps = broker, list(overlaps)
         self._valid: list[range] = []
         self._spoiled: list[tuple[range, range]] = []
-        """Each spoiled block, with the valid one that it overlaps."""
+        """Pairs of a deliberately overlapping producer id block and the valid block that it overlaps."""
         broker.on("AllocateProducerIds", change=self._shorten, times=None)
 
     def _allocated(self) -> list[range]:
@@ -59,9 +60,9 @@ class Producers:
             self._spoiled.append((block, self._valid[-1]))
 
     def _overlapping(self) -> list[range]:
-        """Return the spoiled blocks that overlap one that the broker has used.
+        """Return the deliberately invalid blocks that overlap a block that the broker has used.
 
-        A broker with two requests in flight can read the spoiled block first, and then rightly refuses the valid one.
+        A broker with two requests in flight can read the invalid block first, and then rightly refuses the valid one.
         """
         return [
             spoiled

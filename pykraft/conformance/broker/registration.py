@@ -20,12 +20,12 @@ from pykraft.protocol.uuids import uuid_to_text
 GROUP: Final = Group[Broker]("B-REG", "BrokerRegistration")
 
 EPOCH: Final = 0x7123_4567_89AB_CDEF
-"""Neither fewer bits nor a floating-point number can hold it."""
+"""A broker epoch that needs a 64-bit integer: neither a narrower one nor a float can hold it."""
 DIRECTORIES: Final = 3
 SESSION_QUIET_PERIODS: Final = 2.5
-"""How long B-REG-05 lets the previous session last."""
+"""How long the previous incarnation's session lasts in case B-REG-05, in multiples of `Settings.quiet_s`."""
 RESERVED_IDS_MAX: Final = 100
-"""Lower directory ids are reserved (DirectoryId.java)."""
+"""Directory ids below this number are reserved (DirectoryId.java)."""
 
 
 def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list[tuple[int, int]]:
@@ -45,7 +45,10 @@ async def registrations(broker: Broker) -> list[BrokerRegistrationRequestData]:
 
 
 async def _across_a_restart(broker: Broker) -> list[BrokerRegistrationRequestData]:
-    """Return `registrations` and those of earlier incarnations. An attached broker is not restarted for this."""
+    """Return the registrations of the current and earlier incarnations.
+
+    Restarts the broker if it has had only one, unless the user controls its process (--attach).
+    """
     await broker.registering()
     if len(broker.incarnations) == 1 and broker.settings.process.sees_end:
         await broker.restart()

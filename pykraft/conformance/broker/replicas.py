@@ -53,14 +53,14 @@ def proposals(partition: Topic, after: Request) -> list[PartitionData]:
 
 
 async def proposal(partition: Topic, after: Request) -> PartitionData:
-    """Wait for the first of `proposals`. Raises FailedError."""
+    """Wait for the partition's first AlterPartition entry after a request, and return it. Raises FailedError."""
     return (
         await partition.broker.until(lambda: proposals(partition, after) or None, f"AlterPartition for {partition}")
     )[0]
 
 
 async def in_sync(partitions: Sequence[Topic], *, without: Collection[int] = ()) -> None:
-    """Wait until Metadata has all replicas in the ISR, but for some. Raises FailedError."""
+    """Wait until Metadata shows an ISR of all replicas except those in `without`. Raises FailedError."""
     for partition in partitions:
         await partition.shown(isr_nodes=sorted({*(await partition.state()).replicas}.difference(without)))
 
@@ -311,7 +311,10 @@ async def _not_acknowledged(partitions: Sequence[Topic]) -> AsyncIterator[None]:
 
 
 async def _stays_undecided(partitions: Sequence[Topic], rule: AsyncRule, *rejections: ErrorCode) -> AsyncRule:
-    """Follow a rule that holds AlterPartition with errors that leave the outcome open. Returns the last rule."""
+    """Check that acks=all stays unacknowledged while AlterPartition gets errors that do not confirm the ISR change.
+
+    Replaces the fault `rule` once for each error, and returns the last rule.
+    """
     broker = partitions[0].broker
     for error in (ErrorCode.UNKNOWN_SERVER_ERROR, *rejections, ErrorCode.INVALID_UPDATE_VERSION):
         async with _not_acknowledged(partitions):

@@ -39,7 +39,10 @@ class BrokerRequests:
 
     @property
     def latest(self) -> Request:
-        """The latest request of any sender, as a value for `after`."""
+        """The latest request in the controller's journal, from any sender.
+
+        Pass it as `after` to find only later ones.
+        """
         return list(self._journal)[-1]
 
     def sent(self, api: str, after: Request | None = None, **fields: Any) -> list[Request]:
@@ -47,7 +50,7 @@ class BrokerRequests:
         return list(self.newest(api, after, **fields))[::-1]
 
     def newest(self, api: str, after: Request | None = None, **fields: Any) -> Iterator[Request]:
-        """Yield the requests of `sent`, newest first, so that a caller can stop early."""
+        """Yield the broker's matching requests of an API, newest first, so that a caller can stop early."""
         matches = match_requests(api, **self.filter(api), **fields)
         self._read_journal()
         for request in reversed(self._by_api[api_key(api)].copy()):

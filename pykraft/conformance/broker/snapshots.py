@@ -24,7 +24,7 @@ GROUP: Final = Group[Broker]("B-SNP", "metadata snapshots")
 
 CHUNK_BYTES: Final = (1_000, 7, 1_500, 600)
 PARTITIONS: Final = 30
-"""Enough to trigger a snapshot, and for the snapshot to have several chunks."""
+"""The partitions per topic: enough to trigger a snapshot, and for the snapshot to have several chunks."""
 
 
 class Snapshots:
@@ -96,7 +96,7 @@ def _requested(request: Request) -> tuple[OffsetAndEpoch, int]:
 
 
 def _expect_chunks(requests: Sequence[Request], snapshot: OffsetAndEpoch) -> None:
-    """Each request must continue behind the last chunk. After a lost response, it may also start over."""
+    """Check that each FetchSnapshot continues after the last chunk. After a lost response, it may also start over."""
     positions = {0}
     for request in requests:
         named, position = _requested(request)

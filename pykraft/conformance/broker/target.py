@@ -38,11 +38,11 @@ NODE_ID: Final = 101
 RESPONSE_TIMEOUT_S: Final = 10.0
 QUIET_PERIOD_S: Final = 1.0
 START_TIMEOUT_S: Final = 300.0
-"""A JVM can take two minutes to start on a busy machine."""
+"""The default timeout for the broker's start. A JVM can take two minutes on a busy machine."""
 SNAPSHOT_EACH_BYTES: Final = 2_000
-"""Small, so that the cases that need a snapshot get one soon."""
+"""The bytes of metadata between snapshots. It is small, so that cases that need a snapshot get one soon."""
 IDLE_INTERVAL_MS: Final = 200
-"""Cases wait for the controller's next NoOpRecord, which also ends the wait of a Fetch."""
+"""The controller's interval between NoOpRecords. Cases wait for the next one, which also completes a waiting Fetch."""
 RETRIES: Final = 6
 """How often in a row a case rejects a request that the broker must retry."""
 SASL_LISTENER: Final = "SASL"
@@ -100,9 +100,9 @@ class Broker:
 
     MODE: ClassVar[Literal["kraft", "zk"]] = "kraft"
     leader_epoch: ClassVar[int] = 0
-    """Constant, because only the cases themselves change the controller's epoch."""
+    """The controller epoch that the runner watches for unplanned elections. It is constant: only cases cause any."""
     session_s: ClassVar[float] = math.inf
-    """Unlimited, because the broker sends its own heartbeats."""
+    """How long a case may take before its brokers are fenced: unlimited, since this broker sends its own heartbeats."""
 
     def __init__(
         self, settings: Settings, controller: AsyncController, release: Release, nursery: trio.Nursery
@@ -293,7 +293,10 @@ class Broker:
 
     @asynccontextmanager
     async def if_possible(self) -> AsyncIterator[None]:
-        """Run a part of a set-up that depends on other rules. If it fails, kill the broker and let the case go on."""
+        """Run an optional set-up step, which other cases test.
+
+        If it fails, kill the broker and let the case continue.
+        """
         failed_starts = self._failed_starts
         try:
             yield
@@ -320,7 +323,10 @@ class Broker:
             await self.controller.fence(self.id)
 
     def _hold_with(self, api: str | None, **rule: Any) -> None:
-        """Replace the rule that holds the broker at its stage. None releases the broker."""
+        """Replace the fault rule that keeps the broker at its lifecycle stage.
+
+        An `api` of None only removes the rule.
+        """
         self._hold = None if api is None else (api, rule)
         self._renew_hold()
 
@@ -358,7 +364,7 @@ class Broker:
             self._versions = self.client.versions or self._versions
 
     def take_exit(self) -> str | None:
-        """Describe, once, an exit that no case has waited for. The next case starts the broker again."""
+        """Return, only once, a description of an unexpected exit of the broker. The next case starts it again."""
         self._note_exit()
         ended, self._exit = self._exit, None
         return ended

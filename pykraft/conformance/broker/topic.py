@@ -59,7 +59,7 @@ Layout: TypeAlias = Sequence[Sequence[int]]
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic. Its methods deal with the partition `index`."""
+    """A topic that a case has created. The methods act on its partition number `index`."""
 
     broker: Broker
     name: str
@@ -196,7 +196,7 @@ class Topic:
             expect(produced(response), error_code=error_code)
 
     async def expect_serving(self) -> None:
-        """Raises FailedError unless the broker takes records at the first attempt, and returns them."""
+        """Raise FailedError unless Produce succeeds at the first attempt and Fetch returns the produced records."""
         for acks in (1, ALL):
             value = f"record {next(_numbers)} of {self}".encode()
             expect(response := await self.produce(value, acks), error_code=ErrorCode.NONE)
@@ -289,7 +289,7 @@ def split(partitions: Sequence[Topic]) -> tuple[Sequence[Topic], Sequence[Topic]
 
 
 def by_topic(partitions: Iterable[Topic]) -> list[list[Topic]]:
-    """Group partitions, of which those of one topic are adjacent."""
+    """Group partitions by topic. The partitions of one topic must be adjacent."""
     return [list(group) for _, group in groupby(partitions, attrgetter("name"))]
 
 

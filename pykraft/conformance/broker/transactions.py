@@ -27,7 +27,7 @@ GROUP: Final = Group[Broker]("B-BAT", "metadata transactions")
 
 
 def _as_one_batch(_: FetchPartition, response: FetchedPartition) -> None:
-    """Put the markers of a transaction into the middle of a batch."""
+    """Merge a Fetch response's batches into one, so that transaction markers fall in the middle of a batch."""
     if batches := list(iter_batches(response.records or b"")):
         response.records = batch_like(batches[0].header, [value for batch in batches for value in batch.values])
 
