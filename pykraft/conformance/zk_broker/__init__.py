@@ -9,7 +9,7 @@ from pykraft.conformance.case import Group
 from pykraft.conformance.zk_broker.target import ZkBroker
 
 MODULES: Final = ("registration", "metadata", "replicas", "stopped_replicas")
-"""The order of execution. The first group needs an unregistered broker, and the last one shuts the broker down."""
+"""The modules of cases in running order. The first needs an unregistered broker, and the last shuts the broker down."""
 
 
 def groups() -> list[Group[ZkBroker]]:

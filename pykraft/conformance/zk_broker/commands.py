@@ -38,7 +38,10 @@ NOT_SERVED: Final = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_T
 
 
 class Role(NamedTuple):
-    """The state of a partition in a request. Its partition epoch differs from the leader epoch."""
+    """A partition's state for LeaderAndIsr or UpdateMetadata. By default the broker under test leads.
+
+    The default partition epoch differs from the leader epoch.
+    """
 
     leader_epoch: int = LEADER_EPOCH
     leader: int = NODE_ID
@@ -48,7 +51,7 @@ class Role(NamedTuple):
 
 
 def following(leader_epoch: int) -> Role:
-    """Return a state in which the peer leads."""
+    """Return a partition state in which the peer broker leads and the broker under test follows."""
     return Role(leader_epoch, PEER_ID, isr=(PEER_ID, NODE_ID))
 
 
@@ -163,7 +166,11 @@ async def expect_not_served(partitions: Iterable[Topic]) -> None:
 async def expect_stale_epochs_rejected(
     broker: ZkBroker, *requests: Any, unchanged: Callable[[], Awaitable[None]]
 ) -> None:
-    """Send requests with stale epochs, also after each API has raised the ControllerEpoch. Raises FailedError."""
+    """Check that the broker rejects `requests` with a stale BrokerEpoch or ControllerEpoch.
+
+    Repeats the check after LeaderAndIsr, StopReplica and UpdateMetadata have each raised the ControllerEpoch. Raises
+    FailedError.
+    """
     live, epoch = broker.live_brokers, broker.epoch or 0
 
     async def expect_rejection(label: str, error: ErrorCode, **fields: object) -> None:

@@ -128,7 +128,10 @@ async def own_controller(broker: ZkBroker) -> None:
 
 
 async def _cause_changes(broker: ZkBroker, topic: Topic) -> None:
-    """Give the broker reasons for all three requests. The responses do not matter here."""
+    """Send requests that could make the broker send Envelope, AlterPartition and AllocateProducerIds.
+
+    The responses do not matter here.
+    """
     send = broker.client.send_if_listed
     stored = await get_data(broker.zookeeper, paths.CONTROLLER_EPOCH)
     own = live_broker(broker.id, broker.incarnations[-1].message.listeners[0].port)

@@ -31,7 +31,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
 
 COMMANDS: Final = (ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA)
 PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_ms": 100}
-"""Shorter than for a KRaft broker, because no case here depends on an ISR that stays as it is."""
+"""Broker configs with shorter times than for a KRaft broker, because no case here needs a stable ISR."""
 
 
 class ZkBroker(Broker):
@@ -44,7 +44,7 @@ class ZkBroker(Broker):
     zookeeper: ZooKeeperPort
     """The chroot of the broker's cluster."""
     configured_level: MetadataVersion
-    """The broker's inter.broker.protocol.version: below its highest, unless the cases need that."""
+    """The broker's inter.broker.protocol.version. Above 3.7-IV4, it is one level below the controller's."""
     _takeover: AsyncRule
     _raised_epoch = 0
 
@@ -67,7 +67,9 @@ class ZkBroker(Broker):
         self.configured_level = MetadataVersion(level - 1) if level > MetadataVersion.IBP_3_7_IV4 else level
 
         def with_level(request: Request) -> None:
-            """Accept any level, so that a wrong one fails only Z-REG-01."""
+            """Put the controller's metadata.version into a registration, so that a wrong one fails
+            only case Z-REG-01.
+            """
             others = [feature for feature in request.message.features if feature.name != FEATURE_NAME]
             request.message.features = [*others, Feature(FEATURE_NAME, level, level)]
 
