@@ -14,7 +14,7 @@ from crc32c import crc32c
 NO_PRODUCER: Final = (-1, -1, -1)
 """The producer id, epoch and sequence number of a producer that is not idempotent."""
 FLAWS: Final = ("no key", "large", "far future", "far past")
-"""What a topic's configs may reject in a well-formed batch."""
+"""The properties of a well-formed batch for which a topic's configs may reject it."""
 
 
 def varint(value: int) -> bytes:
@@ -93,7 +93,7 @@ CODECS: Final[Mapping[str, tuple[int, Callable[[bytes], bytes]]]] = {
     "lz4": (3, lz4),
     "zstd": (4, lambda data: bytes(cramjam.zstd.compress(data))),
 }
-"""The attributes and the function of each compression type."""
+"""The batch attribute bits and the compression function of each compression type."""
 
 
 class Content(NamedTuple):

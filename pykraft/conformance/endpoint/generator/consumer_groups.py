@@ -1,6 +1,6 @@
-"""Consumer groups of KIP-848, whose members follow the rules or nearly so.
+"""Generates requests of KIP-848 group members that mostly follow the protocol.
 
-Each request that may change a group is followed by its description. No timeout ends during an episode.
+ConsumerGroupDescribe follows each request that may change a group. No timeout expires during a sequence.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 _UNSEEN: Final = frozenset({K.OFFSET_FETCH, *(key for key, api in APIS.items() if api.group == "E-TOP")})
-"""The requests that do not show in a group before its next heartbeat."""
+"""The APIs that cannot change a group's description before its next heartbeat."""
 
 
 def without_assignment_pause(group_id: str) -> FieldValues:
-    """Return the IncrementalAlterConfigs that ends a group's pause between assignments, so that time plays no part."""
+    """Return IncrementalAlterConfigs fields that set a group's assignment interval to 0, so timing does not matter."""
     configs = [{"name": "consumer.assignment.interval.ms", "value": "0"}]
     return {"resources": [{"resource_type": GROUP_RESOURCE, "resource_name": group_id, "configs": configs}]}
 
 
 class ConsumerGroups(Recorder):
-    """The assignor is `range`, which has only one right result."""
+    """Generates requests for KIP-848 groups. It uses the `range` assignor, which has only one correct result."""
 
     def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
         super().__init__(side, offered, seed, prefix)
@@ -40,7 +40,7 @@ class ConsumerGroups(Recorder):
         """The assignments that each member has got."""
 
     def actions(self) -> Mapping[Callable[[], None], int]:
-        """Return what the members and an administrator do, and how often."""
+        """Return the possible actions of members and an administrator, each with its weight in the random choice."""
         return {
             self.join: 10,
             self.follow: 36,
@@ -99,7 +99,7 @@ class ConsumerGroups(Recorder):
         }
 
     def acting(self, member: ApiStruct) -> FieldValues:
-        """Return the fields of a member's heartbeat, which has taken what it was told, or not yet."""
+        """Return the fields of a member's heartbeat, which usually acknowledges its latest assignment."""
         assignments = self.assignments[member.member_id] or [[]]
         return {
             "member_id": member.member_id,
@@ -128,7 +128,7 @@ class ConsumerGroups(Recorder):
         self.heartbeat(**fields | changed)
 
     def epoch(self, right: int) -> int:
-        """Return a member's epoch, or one that it never had: implementations count differently."""
+        """Return the right member epoch, or occasionally one far ahead, which is wrong however the target counts."""
         return self.pick([right], right + 50, rate=0.15)
 
     def resubscribe(self) -> None:
@@ -149,7 +149,7 @@ class ConsumerGroups(Recorder):
             self.heartbeat(**self.acting(member) | {"member_epoch": epoch})
 
     def identity(self, members: Sequence[ApiStruct]) -> tuple[str, str | None, int]:
-        """Return the id, instance id and epoch of one of some members, or wrong ones."""
+        """Return the member id, instance id and epoch of a random member, or occasionally invalid ones."""
         known = [(each.member_id, each.instance_id, each.member_epoch) for each in members if each.member_epoch > 0]
         member_id, instance_id, epoch = self.pick(known or [("", None, -1)], ("unknown", None, 1), ("", None, -1))
         return member_id, instance_id, self.epoch(epoch) if member_id else epoch

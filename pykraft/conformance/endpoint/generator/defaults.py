@@ -16,7 +16,7 @@ K = ApiKey
 
 
 class MetBy(IntEnum):
-    """The clients that meet a fault, in the order of a report."""
+    """Which clients a fault affects, in the order in which a report lists faults."""
 
     DEFAULTS = auto()
     OTHER_USES = auto()
@@ -24,7 +24,7 @@ class MetBy(IntEnum):
 
 
 class Defaults(NamedTuple):
-    """A client's latest version of each API that it uses, and its values by the names of their fields."""
+    """A client library's defaults: its highest version of each API, and the values that it sends in request fields."""
 
     name: str
     versions: Mapping[ApiKey, int]
@@ -107,9 +107,9 @@ KAFKA_GO: Final = Defaults(
     consumer_client_id="pykraft@localhost (github.com/segmentio/kafka-go)",
 )
 KAFKA_GO_WAIT_MS: Final = 9000
-"""Only the case of a Fetch that a write wakes waits this long."""
+"""kafka-go's default MaxWaitMs. Only cases in which the Fetch should complete early use such a long wait."""
 KAFKA_GO_WRITER_METADATA: Final = 8
-"""Its producer has a connection of its own, on which it asks for all topics in this version."""
+"""The Metadata version in which kafka-go's producer requests all topics, on a connection of its own."""
 CLIENTS: Final = {client.name: client for client in (JAVA, LIBRDKAFKA, KAFKA_GO)}
 
 
@@ -119,7 +119,10 @@ def subscription(topic: str) -> bytes:
 
 
 class Unusual(NamedTuple):
-    """A valid value that the generator uses, to be quick or to let no timer end, and what clients send instead."""
+    """A valid field value that the generator sends, and the `usual` value that real clients send instead.
+
+    The generator's values save time, or keep timeouts from expiring.
+    """
 
     field: str
     value: int
@@ -138,13 +141,13 @@ UNUSUAL: Final = (
 
 
 def unusual_in(request: ApiMessage, version: int) -> list[Unusual]:
-    """Return the unusual values that a request has."""
+    """Return the entries of UNUSUAL, the valid values that default clients do not send, that occur in a request."""
     sent = [(role(field), value) for _, field, value in walk(request, version)]
     return [unusual for unusual in UNUSUAL if (unusual.field, unusual.value) in sent]
 
 
 def without(avoided: Collection[Unusual], request: ApiMessage, version: int) -> ApiMessage:
-    """Return a request with the usual values in place of the `avoided` ones."""
+    """Return the request with each `avoided` field value replaced by the value that real clients send."""
     usual = {found.field: found.usual for found in unusual_in(request, version) if found in avoided} if avoided else {}
     return mapped(request, lambda _, field, value: usual.get(role(field), value)) if usual else request
 

@@ -28,17 +28,17 @@ PARTITIONS: Final = 3
 DEFAULT_REPLICAS_SINCE: Final = 4
 OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
 STATE: Final = "the state"
-"""The note of a request that looks at what the request before has changed."""
+"""The `Step.note` of a request that reads the state that the previous request has changed."""
 DELAYED: Final = "delayed"
-"""The note of a change with effects that may come after its response, such as the removal of a topic's offsets."""
+"""The `Step.note` of a request whose effects may follow its response, such as the removal of a topic's offsets."""
 RECOVERABLE: Final = "recoverable"
-"""The note of a request that clients can do without, so that a target which rejects it gets only a warning."""
+"""The `Step.note` of a request that clients can do without. A target that rejects it gets only a warning."""
 
 
 class Need(NamedTuple):
-    """A client that sends a request with its defaults, and the ability, if any, that it lacks if that fails.
+    """Names the client library that sends a request by default, and the ability that it loses if the request fails.
 
-    `compression` is the one setting in which the client may leave its defaults.
+    `compression` is the only setting that may differ from the client's defaults.
     """
 
     client: str
@@ -53,7 +53,7 @@ class Need(NamedTuple):
 
 
 Sending: TypeAlias = Callable[["Side", ApiMessage, int], Outcome]
-"""Runs a step on a cluster. A JoinGroup that waits for other members takes two steps, with other requests between."""
+"""A function that sends a step's request to a cluster. A JoinGroup that blocks takes two steps: begin and end."""
 
 
 class Step(NamedTuple):
@@ -68,7 +68,7 @@ class Step(NamedTuple):
 
 
 class Side(Protocol):
-    """The cluster on which an episode is recorded."""
+    """The interface of the cluster on which a generated request sequence is recorded."""
 
     @property
     def versions(self) -> Versions: ...
@@ -82,7 +82,7 @@ class Side(Protocol):
         """Send a JoinGroup, and return its response, or WAITS once it waits for other members."""
 
     def end_join(self, group_id: str) -> Outcome:
-        """Return the response to the JoinGroup that has waited."""
+        """Wait for the response to the group's pending JoinGroup, which `begin_join` has sent."""
 
 
 def exchange(side: Side, request: ApiMessage, version: int) -> Outcome:
@@ -98,9 +98,10 @@ def end_join(side: Side, request: ApiMessage, _version: int) -> Outcome:
 
 
 class Recorder:
-    """Runs one episode on a side, with those of its APIs and versions that are also `offered`.
+    """Generates one request sequence (an episode), sends it to the cluster `side`, and records the responses.
 
-    All names begin with `prefix`. `weights` says how often each API is sent.
+    It uses the cluster's APIs and versions that are also `offered`. All names begin with `prefix`. `weights` says how
+    often each API is sent.
     """
 
     builder_class: ClassVar[type[RequestBuilder]] = RequestBuilder
@@ -119,7 +120,10 @@ class Recorder:
         }
         of_list_offsets = self.versions.pop(K.LIST_OFFSETS, [])
         self.has_list_offsets_0 = 0 in of_list_offsets
-        """That version is never drawn, since its offsets by time depend on a broker's files."""
+        """Whether ListOffsets v0 is offered.
+
+        It is never chosen at random: its offsets by time depend on segment files.
+        """
         if later := [version for version in of_list_offsets if version > 0]:
             self.versions[K.LIST_OFFSETS] = later
         self.builder = self.builder_class(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
@@ -130,12 +134,17 @@ class Recorder:
         self.waiting: dict[str, tuple[ApiMessage, int, set[str]]] = {}
         """For each group, the JoinGroup that waits, its version, and the members that it waits for."""
         self.hides_new_groups = 6 in side.versions[K.DESCRIBE_GROUPS]
-        """Kafka 4 describes a new group only after the next write to its partition."""
+        """Whether the cluster, like Kafka 4, describes a new group only after the next write to its
+        offsets partition.
+        """
         self.seen: dict[str, int] = {}
         """The position of each member in the order of their appearance; their ids are random."""
 
     def create_topics(self, layout: Mapping[str, object], without_configs: Sequence[str] = ()) -> None:
-        """Create the episode's topics with these partitions and replicas; without CreateTopics, by Metadata."""
+        """Create the topics with the partitions and replicas in `layout`.
+
+        Without CreateTopics, Metadata auto-creates them.
+        """
         topics = [
             {
                 "name": self.builder.prefix + name,
@@ -161,7 +170,7 @@ class Recorder:
         self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
     def keep_to_one_transaction_protocol(self, prefers_new: Callable[[], bool]) -> bool:
-        """Use the versions from before KIP-890 or those since, as a client does. Return whether it is the latter."""
+        """Keep only the API versions from before KIP-890 or only the later ones. Return True for the later ones."""
         since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
         is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and prefers_new()
         for key, first in since.items():
@@ -170,7 +179,7 @@ class Recorder:
         return is_new
 
     def set_up(self) -> None:
-        """Send what the actions need besides the topics."""
+        """Send any requests that must precede the random actions. The topics exist already."""
 
     def generate(self) -> None:
         self.set_up()
@@ -254,7 +263,10 @@ class Recorder:
         return sorted(members, key=lambda each: self.seen[each.member_id])
 
     def sender(self, key: ApiKey, known: Sequence[_Member]) -> _Member:
-        """Return the member id and the instance id of a request. Only a commit needs no member."""
+        """Choose the member id and instance id for a request, occasionally an unknown one.
+
+        OffsetCommit may have none.
+        """
         if not known and key is not K.OFFSET_COMMIT:
             self.builder.mistakes += 1
             return "unknown", None
@@ -270,7 +282,7 @@ class Recorder:
         if is_hidden or group.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
             key, version = K.HEARTBEAT, 3  # Nothing tells whether another request would wait.
         known = [(each.member_id, each.group_instance_id) for each in self.oldest_first(group.members)]
-        builder.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
+        builder.mistakes += group.group_state == "Dead"  # A rejected request may or may not create its group.
         builder.mistakes += key is K.OFFSET_COMMIT and group.group_state == "CompletingRebalance"
         if key is K.JOIN_GROUP:
             if not known:
@@ -306,7 +318,10 @@ class Recorder:
         """Prepare a group that has no members."""
 
     def joiner(self, known: Sequence[_Member], version: int) -> _Member:
-        """Return a member that joins again, or a new one. A third one would make two requests wait."""
+        """Choose the member id and instance id for a JoinGroup.
+
+        A group gets at most two members, because a third would make two requests block.
+        """
         new = [("", None), ("", None), ("", "i1")] if len(known) < 2 else []
         restarted = [("", instance_id) for _, instance_id in known if instance_id and version >= 5]
         return self.pick([*known, *restarted, *new], ("unknown", None))

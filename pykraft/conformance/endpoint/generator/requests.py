@@ -24,7 +24,7 @@ from pykraft.protocol.uuids import ZERO_UUID
 K = ApiKey
 T = TypeVar("T")
 TIMEOUT_MS: Final = 120_000
-"""The timeout of sessions, rebalances and transactions. None ends during an episode."""
+"""The timeout of sessions, rebalances and transactions: long enough never to expire during a request sequence."""
 TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
     "plain": [{}],
     "strict": [
@@ -39,7 +39,7 @@ TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
     "stamped": [{"message.timestamp.type": "LogAppendTime", "compression.type": each} for each in ("producer", "gzip")],
     "packed": [{"compression.type": each} for each in ("uncompressed", "gzip", "snappy", "lz4", "zstd")],
 }
-"""The topics of an episode, and the configs that each may get. Only in `plain` do batches keep their size."""
+"""The generated topics, each with the config sets that it may get. Only in `plain` do batches keep their size."""
 CONFIGS: Final = (("delete.retention.ms", "5"), ("cleanup.policy", "compact"), ("max.message.bytes", "4000"))
 WRONG_CONFIGS: Final = (("delete.retention.ms", "soon"), ("unknown", "1"), ("cleanup.policy", "shred"))
 ZSTD_SINCE: Final = 7
@@ -48,14 +48,14 @@ _SUBSCRIPTION: Final = "0000 00000001 {size:04x} {topic} ffffffff"
 
 
 class RequestBuilder:
-    """Makes the requests of one episode, which keeps `topic_ids`, `ends`, `producers` and `sequences` up to date.
+    """Builds random requests. Its owner keeps `topic_ids`, `ends`, `producers` and `sequences` up to date.
 
-    A field gets its value from `value_in_api`, else from `value_in_any_api`, else from `values` or by its type. The
-    two methods return `...` for a field that they leave to the next rule.
+    A field gets its value from `value_in_api`, else from `value_in_any_api`, else from `values` or by its type. The two
+    methods return `...` for a field that they leave to the next rule.
     """
 
     mistakes_max: ClassVar[float] = 1
-    """With two mistakes in a request, either error would be right."""
+    """The most invalid values in one request. With two, either error would be a correct response."""
     timeout_ms: ClassVar[int] = TIMEOUT_MS
     values: ClassVar[Mapping[str, tuple[FieldValue, ...]]] = {
         "acks": ([-1, -1, -1, -1, 1, 1, 0], 2),
@@ -88,7 +88,7 @@ class RequestBuilder:
         "config_operation": ([0, 0, 1],),
         "response_partition_limit": ([2000, 2000, 1, 2, 4],),
     }
-    """The usual values of a field, and then the wrong ones."""
+    """For each field name: a list of valid values, followed by any invalid values."""
 
     def __init__(self, rng: Random, prefix: str, now_ms: int, topics: Sequence[str]) -> None:
         self.rng, self.prefix, self.now_ms, self.topics = rng, prefix, now_ms, topics
@@ -158,7 +158,7 @@ class RequestBuilder:
         return self.rng.random() < 0.3 if field.kind == "bool" else NotImplemented
 
     def entries(self, field: Field, given: Mapping[str, object]) -> list[ApiStruct] | None:
-        """Return a list of structs. A Fetch with limits has one partition, and so has a Produce without a response."""
+        """Generate the structs of an array field: only one for a Fetch with small limits or a Produce with acks=0."""
         assert field.struct is not None
         is_single = self.is_limited or self.current.get("acks") == 0
         return distinct([self.struct(field.struct, given) for _ in range(1 if is_single else self.size())])
@@ -172,7 +172,7 @@ class RequestBuilder:
     # -- the values of single fields -----------------------------------------------------------------------------
 
     def value_in_api(self, cls: type, name: str) -> object:
-        """Return the value of a field that has a rule of its own in the present API."""
+        """Return a value for a field that is specific to the current API, or `...` if there is no rule for it."""
         match self.key, name:
             case K.PRODUCE, "records":
                 return self._records()
@@ -273,7 +273,10 @@ class RequestBuilder:
         return self.pick([0, end, self.rng.randint(0, end), self.rng.randint(0, end)], end + 100)
 
     def _timestamp(self) -> int:
-        """For the largest timestamp, older releases name the last record of a compressed batch."""
+        """Choose a timestamp for ListOffsets.
+
+        MAX_TIMESTAMP (-3) is left out before Kafka 3.8, where it may return the last record of a compressed batch.
+        """
         has_largest = self.version >= 7 and not self.is_before_3_8 and not self.chosen_topic.endswith("stamped")
         special = [-1, -2, -3] if has_largest else [-1, -2]
         return self.vary([*special, 0, self.now_ms + self.rng.randrange(1400), self.now_ms + 10**8])

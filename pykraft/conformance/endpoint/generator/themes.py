@@ -1,4 +1,4 @@
-"""The kinds of episodes that a run has."""
+"""The kinds of request sequences that a run generates, such as for topics, records or groups."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _LATEST, _EARLIEST = -1, -2
 
 
 class Topics(Recorder):
-    """Metadata, and topics that are created, changed and deleted."""
+    """Generates Metadata requests, and requests that create, change and delete topics."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
         K.CREATE_TOPICS: 7,
@@ -47,7 +47,7 @@ class Topics(Recorder):
 
 
 class Records(Recorder):
-    """Producers, of which one is idempotent and sends a batch again at times, and readers."""
+    """Generates writes and reads of records, including an idempotent producer and occasional duplicate batches."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
         K.PRODUCE: 45,
@@ -66,7 +66,7 @@ class Records(Recorder):
             self.builder.producers.append(response_of(self.steps[-1].response).producer_id)
 
     def generate(self) -> None:
-        """End with the earliest and the latest offsets in version 0, as librdkafka up to 1.7 requests them."""
+        """Generate the requests, and then list the earliest and latest offsets in v0, as librdkafka up to 1.7 does."""
         super().generate()
         if self.has_list_offsets_0:
             for timestamp in _EARLIEST, _LATEST:
@@ -81,7 +81,7 @@ class Records(Recorder):
 
 
 class Offsets(Recorder):
-    """The offsets of groups without members."""
+    """Generates requests that commit, fetch and delete the offsets of groups without members."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
         K.OFFSET_COMMIT: 10,
@@ -95,7 +95,7 @@ class Offsets(Recorder):
 
 
 class ClassicGroups(Recorder):
-    """Groups of up to two members that join, sync, commit and leave."""
+    """Generates requests of classic groups with up to two members, which join, sync, commit and leave."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
         K.JOIN_GROUP: 14,
@@ -111,7 +111,9 @@ class ClassicGroups(Recorder):
     }
 
     def before_first_join(self, group_id: str) -> None:
-        """Commit an offset that stays: whenever any topic is deleted, Kafka 3 removes all empty groups without one."""
+        """Commit an offset to keep the group: on any topic deletion, Kafka 3 removes all empty
+        groups without offsets.
+        """
         if not self.hides_new_groups and K.OFFSET_COMMIT in self.versions:
             topics = [{"name": f"{self.builder.prefix}plain", "partitions": [{"partition_index": PARTITIONS - 1}]}]
             self.send_fields(K.OFFSET_COMMIT, group_id=group_id, topics=topics)
@@ -124,7 +126,7 @@ class ClassicGroups(Recorder):
 
 
 class Theme(NamedTuple):
-    """A kind of episodes, the groups in which it finds causes, its own first, and the APIs that it needs."""
+    """A kind of request sequence: its generator, the report groups that it tests (main one first), and its APIs."""
 
     recorder: type[Recorder]
     groups: str

@@ -1,6 +1,6 @@
-"""Transactional producers that mostly follow the protocol, and readers of what they wrote.
+"""Generates requests of transactional producers that mostly follow the protocol, and of their consumers.
 
-Each request that may change a transaction is followed by its description.
+DescribeTransactions follows each request that may change a transaction.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ READS: Final[Mapping[ApiKey, float]] = {
 
 
 class Transactions(Recorder):
-    """Each action is a request of one of the producers, or about it."""
+    """Generates requests of one or two transactional producers, and requests that read their results."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {**CHANGES, **READS}
     length = 50
@@ -93,14 +93,14 @@ class Transactions(Recorder):
         return self.pick([(each, index) for each in self.topics for index in (0, 1)], *wrong, rate=0.05)
 
     def partitions(self, *wrong: _Partition) -> Iterable[tuple[str, list[int]]]:
-        """Return one or two partitions, or three, by topic."""
+        """Return one to three random partitions, grouped by topic."""
         topics: dict[str, list[int]] = {}
         for topic, index in sorted({self.partition(*wrong) for _ in range(self.vary([1, 2], 3))}):
             topics.setdefault(topic, []).append(index)
         return topics.items()
 
     def added(self) -> list[_Partition]:
-        """Return the episode's partitions that the transaction has."""
+        """Return the partitions of the generated topics that are in the current transaction."""
         topics = self.state.topics if self.state else ()
         return sorted((each.topic, index) for each in topics if each.topic in self.topics for index in each.partitions)
 

@@ -1,6 +1,6 @@
-"""Episodes without chance: what a client with its defaults sends to list, produce, consume, join and commit.
+"""Fixed request sequences: what a client with default settings sends to list, produce, consume, join and commit.
 
-Each activity is an episode of its own, so that a fault in one does not hide the others. The seed names the client.
+Each activity is a sequence of its own, so that a fault in one does not hide the others. The seed names the client.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ _PARTITIONS: Final = (0, 1)
 
 
 class Activity(Recorder):
-    """Sends requests about one topic and one group. `ability` is what the client lacks if the next request fails."""
+    """Imitates a client library with default settings, on one topic and one group.
+
+    `ability` is what that client loses if the next request fails.
+    """
 
     topic_names: ClassVar[Sequence[str]] = ("plain",)
 
@@ -139,7 +142,7 @@ class Consuming(Activity):
 
 
 class Committing(Activity):
-    """Keeps the offsets of a consumer that assigns its partitions itself."""
+    """Commits and fetches offsets as a consumer that assigns its partitions itself."""
 
     def generate(self) -> None:
         self.ability = abilities.KEEP_OFFSETS

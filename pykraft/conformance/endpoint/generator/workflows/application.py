@@ -43,7 +43,7 @@ K = ApiKey
 LATEST: Final = -1
 EARLIEST: Final = -2
 SEQUENCES: Final = 1 << 31
-"""Sequence numbers wrap around to 0 here."""
+"""The value at which producer sequence numbers wrap around to 0."""
 _VALUES: Final = {
     **JAVA.values,
     "allow_auto_topic_creation": False,
@@ -61,7 +61,10 @@ _MEMBERS_IN_TRANSACTIONS_SINCE: Final = 3
 
 
 def successful(outcome: Outcome | None) -> ApiMessage:
-    """Return a response that the rest of a workflow needs. Raises RefusedError if the cluster's settings forbid it."""
+    """Return a response without errors, or raise RefusedError to end the workflow.
+
+    The cluster's configs can cause that.
+    """
     if not is_response(outcome) or error_names(outcome):
         raise RefusedError("the workflow cannot go on")
     return outcome
@@ -194,7 +197,9 @@ class Application(Recorder):
         self.fetch_offsets(since=2, topics=None, **fields)
 
     def keep_group(self, topic: str = "plain") -> None:
-        """Commit an offset that stays: whenever any topic is deleted, Kafka 3 removes all empty groups without one."""
+        """Commit an offset to keep the group: on any topic deletion, Kafka 3 removes all empty
+        groups without offsets.
+        """
         if self.offers(K.OFFSET_COMMIT) or not self.hides_new_groups:
             self.commit(0, topic=topic, partition_index=PARTITIONS - 1)
 
@@ -259,7 +264,7 @@ class Member:
             self.id, self.generation, self.protocol = outcome.member_id, outcome.generation_id, outcome.protocol_name
 
     def sync(self, *assigned: Member, **fields: FieldValue) -> None:
-        """Send SyncGroup, with an assignment for each of some members that differs from generation to generation."""
+        """Send SyncGroup with an assignment for each `assigned` member. The assignments differ in every generation."""
         assignments = [
             {"member_id": member.id, "assignment": b"g%dm%d" % (self.generation, number)}
             for number, member in enumerate(assigned)

@@ -1,4 +1,4 @@
-"""Workflows of groups whose members restart, change their minds and commit offsets."""
+"""Scripted request sequences for groups whose members restart, change subscriptions and commit offsets."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ K = ApiKey
 _DELETE, _APPEND, _SUBTRACT = 1, 2, 3
 _NAME_LENGTH_MAX: Final = 249
 _BROKER_ID: Final = 1
-"""The reference's broker. The target gets the id of one of its own brokers instead."""
+"""The id of the reference cluster's broker. Requests to the target get one of its own broker ids instead."""
 
 
 def recreate_a_topic_with_records(app: Application) -> None:

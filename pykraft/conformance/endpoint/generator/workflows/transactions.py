@@ -1,4 +1,4 @@
-"""Workflows in which transactions meet each other, the members of groups, and changes of topics."""
+"""Scripted request sequences in which transactions interact with each other, group members and topic changes."""
 
 from __future__ import annotations
 
