@@ -1,4 +1,4 @@
-"""What a report says that a target can do. The names are public."""
+"""The abilities that a report lists for an endpoint, such as storing records. Their names are public."""
 
 from __future__ import annotations
 
@@ -31,4 +31,4 @@ ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
     "run transactions": ([K.ADD_PARTITIONS_TO_TXN, K.END_TXN], [K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS]),
     "commit offsets in transactions": ([K.ADD_OFFSETS_TO_TXN, K.TXN_OFFSET_COMMIT], []),
 }
-"""For each ability, the APIs that all have to work, and those of its details."""
+"""Maps each ability to the APIs that must all work for it, and to further APIs that only affect its details."""

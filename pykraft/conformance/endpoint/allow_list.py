@@ -1,4 +1,4 @@
-"""Decides which requests may go to a target. Every connection asks it before it sends, whatever made the request."""
+"""Decides which requests may be sent to the cluster under test. Every connection checks each request here first."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _RANGES: Final = {
     "keep_prepared_txn": (False,),
     "resource_type": (TOPIC_RESOURCE, GROUP_RESOURCE),
 }
-"""The values that a field may have."""
+"""The values that the suite may send in a request field, by the field's name."""
 _OWN_PATTERN: Final = re.compile(r"[a-z]+(\.\*)?")
 """What may follow the run's prefix in a subscription's regular expression, so that it matches no topic of others."""
 _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
@@ -56,16 +56,18 @@ _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
     K.LIST_GROUPS: ("groups", "group_id"),
     K.LIST_TRANSACTIONS: ("transaction_states", "transactional_id"),
 }
-"""The list in a response that may have the names of others, and the field with the name."""
+"""For each listing API: the response's list that may name other users' resources, and the entries' name field."""
 
 
 def is_listing(request: ApiMessage) -> bool:
-    """Return whether the response to a request may name what belongs to others."""
+    """Return whether a request lists all topics, groups or transactions, including those that the
+    run did not create.
+    """
     return request.API_KEY in _LISTINGS and not getattr(request, "topics", None)
 
 
 class RefusedError(PykraftError):
-    """A request was not sent."""
+    """The suite refused to send a request, for example because the allow list forbids it."""
 
 
 class AllowList:
@@ -111,7 +113,7 @@ class AllowList:
             self._sessions.add(response.session_id)
 
     def drop_others(self, listing: ApiMessage) -> None:
-        """Remove from a listing what does not belong to this run."""
+        """Remove from a response the topics, groups or transactions whose names lack this run's prefix."""
         entries, name = _LISTINGS[listing.API_KEY]
         own = [entry for entry in getattr(listing, entries) if (getattr(entry, name) or "").startswith(self.prefix)]
         setattr(listing, entries, own)
@@ -154,7 +156,10 @@ class AllowList:
         return name not in _RANGES or value in _RANGES[name]
 
     def _was_issued(self, producer_id: int, epoch: int) -> bool:
-        """An idempotent producer raises its epoch itself. In a transaction, a later epoch would fence the markers."""
+        """Return whether the target has issued this producer id, and the suite may use it with this epoch.
+
+        An idempotent producer raises its epoch itself. In a transaction, a later epoch would fence the markers.
+        """
         if producer_id not in self.producers or epoch < 0:
             return False
         transactional_id, latest = self.producers[producer_id]

@@ -17,7 +17,10 @@ Compared: TypeAlias = FieldValues
 
 
 class Place(NamedTuple):
-    """Where a struct stands. `wanted` returns the request's entry for a partition of the topic, or None."""
+    """The context of a response's struct: the request, the enclosing topic, and whether that got DeleteRecords.
+
+    `wanted` returns the request's entry for a partition of the topic, or None.
+    """
 
     request: ApiMessage
     topic: str
@@ -30,12 +33,12 @@ def _without(found: Compared, *names: str) -> Compared:
 
 
 def _metadata(found: Compared, place: Place) -> Compared:
-    """A client that asks only for the brokers ignores any topics."""
+    """Ignore the topics of a Metadata response if the request asked only for the brokers."""
     return _without(found, "topics") if place.request.topics == [] else found
 
 
 def _create_topics(found: Compared, place: Place) -> Compared:
-    """A topic that is only validated needs no id. The default number of partitions may be any from 1 on."""
+    """Accept any positive default partition count, and ignore the id of a topic that is only validated."""
     has_default_size = any(topic.num_partitions == -1 and not topic.assignments for topic in place.request.topics)
     if has_default_size and found.get("num_partitions", 0) > 0:
         found = found | {"num_partitions": "1 or more"}
@@ -43,17 +46,20 @@ def _create_topics(found: Compared, place: Place) -> Compared:
 
 
 def _delete_topics(found: Compared, place: Place) -> Compared:
-    """A topic may be named by its name, its id or both."""
+    """Reduce a DeleteTopics result to its topic and error code, since it may have the name, the id or both."""
     return {"name": place.topic, "error_code": found["error_code"]} if "name" in found else found
 
 
 def _fetch(found: Compared, place: Place) -> Compared:
-    """Only read_committed needs the last stable offset."""
+    """Ignore the last stable offset, unless the Fetch is read_committed."""
     return found if place.request.isolation_level else _without(found, "last_stable_offset")
 
 
 def _list_offsets(found: Compared, place: Place) -> Compared:
-    """Without an offset, its details mean nothing. For the largest timestamp, Kafka may name a deleted record."""
+    """Drop the fields of a ListOffsets result that cannot be compared.
+
+    Without an offset, the timestamp and epoch mean nothing. For the largest timestamp, Kafka may name a deleted record.
+    """
     if (listed := found.get("old_style_offsets")) is not None:  # Version 0, from which the suite wants one offset.
         return {"offset": listed[0] if len(listed) == 1 else str(listed)} | _without(found, "old_style_offsets")
     if "offset" not in found:
@@ -66,14 +72,14 @@ def _list_offsets(found: Compared, place: Place) -> Compared:
 
 
 def _leave_group(found: Compared, place: Place) -> Compared:
-    """The error of the only member may stand where older versions have it."""
+    """Accept the error of a single leaving member either in its entry or at the top level, as in older versions."""
     if len(place.request.members) > 1:
         return found
     return dict(found["members"][0]) if found.get("members") and found["error_code"] == "NONE" else found
 
 
 def _describe_groups(found: Compared, _: Place) -> Compared:
-    """During a rebalance, a group may show its old protocol and assignment, or none."""
+    """Ignore the protocol and assignments of a group that is not Stable, since it may show the old ones or none."""
     if found.get("group_state", "Stable") == "Stable":
         return found
     members = [member | {"member_assignment": b"", "member_metadata": b""} for member in found["members"]]
@@ -81,7 +87,10 @@ def _describe_groups(found: Compared, _: Place) -> Compared:
 
 
 def _consumer_group_describe(found: Compared, _: Place) -> Compared:
-    """Members may reach their assignment sooner or later, but together they must get the same partitions."""
+    """Treat Stable and Reconciling as one state, and add the union of the target assignments for comparison.
+
+    Members may reach their assignment sooner or later, but together they must get the same partitions.
+    """
     if "members" not in found:
         return found
     shares = (topic for member in found["members"] for topic in member["target_assignment"]["topic_partitions"])
@@ -92,7 +101,7 @@ def _consumer_group_describe(found: Compared, _: Place) -> Compared:
 
 
 def _transactions(found: Compared, _: Place) -> Compared:
-    """A transaction is known by its transactional id alone, so that another producer id is a wrong value."""
+    """Key a transaction by its transactional id alone, so that another producer id shows as a wrong value."""
     if "transactional_id" not in found:
         return found
     names = {"name": found["transactional_id"], "producer": found["producer_id"]}
@@ -100,7 +109,7 @@ def _transactions(found: Compared, _: Place) -> Compared:
 
 
 def _find_coordinator(found: Compared, _: Place) -> Compared:
-    """Any broker may be the coordinator."""
+    """Compare only whether a coordinator was found, since any broker may be the coordinator."""
     return _without(found, "node_id") | {"has_node": found["node_id"] >= 0} if "node_id" in found else found
 
 

@@ -89,6 +89,6 @@ FOR_ALL_GROUPS: Final = frozenset(
         K.DELETE_GROUPS,
     }
 )
-"""Set-up and clean-up need these, so they are sent even if their own group is skipped."""
+"""The APIs that set-up and clean-up need. They are sent even if their own group of cases is skipped."""
 TRANSACTIONS_V2_SINCE: Final = {K.PRODUCE: 12, K.END_TXN: 5, K.TXN_OFFSET_COMMIT: 5}
 """The versions that a transactional producer uses only with `transaction.version` 2 (KIP-890)."""

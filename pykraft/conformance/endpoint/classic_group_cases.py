@@ -48,7 +48,7 @@ class _Member:
         self.send(K.JOIN_GROUP, protocols=[{"name": name, "metadata": self.metadata} for name in self.protocols])
 
     def rejoin_if_told(self) -> None:
-        """Unless a JoinGroup waits, send a heartbeat, and join again if that tells of a rebalance."""
+        """Send a heartbeat, and rejoin if it reports a rebalance. Do nothing while a JoinGroup is pending."""
         if self.joined is not None and self.response(self.send(K.HEARTBEAT), *_REJOIN).error_code:
             self.join()
 

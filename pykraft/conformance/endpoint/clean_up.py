@@ -1,4 +1,4 @@
-"""Ends the transactions of an episode, and removes its groups and topics, as far as the cluster's APIs allow."""
+"""Ends the transactions that a test client began, and deletes its groups and topics, as far as the APIs allow."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def clean_up(client: Client) -> set[str]:
 
 
 def _close_fetch_sessions(client: Client) -> None:
-    """A broker has room for only so many, which other clients need."""
+    """Close the client's fetch sessions, because a broker's session cache is limited and other clients need it."""
     for connection in client.opened:
         for session_id, version in list(connection.fetch_sessions.items()):
             last = {**JAVA.values, "session_id": session_id, "session_epoch": -1}
@@ -53,7 +53,10 @@ def _is_gone(response: ApiMessage | None) -> bool:
 
 
 def _end_transactions(client: Client) -> bool:
-    """Abort with the latest epoch. If that fails, a new producer aborts whatever its predecessor has begun."""
+    """Abort the client's open transactions, and return whether all have ended.
+
+    If EndTxn with the latest epoch fails, InitProducerId aborts the transaction instead.
+    """
     have_ended = True
     for producer_id, (name, epoch) in list(client.allowed.producers.items()):
         if name is None or epoch < 0 or client.transaction_state(name).startswith(("Empty", "Complete")):

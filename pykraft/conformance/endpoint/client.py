@@ -1,4 +1,4 @@
-"""The client of one episode: it finds leaders and coordinators, and waits out what a cluster does asynchronously."""
+"""The Kafka client for one request sequence: it finds leaders and coordinators, and waits for asynchronous effects."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ TRANSIENT: Final = frozenset(
 )
 """The errors after which a client sends the same request again."""
 SHORT_WAIT_S: Final = 0.3
-"""The longest wait for something that has not happened within the whole timeout before."""
+"""The shortened timeout for a condition that has already timed out once."""
 _BRIEF_WAIT_S_MIN: Final = 1.0
 _BRIEF_WAIT_FACTOR: Final = 3
 _POLL_S_MAX: Final = 0.2
@@ -62,7 +62,7 @@ _WHILE_MARKED: Final[Mapping[int, tuple[str, ErrorCode]]] = {
     K.CREATE_TOPICS: ("topics", ErrorCode.TOPIC_ALREADY_EXISTS),
     K.CREATE_PARTITIONS: ("results", ErrorCode.INVALID_TOPIC_EXCEPTION),
 }
-"""The list in a response, and its error for a topic that has left Metadata but is still marked for deletion."""
+"""For each API: its list of results, and its error for a topic that has left Metadata but is still being deleted."""
 
 
 class StoppedError(PykraftError):
@@ -71,7 +71,7 @@ class StoppedError(PykraftError):
 
 @dataclass
 class Endpoint:
-    """A cluster as its clients know it. All episodes of a run share it."""
+    """A cluster's brokers, API versions and connection settings. All clients of a run share this object."""
 
     brokers: Mapping[int, HostPort]
     versions: Mapping[ApiKey, Sequence[int]]
@@ -83,19 +83,22 @@ class Endpoint:
     """Some common configs that DescribeConfigs gives for a topic."""
     stop: Event = field(default_factory=Event)
     timed_out: set[str] = field(default_factory=set)
-    """What a client has waited for until the timeout."""
+    """The labels of the waits that have timed out. Later waits with the same label are short."""
     unanswered: dict[HostPort, list[str]] = field(default_factory=dict)
     """The requests that each broker has left without a response since its last response."""
     slowest_s: dict[int, float] = field(default_factory=dict)
     """The longest time that a response of each API has taken."""
 
     def brief_wait_s(self, key: int) -> float:
-        """Return a time within which a response of an API comes, if it comes at all."""
+        """Return a shortened response timeout for an API, based on its slowest response so far."""
         return min(self.timeout_s, _BRIEF_WAIT_S_MIN + _BRIEF_WAIT_FACTOR * self.slowest_s.get(key, 0))
 
 
 class Client:
-    """Sends requests about the names with one prefix. Its methods raise RefusedError and UnreachableError."""
+    """A Kafka client that may only use topics, groups and transactional ids that begin with `prefix`.
+
+    Its methods raise RefusedError and UnreachableError.
+    """
 
     def __init__(self, endpoint: Endpoint, prefix: str) -> None:
         self.endpoint = endpoint
@@ -106,7 +109,7 @@ class Client:
         """The API, the group and the member id of each join."""
         self.traffic: list[Sent] = []
         self.trailing_bytes: dict[tuple[int, int], int] = {}
-        """The bytes after the end of the last response of each API and version."""
+        """The number of extra bytes after the last response, by API key and version."""
         self.is_stoppable = True
         """Whether a request raises StoppedError once the run is ending."""
         self.group_wait_s = 2 * endpoint.timeout_s
@@ -139,7 +142,7 @@ class Client:
 
     @contextmanager
     def waiting_briefly_for(self, key: int | None) -> Iterator[None]:
-        """Wait only briefly for the responses of an API, unless they wait for a group's other members."""
+        """Use a short response timeout for one API in the block. JoinGroup and SyncGroup keep their timeout."""
         self._brief_api = key
         try:
             yield
@@ -164,7 +167,7 @@ class Client:
         return response if is_response(response) else None
 
     def exchange(self, request: ApiMessage, version: int) -> Outcome:
-        """Return the response to a request, or another outcome, once its effect can be seen."""
+        """Send a request with retries, wait until its effect is visible, and return the response or other outcome."""
         response = self._retried(request, version)
         if request.API_KEY in _WHILE_MARKED and is_response(response):
             self._outwait_deletions(request, version, response)
@@ -219,7 +222,7 @@ class Client:
         return response or WAITS
 
     def end_join(self, group_id: str) -> Outcome:
-        """Return the response to the JoinGroup that has waited."""
+        """Wait for the response to the group's pending JoinGroup, which `begin_join` has sent."""
         if group_id not in self._joins:
             raise RefusedError(f"no JoinGroup waits in {group_id}")
         response = self._group_response(self._joins[group_id])
@@ -282,7 +285,10 @@ class Client:
         return response
 
     def _require_alive(self, node: int) -> None:
-        """Raises UnreachableError for a broker that hangs, or that has ended behind a forwarded port."""
+        """Probe a broker with ApiVersions.
+
+        Raises UnreachableError if it hangs, or has exited behind a forwarded port.
+        """
         endpoint, address = self.endpoint, self._address(node)
         with closing(Connection(address, self.allowed, endpoint.timeout_s, endpoint.security)) as connection:
             outcomes = (connection.exchange(message_in(K.API_VERSIONS, 0), 0) for _ in range(_PROBES_MAX))
@@ -344,7 +350,7 @@ class Client:
     # -- effects -------------------------------------------------------------------------------------------------
 
     def metadata(self, node: int, names: Collection[str]) -> dict[str, ApiStruct]:
-        """Return those of some topics that a broker knows, without creating any."""
+        """Return the metadata of the named topics that a broker knows, without creating any."""
         if not names:
             return {}
         topics = [{"name": each} for each in names] if self.versions[K.METADATA][-1] >= 4 else None
@@ -353,7 +359,10 @@ class Client:
         return {each.name: each for each in listed if each.name in names and each.partitions and not each.error_code}
 
     def _outwait_deletions(self, request: ApiMessage, version: int, response: ApiMessage) -> None:
-        """Ask again for the topics that are still marked for deletion, as in ZooKeeper mode, and amend the response."""
+        """Resend a request for topics that were still being deleted, as happens in ZooKeeper mode.
+
+        Updates `response`.
+        """
         entries, error = _WHILE_MARKED[request.API_KEY]
 
         def is_over() -> bool:
@@ -402,7 +411,10 @@ class Client:
         return not found or wanted <= {(each.name, each.value) for result in found.results for each in result.configs}
 
     def _wait_for_topics(self, key: int, wanted: Mapping[str, int]) -> None:
-        """Wait until all brokers know at least so many partitions of each topic, or none, and the leaders serve."""
+        """Wait until all brokers show at least the `wanted` partition count of each topic, and the leaders respond.
+
+        A count of 0 waits until the topic is gone.
+        """
         sizes = {name: size for name, size in wanted.items() if name and name.startswith(self.allowed.prefix)}
 
         def knows(node: int) -> bool:

@@ -1,4 +1,4 @@
-"""The target and its references during a run, and clients of them that clean up after themselves."""
+"""The cluster under test, the pykraft clusters that it is compared with, and clients that clean up after use."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from pykraft.controller.releases import Release
 
 
 class Clusters:
-    """Starts each reference when it is first needed, and leaves its end to `stack`. Several threads may use it."""
+    """Holds the cluster under test, and starts pykraft's reference clusters on demand.
+
+    `stack` stops them. Several threads may use this object.
+    """
 
     def __init__(self, target: Target, release: Release | None, stack: ExitStack) -> None:
         self.target, self._chosen = target, release
@@ -27,11 +30,14 @@ class Clusters:
 
     @cached_property
     def release(self) -> Release:
-        """The release of the reference. The nearest one depends on the probes of the target, so they come first."""
+        """The Kafka release to compare with: the user's choice, or the one nearest to the target.
+
+        The nearest release depends on the probes of the target, so read this only after them.
+        """
         return self._chosen or self.target.nearest_release
 
     def reference(self, release: Release | None = None) -> Endpoint:
-        """Return pykraft's cluster as the run's release, or as another one."""
+        """Return the reference cluster that imitates `release`, by default the run's. Starts it on first use."""
         release = release or self.release
         with self._lock:
             if release not in self._references:
@@ -40,7 +46,10 @@ class Clusters:
 
     @contextmanager
     def client(self, endpoint: Endpoint, prefix: str | None = None) -> Iterator[Client]:
-        """Yield a client for an episode's prefix or a new one. All prefixes have the same length."""
+        """Yield a client, and afterwards remove what it has created.
+
+        Its names begin with `prefix`, or with a new prefix. All prefixes have the same length.
+        """
         client = Client(endpoint, prefix or f"{self.prefix}{next(self._numbers):06x}-")
         try:
             yield client

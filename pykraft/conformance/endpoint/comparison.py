@@ -50,21 +50,21 @@ from pykraft.protocol.layout import Field
 
 K = ApiKey
 TOO_MANY: Final = "bytes_beyond_the_limit"
-"""The field of the difference that a Fetch returns more batches than its limits allow."""
+"""The `Difference.field` that reports a Fetch response with more batches than the byte limits allow."""
 _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
 _ABORT_MARKER: Final = "abort marker"
 _MARKERS: Final = {b"\0\0": _ABORT_MARKER, b"\0\1": "commit marker"}
-"""The markers by their type, which follows the version in a control record's key."""
+"""The names of transaction markers by their type, which follows the version in a control record's key."""
 _AMPLE_BYTES: Final = 1_000_000
-"""A Fetch with this limit has room for all records of an episode."""
+"""A Fetch byte limit that is large enough for all records of a generated request sequence."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """Reads the responses to one request.
+    """Normalizes and compares the expected and the actual response to one request.
 
-    `now_ms` is the time of the episode's records, and `truncated` has the topics that have got DeleteRecords.
+    `now_ms` is the base timestamp of the generated records, and `truncated` has the topics that have got DeleteRecords.
     """
 
     request: ApiMessage
@@ -75,7 +75,10 @@ class View:
     truncated: Collection[str] = ()
 
     def differences(self, expected: Outcome, actual: Outcome) -> Iterator[Difference]:
-        """Yield the differences between two responses, or other outcomes, that have the same ids."""
+        """Yield the differences between two responses or other outcomes.
+
+        Their ids must already be translated to match.
+        """
         expected_tree, actual_tree = (self._struct(side) if is_response(side) else side for side in (expected, actual))
         for difference in compare(expected_tree, actual_tree):
             if difference.field.endswith(".records"):
@@ -84,7 +87,7 @@ class View:
                 yield difference
 
     def looked_up(self, difference: Difference) -> int | None:
-        """Return the timestamp in the request for a wrong offset of ListOffsets, and None for any other difference."""
+        """Return the requested timestamp if the difference is a wrong ListOffsets offset, and otherwise None."""
         if self.request.API_KEY != K.LIST_OFFSETS or not difference.field.endswith(".offset"):
             return None
         _, topic, index = difference.where.split("/")
@@ -120,7 +123,7 @@ class View:
         return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
 
     def _value(self, field: Field, value: FieldValue, topic: str) -> FieldValue:
-        """Reduce the value of one field. Null is the same as empty here; `nulls` has the exceptions."""
+        """Normalize a field's value for comparison. Null counts as empty; the module `nulls` checks the exceptions."""
         if field.is_array and field.struct is not None:
             return merged(self._struct(each, topic) for each in value or () if self._is_compared(each))
         if field.is_array:
@@ -138,7 +141,7 @@ class View:
         return "" if value is None else value
 
     def _is_compared(self, entry: ApiStruct) -> bool:
-        """Leave out the internal topics of a transaction, and the configs that no request has set."""
+        """Return whether to compare a list entry. A transaction's internal topics and unset configs are skipped."""
         if hasattr(entry, "read_only"):
             is_set = entry.config_source == TOPIC_CONFIG_SOURCE if self.version else not entry.is_default
             return is_set and entry.name in dict(CONFIGS)

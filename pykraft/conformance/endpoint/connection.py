@@ -29,7 +29,7 @@ from pykraft.security.client import ClientSecurity
 
 RESPONSE_BYTES_MAX: Final = 100 << 20
 _CUTS: Final = (2, 7, 15)
-"""A frame in pieces is cut in its size, its version and its client id."""
+"""The byte positions at which a frame is split when it is sent in pieces: in its size, version and client id."""
 _PIECE_PAUSE_S: Final = 0.05
 
 
@@ -63,7 +63,7 @@ class Connection:
         self._received = bytearray()
         self.client_id: str | None = CLIENT_ID
         self.correlation_id = 1
-        """These two are the header of the next request."""
+        """The correlation id of the next request."""
         self._held: bytearray | None = None
         self._in_flight = deque[_InFlight]()
         self.session_ms = 0
@@ -73,7 +73,9 @@ class Connection:
         self.trailing_bytes = 0
         """The number of bytes after the end of the last response, which most clients ignore."""
         self.was_version_refused = False
-        """Whether the last response began as that to an ApiVersions of an unsupported version."""
+        """Whether the last response was an ApiVersions response with UNSUPPORTED_VERSION, even if the rest was
+        unreadable.
+        """
 
     def close(self) -> None:
         if self._socket is not None:
@@ -82,7 +84,7 @@ class Connection:
         self._in_flight.clear()
 
     def exchange(self, request: ApiMessage, version: int, timeout_s: float | None = None) -> Outcome:
-        """Return the response, or another outcome. Raises as `send` does."""
+        """Send a request, and return its response or other outcome. Raises UnreachableError, RefusedError."""
         self.send(request, version)
         if getattr(request, "acks", None) != 0:
             return self.receive(timeout_s)
@@ -90,7 +92,10 @@ class Connection:
         return SILENT if is_response(following) else following
 
     def send(self, request: ApiMessage, version: int, *, in_pieces: bool = False) -> None:
-        """Raises UnreachableError, RefusedError. A version from the future gets the body of the latest one."""
+        """Send a request if the allow list permits it. Raises UnreachableError, RefusedError.
+
+        A version above the latest known one gets the body of the latest.
+        """
         self._guard.check(request, version)
         self._write(request, version, _CUTS if in_pieces else ())
 
@@ -122,7 +127,7 @@ class Connection:
 
     def _transmit(self, data: bytes, cuts: tuple[int, ...] = ()) -> None:
         assert self._socket is not None
-        with suppress(OSError):  # `receive` notices it.
+        with suppress(OSError):  # `receive` notices the broken connection.
             self._socket.settimeout(self._timeout_s)
             for begin, end in pairwise((0, *cuts, len(data))):
                 if begin:
@@ -137,7 +142,7 @@ class Connection:
         return response
 
     def poll(self, timeout_s: float) -> Outcome | None:
-        """Like `receive`, but return None if the response takes longer."""
+        """Return the outcome of the oldest request in flight, or None if there is none within `timeout_s`."""
         try:
             return self._take(self._frame(real_time.monotonic() + timeout_s))
         except TimeoutError:
@@ -151,7 +156,7 @@ class Connection:
             return Unanswered(Kind.UNDECODABLE, str(error))
 
     def _take(self, frame: bytes) -> ApiMessage:
-        """Return the response in a frame, and record it. A listing keeps only the run's own entries."""
+        """Decode and record a response, without listed topics, groups or transactions that are not the run's own."""
         may_be_listing = any(is_listing(sent.request) for sent in self._in_flight)
         request, version, correlation_id = sent = self._in_flight.popleft()
         try:
@@ -259,7 +264,7 @@ class _BlockingStream(trio.abc.Stream):
         return self._socket.recv(max_bytes or 1 << 16)
 
     async def wait_send_all_might_not_block(self) -> None:
-        """`send_all` blocks instead."""
+        """Do nothing, because `send_all` blocks instead."""
 
     async def aclose(self) -> None:
-        """The socket's owner closes it."""
+        """Do nothing, because the socket's owner closes it."""

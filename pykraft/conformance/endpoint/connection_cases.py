@@ -1,4 +1,4 @@
-"""Fixed cases for what no single response shows: negotiation, order, sizes and authentication."""
+"""Scripted tests of a connection: version negotiation, response order, frame sizes and authentication."""
 
 from __future__ import annotations
 
@@ -18,11 +18,14 @@ from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
 _BURSTS: Final = 5
-"""A busy proxy may pass on a response before it reads the next request, so one burst can miss its fault."""
+"""The number of bursts of pipelined writes.
+
+One burst can miss a fault, because a busy proxy may pass on a response before it reads the next request.
+"""
 _IN_FLIGHT: Final = 5
-"""Java's default."""
+"""The number of Produce requests in flight at once, as in the Java producer by default."""
 _USUAL_BATCH_BYTES_MAX: Final = 1_000_000
-"""librdkafka's default, for a target that does not tell its limit."""
+"""The batch size limit that is assumed if the target does not report one. It is librdkafka's default."""
 _BATCH_OVERHEAD_MAX: Final = 80
 
 

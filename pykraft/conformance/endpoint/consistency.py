@@ -1,4 +1,4 @@
-"""Rules that bound a target's free choices by its request, or by its earlier responses in the same episode.
+"""Checks values that the target may choose freely against the request and against its earlier responses.
 
 A target may choose any producer id, for example, but not one that it has given to another producer. The rules that need
 only the response and the cluster's metadata are in `own_values`.
@@ -20,13 +20,15 @@ from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
 REPEATED: Final = "repeated_entry"
-"""The field of the difference that a list has the same entry twice."""
+"""The `Difference.field` that reports a list with the same entry twice."""
 _OPERATIONS_OMITTED: Final = -(1 << 31)
 _NO_SESSION: Final = -1
 
 
 class Consistency:
-    """Checks the target's responses in one episode, and remembers the ids that they have given out."""
+    """Checks that the target's responses to one request sequence are consistent, and tracks the ids
+    that they assign.
+    """
 
     def __init__(self) -> None:
         self._topic_ids: set[bytes] = set()
@@ -64,7 +66,7 @@ class Consistency:
                 yield from _authorized_operations(request, version, response)
 
     def _new_topics(self, request: ApiMessage, response: ApiMessage, cluster: ClusterMetadata) -> Iterator[Difference]:
-        """A new topic has a new id, and the configs and replicas that the request has given it."""
+        """Check that each created topic has a new id, and the requested configs and replicas."""
         requested = {topic.name: topic for topic in request.topics}
         for topic in (topic for topic in response.topics if not topic.error_code and topic.name in requested):
             if any(topic.topic_id) and topic.topic_id in self._topic_ids:
@@ -80,7 +82,7 @@ class Consistency:
                     yield Difference("replica_nodes", wanted, partition.replica_nodes, topic.name)
 
     def _new_producer(self, request: ApiMessage, response: ApiMessage) -> Iterator[Difference]:
-        """Two producers with one id would have their batches dropped as each other's duplicates."""
+        """Check that no other producer has the assigned id, or their batches would be dropped as duplicates."""
         if response.producer_id in self._producers and response.producer_id != request.producer_id:
             owner, _ = self._producers[response.producer_id]
             if owner is None or owner != request.transactional_id:
@@ -94,7 +96,7 @@ class Consistency:
                 yield Difference("current_epoch", f"at least {epoch}, the producer's", state.producer_epoch, "")
 
     def _new_member(self, request: ApiMessage, response: ApiMessage) -> Iterator[Difference]:
-        """Only a new member id fences the member that had the old one."""
+        """Check that a joining member gets an unused member id, since only a new id fences its predecessor."""
         if response.member_id and (request.group_id, response.member_id) in self._members:
             yield Difference("new_member_id", "an id that no other member has had", response.member_id, "")
         self._members.add((request.group_id, response.member_id))
@@ -113,7 +115,7 @@ def _repeated_entry(response: Outcome, version: int) -> str | None:
 
 
 def _leaving_members(request: ApiMessage, response: ApiMessage) -> Iterator[Difference]:
-    """If several members leave, each needs its own result, under its member id or its instance id."""
+    """Check that each of several leaving members has its own result, under its member id or its instance id."""
     named = {name for member in response.members for name in (member.member_id, member.group_instance_id) if name}
     for member in request.members if len(request.members) > 1 else ():
         if named.isdisjoint([member.member_id, member.group_instance_id]):
@@ -129,7 +131,7 @@ def _resource_types(request: ApiMessage, version: int, response: ApiMessage) -> 
 def _described_configs(
     request: ApiMessage, version: int, response: ApiMessage, cluster: ClusterMetadata
 ) -> Iterator[Difference]:
-    """The response has the requested configs and no others, and synonyms only on request."""
+    """Check that DescribeConfigs returns the requested configs and no others, and synonyms only on request."""
     requested = {resource.resource_name: resource.configuration_keys for resource in request.resources}
     for result in (result for result in response.results if not result.error_code):
         keys, names = requested.get(result.resource_name), {config.name for config in result.configs}
@@ -144,7 +146,7 @@ def _described_configs(
 
 
 def _authorized_operations(request: ApiMessage, version: int, response: ApiMessage) -> Iterator[Difference]:
-    """The operations depend on the target's ACLs, but they are there if and only if the request wants them."""
+    """Check that authorized operations are present exactly when requested. Their values depend on the target's ACLs."""
     for struct, field, value in walk(response, version):
         if field.attr.endswith("authorized_operations") and not getattr(struct, "error_code", 0):
             is_requested = getattr(request, f"include_{field.attr}")

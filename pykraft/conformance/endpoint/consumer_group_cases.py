@@ -72,7 +72,7 @@ class _Group:
         self.full_heartbeat(member, f"subscribes to {', '.join(topics) or 'nothing'}")
 
     def full_heartbeat(self, member: _Member, action: str) -> None:
-        """Send all fields, as a client does when it joins, and after an error."""
+        """Send a heartbeat with all fields set, as a client does when it joins, and after an error."""
         self._t.sequence.append(f"{member.name} {action}, in a full ConsumerGroupHeartbeat v{self._version}")
         names = [self._prefix + topic for topic in member.topics]
         fields = {
@@ -83,7 +83,10 @@ class _Group:
         self._take(member, self.send(member, fields | member.settings))
 
     def heartbeat(self, member: _Member, *, acknowledges: bool = True) -> None:
-        """Send only what has changed. A member that does not acknowledge is still busy with its old partitions."""
+        """Send a heartbeat with only the changed fields.
+
+        Without `acknowledges`, the member keeps its old partitions.
+        """
         if not member.epoch:
             self.full_heartbeat(member, "has got no epoch yet, and joins again")
             return
@@ -159,7 +162,9 @@ class _Group:
         return None
 
     def require_described(self) -> None:
-        """ConsumerGroupDescribe must come to show a stable group with what the heartbeats have told its members."""
+        """Require ConsumerGroupDescribe to eventually show a Stable group with the heartbeats'
+        assignments and epochs.
+        """
         told: list[str] = []
         described: list[str] = []
 

@@ -1,4 +1,4 @@
-"""Finds out a target's brokers, APIs and settings, and starts a reference that is set up like it."""
+"""Discovers the target's brokers, APIs and configs, and starts a matching pykraft cluster to compare it with."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ MIRRORED: Final = (
     "transaction.max.timeout.ms",
     "transaction.partition.verification.enable",
 )
-"""The settings that change responses. The reference takes them from the target."""
+"""The broker configs that affect responses. The reference cluster copies them from the target."""
 ASSIGNMENT_INTERVAL: Final = "group.consumer.assignment.interval.ms"
 _OF_THE_REFERENCE: Final = {
     "group.initial.rebalance.delay.ms": "0",
@@ -68,9 +68,9 @@ class Target:
     settings: dict[str, str] = field(default_factory=dict)
     switched_off: dict[ApiKey, str] = field(default_factory=dict)
     denied: set[str] = field(default_factory=set)
-    """The groups whose requests the target's ACLs deny."""
+    """The groups of cases, such as E-TXN, whose requests the target's ACLs deny."""
     replication_factor: int = -1
-    """That of the run's topics; -1 is the cluster's own."""
+    """The replication factor of the run's topics; -1 means the cluster's default."""
 
     @property
     def pauses_between_assignments(self) -> bool:
@@ -79,7 +79,10 @@ class Target:
 
     @property
     def nearest_release(self) -> Release:
-        """The latest of the releases whose API versions are nearest to the target's, and that has its groups."""
+        """The Kafka release whose API versions are closest to the target's; the latest wins a tie.
+
+        If the target serves KIP-848 groups, only releases with the new group coordinator count.
+        """
 
         def distance(release: str) -> int:
             own = {key: each.max_version - each.latest_version_unstable for key, each in release_apis(release).items()}
@@ -91,7 +94,7 @@ class Target:
 
 
 def new_prefix() -> str:
-    """Return the beginning of the names of a run."""
+    """Return a random prefix for the names of a run's topics, groups and transactional ids."""
     return f"pykraft-{secrets.token_hex(4)}-"
 
 
@@ -120,7 +123,7 @@ def discover(addresses: Sequence[HostPort], timeout_s: float, security: ClientSe
 
 
 def require_no_new_broker(target: Target) -> None:
-    """Raise TargetError if the bootstrap address lists a further broker by now, since all about it would look wrong."""
+    """Raise TargetError if a broker has joined since discovery, because responses that name it would look wrong."""
     bootstrap = replace(target.endpoint, brokers={-1: target.address})
     with closing(Client(bootstrap, new_prefix())) as client:
         listed = getattr(client.query(K.METADATA, topics=[]), "brokers", ())

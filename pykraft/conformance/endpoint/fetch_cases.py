@@ -29,7 +29,7 @@ _EARLY_S: Final = 0.2
 _HALF_WAIT_S: Final = KAFKA_GO_WAIT_MS / 2000
 _BRIEF_WAIT_MS: Final = 50
 _MANY_PARTITIONS: Final = 8
-"""With up to seven brokers, two of so many partitions have the same leader."""
+"""A partition count at which two partitions share a leader in any cluster of up to seven brokers."""
 
 
 class _Consumer:
@@ -154,7 +154,7 @@ def a_fetch_session_is_kept(t: Trial) -> None:
     t.create_topic()
     consumer = _Consumer(t, [0])
     if not consumer.fetch().session_id:
-        return  # A target may decline.
+        return  # A target may decline to open a session.
     for value in b"first", b"second":
         t.write_elsewhere(value)
         consumer.require_values({0: [value]})
@@ -196,7 +196,7 @@ def a_fetch_session_rejects_stale_requests(t: Trial) -> None:
     consumer = _Consumer(t, [0])
     consumer.fetch()
     if not (session_id := consumer.fetch().session_id):
-        return  # A target may decline.
+        return  # A target may decline to open a session.
     require_error("a Fetch with an old session epoch", ErrorCode.INVALID_FETCH_SESSION_EPOCH, session_id, 1)
     renewed = t.response(t.send(K.FETCH, session_id=session_id, session_epoch=0, max_wait_ms=0))
     require("the partitions of a full Fetch", [0], list(t.fetched(renewed, [0])))

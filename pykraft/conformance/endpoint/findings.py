@@ -1,4 +1,4 @@
-"""Gives a difference its cause: an id that is the same in every run, a level and a title."""
+"""Classifies a difference between responses: gives it a level, a title, and an id that is the same in every run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pykraft.protocol.api import ApiKey, api_name
 K = ApiKey
 ID: Final = re.compile(r"(E-[A-Z]{3})-[0-9A-F]{5}")
 TRAILING: Final = "bytes_after_the_end"
-"""The field of the difference that a frame is longer than its response."""
+"""The `Difference.field` that reports extra bytes after the end of a response."""
 _NONE: Final = "NONE"
 _PROTECTIVE: Final = frozenset(
     {
@@ -42,7 +42,7 @@ _PROTECTIVE: Final = frozenset(
         "NON_EMPTY_GROUP",
     }
 )
-"""The errors that a correct client meets, and without which it loses its place or works beside its successor."""
+"""The errors that correct clients rely on. Without them, a client loses its position or escapes fencing."""
 _ALIKE: Final = (
     {"PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"},
     {"UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"},
@@ -54,9 +54,12 @@ _AS_GOOD: Final = (
     ("MEMBER_ID_REQUIRED", _NONE),
     ("INVALID_CONFIG", "UNKNOWN_TOPIC_OR_PARTITION"),
 )
-"""Kafka's error and another outcome. For a wrong config of an absent topic, ZooKeeper mode reports the topic."""
+"""Pairs of Kafka's error and an acceptable alternative.
+
+For an invalid config of an absent topic, ZooKeeper mode reports the absent topic.
+"""
 _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
-"""Like a wrong error code, the lack of these checks usually has one cause for all APIs of a group."""
+"""The errors whose absence is reported once for a whole group of APIs, since they usually share one validation."""
 _LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
 _ESSENTIAL: Final = {
     K.METADATA: f"topics partitions leader_id brokers topic_id {ADDRESS}",
@@ -75,7 +78,7 @@ _ESSENTIAL: Final = {
     K.INIT_PRODUCER_ID: "producer_epoch new_producer_id",
     K.END_TXN: "producer_epoch",
 }
-"""The fields of level MUST."""
+"""For each API, the response fields in which a wrong value has level MUST."""
 _NEEDED_BY_CLIENTS: Final = frozenset(
     {
         "topics",
@@ -88,9 +91,9 @@ _NEEDED_BY_CLIENTS: Final = frozenset(
         "protocol_name",
     }
 )
-"""In the plain situation of a client with its defaults, these are of level MUST too, unless they are left empty."""
+"""Further fields in which a wrong, non-empty value has level MUST if a client with default settings depends on it."""
 _ONLY_REPORTED: Final = frozenset({"base_offset", "last_stable_offset", "high_watermark", "error_message"})
-"""A client passes a wrong value of these on to its application, and goes on working."""
+"""The fields whose wrong values do not stop a client: it passes them to its application and continues."""
 _LOOK_UPS: Final = {
     -1: ("latest", "for the latest offset"),
     -2: ("earliest", "for the earliest offset"),
@@ -120,9 +123,9 @@ _OF_THE_STATE: Final = frozenset(
 
 
 class Symptom(NamedTuple):
-    """What all differences of one cause share. In the `title`, `{}` stands for the API.
+    """A class of response differences that share a cause. In the `title`, `{}` stands for the API.
 
-    `wider_ids` are those of the symptoms that this one is a part of. Selecting or accepting one covers its parts.
+    `wider_ids` are the ids of more general symptoms. Selecting or accepting one of those covers this symptom too.
     """
 
     id: str
@@ -131,32 +134,37 @@ class Symptom(NamedTuple):
     wider_ids: tuple[str, ...] = ()
 
     def part(self, key: str, words: str) -> Symptom:
-        """Return a finer symptom. `key` is hashed into its id, so it never changes."""
+        """Return a more specific symptom, with `words` added to its title.
+
+        `key` is hashed into the id, so never change it.
+        """
         finer = _id(self.id.rpartition("-")[0], self.id, key)
         return Symptom(finer, self.level, f"{self.title} {words}", (*self.wider_ids, self.id))
 
     def only_with(self, unusual: Unusual) -> Symptom:
-        """Return the part that needs an unusual value."""
+        """Return the variant of this symptom that appears only when a request has the `unusual` value."""
         return self.part(unusual.field, f"only with {camel_case(unusual.field)}={unusual.value}")
 
     def of_look_up(self, timestamp: int | None) -> Symptom:
-        """Return the part for a timestamp of ListOffsets, if there is one."""
+        """Return the variant of this symptom for a ListOffsets timestamp, or the symptom itself for None."""
         return self if timestamp is None else self.part(*_LOOK_UPS.get(timestamp, ("time", "for a time")))
 
     def of_recoverable_request(self, difference: Difference) -> Symptom:
-        """Return the part for the rejection of a request that clients can do without, which is only a warning."""
+        """Return a SHOULD-level variant if the target has rejected a request that clients can do
+        without, else `self`.
+        """
         if difference.expected != _NONE:
             return self
         return self.part("recoverable", "for a request that clients can do without")._replace(level=Level.SHOULD)
 
     def title_for(self, keys: Iterable[int]) -> str:
-        """Return the title with the names of some APIs."""
+        """Return the title with the names of these APIs in place of its `{}`."""
         *others, last = map(api_name, keys)
         return self.title.replace("{}", f"{', '.join(others)} or {last}" if others else last, 1)
 
 
 def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> Symptom:
-    """Classify a difference in a response of an API. `is_usual` says that a client with its defaults needs that."""
+    """Classify a difference in a response. `is_usual` means that a client with default settings needs the request."""
     field, expected, actual, _ = difference
     if actual == WAITS and expected == {"error_code": "MEMBER_ID_REQUIRED"}:
         field, expected, actual = "error_code", "MEMBER_ID_REQUIRED", _NONE
@@ -205,7 +213,7 @@ def stops_clients(difference: Difference) -> bool:
 
 
 def splits_states(difference: Difference) -> bool:
-    """Return whether the two clusters may be in different states after a change that has this difference."""
+    """Return whether this difference may leave the target and the reference cluster in different states."""
     field, expected, actual, _ = difference
     if field.endswith("error_code"):
         return not {_NONE, "MEMBER_ID_REQUIRED"}.isdisjoint([expected, actual])
@@ -228,7 +236,7 @@ def _is_opposite_end(difference: Difference) -> bool:
 
 
 def _is_a_choice(key: ApiKey, field: str) -> bool:
-    """A coordinator is free in who leads, and in which of the partitions a member gets."""
+    """Return whether a coordinator may choose the field freely: the group leader, or a KIP-848 assignment."""
     is_of_consumers = key in (K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE)
     return field == "leader" or (is_of_consumers and "assignment" in field)
 

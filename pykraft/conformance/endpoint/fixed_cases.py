@@ -1,4 +1,4 @@
-"""The table of the fixed cases. They act as a client does and check rules, where no comparison of responses can."""
+"""The table of scripted ("fixed") cases. They act as a client, and check rules that comparing responses cannot."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ K = ApiKey
 
 
 class FixedCase(NamedTuple):
-    """A case that `needs` some APIs to work. If it fails, each client in `stops` lacks the ability beside it."""
+    """A scripted test, which runs only if the APIs in `needs` work.
+
+    `stops` has pairs of a client and the ability that it loses if the case fails.
+    """
 
     id: str
     subject: str

@@ -1,4 +1,4 @@
-"""Repeats a difference under new names, finds its shortest sequence, and asks other releases about it."""
+"""Reproduces a difference, shrinks its request sequence, and checks whether another Kafka release behaves that way."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ _PAUSE_S: Final = 0.1
 
 
 class Evidence(NamedTuple):
-    """Requests of which the last shows a difference.
+    """A request sequence whose last response differs from the expected one.
 
-    `like` is another release that responds as the target does. `unusual` is a value without which the target is right.
+    `like` is another release that responds as the target does. `unusual` is a request value without which the
+    difference disappears.
     """
 
     symptom: Symptom
@@ -50,7 +51,10 @@ class Evidence(NamedTuple):
 
 
 class Investigation:
-    """Follows up the difference in the last step of an episode. `known` has the ids of those that were seen before."""
+    """Reproduces and shrinks the difference in a sequence's last response.
+
+    `known` has the ids of earlier differences.
+    """
 
     def __init__(
         self, clusters: Clusters, episode: Episode, symptom: Symptom, settle_s: float, known: Collection[str]
@@ -59,7 +63,9 @@ class Investigation:
         self._known = {*known, symptom.id}
 
     def run(self) -> Evidence | None:
-        """Return the evidence, or None if the difference does not repeat when the target is given time."""
+        """Return the shortest sequence that shows the difference, or None if it disappears when the target gets more
+        time.
+        """
         whole, deadline_s = self._episode.steps, real_time.monotonic() + SHRINKING_S_MAX
         if self._evidence(whole) is None:
             return None
@@ -69,13 +75,15 @@ class Investigation:
                 if unusual := self._unusual_behind(each):
                     evidence = evidence._replace(symptom=evidence.symptom.only_with(unusual), unusual=unusual)
                 if evidence.difference.actual is NO_RESPONSE or rejecting_client(evidence.difference):
-                    return evidence  # No release does that.
+                    return evidence  # No Kafka release omits a response or sends such a null.
                 others = (other for other in OTHER_RELEASES if other != self._clusters.release)
                 return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
         return None
 
     def _unusual_behind(self, steps: Sequence[Step]) -> Unusual | None:
-        """Return an unusual value without which the difference does not show."""
+        """Return the request value that triggers the difference and that default clients do not
+        send, if there is one.
+        """
 
         def is_gone_without(avoided: Sequence[Unusual]) -> bool:
             usual = [step._replace(request=without(avoided, step.request, step.version)) for step in steps]
@@ -127,10 +135,14 @@ class Investigation:
             sequence = list(Playback(episode, client, 0, _PAUSE_S))
         if not sequence or sequence[-1].position != len(steps) - 1:
             return False
-        is_alike = all(rejecting_client(difference) for _, difference in sequence[-1].differences)  # Its own cause.
+        # A null that a client rejects is reported as a cause of its own.
+        is_alike = all(rejecting_client(difference) for _, difference in sequence[-1].differences)
         return is_alike and self._evidence(fitting) is not None  # Else only the versions have made the difference.
 
 
 def _has_no_new_error(before: Step, after: Step) -> bool:
-    """A shorter sequence must not put a request into a worse situation, in which it differs for another reason."""
+    """Return whether a replayed step has no errors beyond those in its original response.
+
+    With a new error, a shortened sequence could differ for another reason.
+    """
     return set(error_names(after.response)) <= set(error_names(before.response))

@@ -14,7 +14,7 @@ from pykraft.protocol.message import AnyStruct, Message, Struct
 FieldValue: TypeAlias = Any
 """The value of a field of any message. Its type is known only to the message's schema."""
 FieldValues: TypeAlias = dict[str, FieldValue]
-"""Such values by the names of their fields; a struct can be given in the same form."""
+"""Field values by field name. A nested struct can be given in the same form."""
 
 if TYPE_CHECKING:
 
@@ -56,7 +56,7 @@ _KINDS: Final = {
 
 
 def message(key: ApiKey, /, **fields: object) -> ApiMessage:
-    """Return a request; dictionaries stand for its structs."""
+    """Build a request of an API from field values. Nested structs are given as dictionaries."""
     return cast("ApiMessage", Fields(request_class(key), fields).new())
 
 

@@ -10,7 +10,10 @@ from pykraft.conformance.endpoint.messages import ApiMessage
 
 
 class Kind(Enum):
-    """The values are hashed into the ids that users store, so they never change. `WORDS` has what is printed."""
+    """The kinds of outcome of a request. `WORDS` has the printed texts.
+
+    The values are hashed into the ids that users store, so they never change.
+    """
 
     RESPONSE = "a response"
     CLOSED = "a closed connection"
@@ -43,10 +46,10 @@ class Unanswered:
 
 CLOSED: Final = Unanswered(Kind.CLOSED)
 SILENT: Final = Unanswered(Kind.SILENT)
-"""The broker has accepted a Produce with acks=0."""
+"""The outcome of an accepted Produce with acks=0: no response, and the connection stays open."""
 NO_RESPONSE: Final = Unanswered(Kind.NO_RESPONSE)
 WAITS: Final = Unanswered(Kind.WAITS)
-"""A JoinGroup gets its response later."""
+"""The outcome of a JoinGroup that blocks until other members join."""
 
 
 Outcome: TypeAlias = ApiMessage | Unanswered
@@ -58,7 +61,7 @@ def is_response(outcome: object) -> TypeGuard[ApiMessage]:
 
 
 def response_of(outcome: Outcome | None) -> ApiMessage:
-    """Return an outcome that is known to be a response, as those of pykraft's own cluster are."""
+    """Assert that an outcome is a decoded response, as pykraft's own cluster always gives, and return it."""
     assert is_response(outcome), outcome
     return outcome
 

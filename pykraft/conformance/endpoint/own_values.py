@@ -1,4 +1,7 @@
-"""The fields that cannot equal the reference's. Each must agree with the target's other responses, or has a reason."""
+"""Checks the response fields that differ between any two clusters, such as addresses and ids.
+
+Each such field has a rule that checks it against the target's other responses, or a reason why it has none here.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ from pykraft.protocol.api import ApiKey
 K = ApiKey
 ADDRESS: Final = "address"
 LEADER_OF_MEMBERS: Final = "leader_of_the_members"
-"""These two are the fields of differences that concern several fields of a response."""
+"""The `Difference.field` that reports a JoinGroup leader that is not among the members.
+
+Like ADDRESS, it stands for several fields of a response.
+"""
 
 
 class ClusterMetadata(NamedTuple):
@@ -32,11 +38,11 @@ class ClusterMetadata(NamedTuple):
 _Mismatch: TypeAlias = tuple[str, object, object]
 """A field, what it should be, and what it is."""
 _Rule: TypeAlias = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
-"""Gets a struct without an error, and the name of one of its fields."""
+"""A check of one named field in a struct that has no error. It returns a mismatch or None."""
 
 
 def _address(node: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
-    """Clients connect to this address, so a proxy must give the same one as in Metadata."""
+    """Check that a node's address is the one in Metadata. Clients connect to it, so a proxy must rewrite both alike."""
     node_id = node.node_id if hasattr(node, "node_id") else node.broker_id
     address = HostPort(node.host, node.port)
     if cluster.brokers.get(node_id) == address or getattr(node, "is_fenced", False):
@@ -85,7 +91,10 @@ def _replication_factor(created: ApiStruct, name: str, cluster: ClusterMetadata)
 
 
 def _new_configs(created: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
-    """Only the names count, because a controller may have other defaults than the brokers."""
+    """Check that CreateTopics lists the common configs that DescribeConfigs has.
+
+    Only the names count, because a controller may have other defaults than the brokers.
+    """
     absent = sorted(set(cluster.config_names) - {config.name for config in created.configs or ()})
     if not absent or created.topic_config_error_code:
         return None
@@ -99,7 +108,7 @@ def _topic_id(topic: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatc
 
 
 def _no_message(struct: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
-    """sarama takes any message for an error."""
+    """Check that a successful result has no error message, which sarama would take for an error."""
     return (name, "null or empty without an error", struct.error_message) if struct.error_message else None
 
 
@@ -113,7 +122,7 @@ def _interval(response: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch |
 
 
 def _leader_has_members(joined: ApiStruct, _: str, __: ClusterMetadata) -> _Mismatch | None:
-    """Only a member that is told that it leads assigns the partitions."""
+    """Check that the leader in a JoinGroup response is among its members. Otherwise nobody assigns partitions."""
     is_leaderless = joined.members and joined.leader not in [member.member_id for member in joined.members]
     return (LEADER_OF_MEMBERS, "one of the members", joined.leader) if is_leaderless else None
 
@@ -128,7 +137,7 @@ def _start_time(transaction: ApiStruct, name: str, _: ClusterMetadata) -> _Misma
 
 
 def _assignment_epoch(group: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
-    """An assignment follows its group's epoch, and a member follows the assignment (KIP-848)."""
+    """Check that every member epoch <= the assignment epoch <= the group epoch (KIP-848)."""
     epochs = [member.member_epoch for member in group.members]
     if not epochs or max(epochs) <= group.assignment_epoch <= group.group_epoch:
         return None
@@ -136,7 +145,10 @@ def _assignment_epoch(group: ApiStruct, name: str, _: ClusterMetadata) -> _Misma
 
 
 def _batch_headers(partition: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
-    """However a target batches records, each header must describe its batch. Consumers take their position from it."""
+    """Check each fetched batch's last offset delta, max timestamp and leader epoch.
+
+    A target may batch records in any way, but consumers take their position from the header.
+    """
     epochs = [known.leader_epoch for topic in cluster.topics.values() for known in topic.partitions]
     for batch in split_batches(bytes(partition.records or b"")):
         header = read_header(batch)

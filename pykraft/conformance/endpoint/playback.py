@@ -1,4 +1,4 @@
-"""Sends a recorded episode to a cluster: to record it anew, or to compare the responses."""
+"""Replays a recorded request sequence on a cluster, to record it anew or to compare the responses."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ K = ApiKey
 
 
 class Compared(NamedTuple):
-    """A step of an episode in the target's ids, with the `actual` response and its differences."""
+    """A replayed request, translated to the target's ids, with the `actual` response and its differences."""
 
     position: int
     step: Step
@@ -50,7 +50,7 @@ def _send(client: Client, step: Step, request: ApiMessage) -> Outcome:
 
 
 def record_again(episode: Episode, client: Client) -> Episode | None:
-    """Return an episode with the responses of a client's cluster, or None if its steps make no sense there."""
+    """Replay a sequence and return it with the new responses. Return None if a request is refused or times out."""
     translation, steps = Translation(episode, client, is_strict=False), []
     for step in episode.steps:
         request = translation.of(step.request, step)
@@ -120,7 +120,10 @@ class Playback:
                 real_time.sleep(self._pause_after_s(step))
 
     def _pause_after_s(self, change: Step) -> float:
-        """A delayed effect gets a moment, and the whole settle time in a playback that confirms a difference."""
+        """Return how long to pause after a request that changes state.
+
+        A delayed effect gets a short pause, or the whole settle time in a replay that confirms a difference.
+        """
         if change.note != DELAYED:
             return self.pause_s
         return max(self.pause_s, self.settle_s) if self.pause_s else min(self.settle_s, SHORT_WAIT_S)

@@ -1,4 +1,4 @@
-"""Tries out what a cluster lists, before the episodes rely on it. This also starts its coordinators."""
+"""Checks before the comparison that the target's advertised APIs are usable. This also starts its coordinators."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ _DENIALS: Final = (
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 )
 _COORDINATOR_ATTEMPTS: Final = 3
-"""A new cluster may need longer than one timeout to create its internal topics."""
+"""The number of FindCoordinator attempts.
+
+A new cluster may need more than one timeout to create its internal topics.
+"""
 
 
 def probe_topics(client: Client, target: Target) -> None:
@@ -69,7 +72,10 @@ def create_topic(client: Client, replication_factor: int, name: str = "", partit
 
 
 def probe_coordinators(client: Client, target: Target, groups: Collection[str]) -> None:
-    """Note the listed APIs of some groups that the target's settings or ACLs keep from being used."""
+    """Record in `target` the group and transaction APIs that it advertises, but that its configs or ACLs block.
+
+    `groups` has the groups of cases to probe, such as E-TXN.
+    """
     name = f"{client.allowed.prefix}probe"
     probes: list[tuple[set[str], ApiKey, FieldValues]] = [
         ({"E-OFF", "E-GRP"}, K.HEARTBEAT, {"group_id": name, "member_id": "m"}),

@@ -42,14 +42,14 @@ _FAULTY: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
 class Results:
-    """The results of a search. With `is_strict`, a cause of level SHOULD is a failure."""
+    """Builds a report's cases, abilities and coverage. With `is_strict`, a difference of level SHOULD is a failure."""
 
     def __init__(self, tally: Tally, clusters: Clusters, *, is_strict: bool) -> None:
         self._tally, self._target, self._clusters, self._is_strict = tally, clusters.target, clusters, is_strict
         self._fixed: dict[FixedCase, Result] = {}
 
     def cases(self) -> list[Result]:
-        """Return the cases in the order in which a maintainer would work them down."""
+        """Return the results of all cases, with the most urgent failures first."""
         found = [self._cause(id_) for id_ in sorted(self._tally.causes)]
         faulty = {key for each in found if each.verdict in _FAULTY for key in self._apis(each.id)}
         found += [self._api(key) for key in APIS if key not in faulty]
@@ -57,7 +57,9 @@ class Results:
         return sorted(found, key=lambda case: (*self._urgency(case), list(GROUPS).index(case.group)))
 
     def _urgency(self, case: Result) -> tuple[bool, bool, MetBy]:
-        """First what stops clients with their defaults, then what they meet; last what only old versions show."""
+        """Return a sort key: first faults that stop default clients, then those they see, last those of old API
+        versions.
+        """
         stopped = chain.from_iterable((case.stops or {}).values())
         return case.cause is None, CLIENTS.keys().isdisjoint(stopped), self._met_by(case)
 
@@ -73,7 +75,10 @@ class Results:
         return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
     def _stops(self, id_: str) -> dict[str, list[str]]:
-        """Return by ability the clients that a cause stops. A compression type is named only if it is needed."""
+        """Map each ability to the clients for which this difference breaks it.
+
+        A client's compression type is named only if the client works without compression.
+        """
         evidence = self._tally.causes[id_]
         if evidence.level is not Level.MUST or not stops_clients(evidence.difference):
             return {}
@@ -86,7 +91,7 @@ class Results:
         )
 
     def add_fixed(self, case: FixedCase, tried: Tried) -> None:
-        """Take the outcome of a fixed case."""
+        """Add the result of a scripted case to the report."""
         title = f"{case.subject} works"
         if isinstance(failure := tried.problem, FailedError):
             title = f"{case.subject} fails"
@@ -111,7 +116,10 @@ class Results:
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
 
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
-        """Yield the abilities whose APIs are among the cases. If any client can connect, all count as connected."""
+        """Yield a verdict for each ability that the cases cover.
+
+        A connection failure counts against the abilities only if it affects every client.
+        """
         lockouts = [case.id for case in cases if case.stops and CLIENTS.keys() <= {*case.stops.get(CONNECT, ())}]
         for name in ABILITIES:
             if not (related := self._cases_of_ability(name, cases)):
@@ -150,7 +158,9 @@ class Results:
         return Ability(name, True, separator.join(remarks.get(id_, id_) for id_ in faults), ids, faults)
 
     def _verdict_without(self, lacking: Sequence[ApiKey], cases: Sequence[Result]) -> tuple[bool | None, str]:
-        """For APIs that have never worked, return False if the target is to blame and else None, with the reason."""
+        """Return `works` and a reason for an ability with APIs that never succeeded: False for a fault, None if
+        untested.
+        """
         if missing := [api_name(key) for key in lacking if key not in self._target.listed]:
             return False, f"{missing[0]} is missing"
         if any(case.level == Level.MUST and lacking[0] in self._apis(case.id) for case in cases):
@@ -158,17 +168,19 @@ class Results:
         return None, self._why_not(lacking[0]) or "no valid request had the expected response"
 
     def _clients_tried(self, ability: str) -> set[str]:
-        """Return the clients of which no default request for an ability was left out. kafka-go lacks KIP-848."""
+        """Return the clients whose default requests for an ability were all sent. kafka-go does not
+        count for KIP-848.
+        """
         untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
         return CLIENTS.keys() - untried - ({KAFKA_GO.name} if ability == RUN_KIP_848_GROUPS else set())
 
     def _unselected_in_the_way(self, ability: str) -> list[str]:
-        """Return the differences that were not followed up, in requests that clients need for an ability."""
+        """Return the ids of MUST-level differences that may break an ability, but that --case or --skip excluded."""
         grave = (id_ for id_, level in self._tally.unselected.items() if level is Level.MUST)
         return sorted(id_ for id_ in grave if self._clients(id_, ability))
 
     def coverage(self) -> Iterator[Coverage]:
-        """Yield each API of the suite, and then the target's other ones."""
+        """Yield the version coverage of each API: first the suite's APIs, and then the target's other ones."""
         listed = self._target.listed
         for key in dict.fromkeys([*APIS, *sorted(listed)]):
             name = f"API {key}"

@@ -12,7 +12,7 @@ from pykraft.conformance.endpoint.outcomes import Outcome, is_response, response
 
 
 def by_leader(request: ApiMessage, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, ApiMessage]:
-    """Return the request for each broker. `leader` takes the name or id of a topic, and a partition."""
+    """Split a request by partition leader. `leader` maps a topic's name or id and a partition to a node id."""
     outer, topics = _first_list(request, version)
     shares = defaultdict(list)
     for topic in topics:
@@ -26,7 +26,7 @@ def by_leader(request: ApiMessage, version: int, leader: Callable[[str | bytes, 
 
 
 def by_coordinator(request: ApiMessage, version: int, coordinator: Callable[[str], int]) -> dict[int, ApiMessage]:
-    """Return the request for each broker, of one that has a list of groups or of transactional ids."""
+    """Split a request with a list of groups or transactional ids into one request for each coordinator."""
     name, entries = _first_list(request, version)
     shares = defaultdict(list)
     for each in entries:
@@ -35,7 +35,7 @@ def by_coordinator(request: ApiMessage, version: int, coordinator: Callable[[str
 
 
 def joined(responses: Sequence[Outcome], version: int) -> Outcome:
-    """Return one response with the entries of all, or the first that has failed as a whole."""
+    """Merge several brokers' responses into one, or return the first outcome that failed as a whole."""
     for each in responses:
         if len(responses) == 1 or not is_response(each) or getattr(each, "error_code", False):
             return each

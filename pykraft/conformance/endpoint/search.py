@@ -1,6 +1,6 @@
-"""Runs episodes in rounds, and follows up each new kind of difference between two rounds.
+"""Runs generated request sequences (episodes) in rounds, and investigates new differences between the rounds.
 
-The episodes of a round run side by side, because a target may let each wait for seconds. They know only what earlier
+The episodes of a round run concurrently, because a target may let each wait for seconds. They know only what earlier
 rounds have found, so the order in which they end changes nothing.
 """
 
@@ -36,15 +36,18 @@ from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 ROUNDS: Final = (2, 4, 5, 5)
-"""The number of episodes of each theme in the rounds of one seed."""
+"""For each round of a seed, how many random request sequences of each kind it runs."""
 PATIENT_ROUND: Final = 1
-"""In this round, one episode of each theme lets its fetches wait as a consumer does. That is too slow for all."""
+"""The round in which one sequence of each kind fetches with a real consumer's MaxWaitMs, which is too slow for all."""
 LATEST_VERSIONS_ROUND: Final = 2
 RANDOM_VERSIONS_ROUND: Final = 3
-"""Each workflow runs in these two rounds. By then the simple causes are known, and have their short sequences."""
+"""The round in which the scripted workflows run with random API versions, after a round with the latest ones.
+
+By then the simple causes are known, and have their short sequences.
+"""
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
-"""How many occurrences of a difference are followed up in a round before it counts as not repeated."""
+"""How many occurrences of a difference a round tries to reproduce before it gives up."""
 
 
 @dataclass
@@ -55,21 +58,21 @@ class Tally:
     compared: dict[ApiKey, Counter[int]] = field(default_factory=lambda: defaultdict(Counter))
     """The number of compared requests of each version."""
     working: set[ApiKey] = field(default_factory=set)
-    """The APIs of which a request has succeeded on both sides."""
+    """The APIs in which a request has succeeded on both the target and the reference cluster."""
     occurrences: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
     needs: dict[str, set[Need]] = field(default_factory=lambda: defaultdict(set))
-    """The clients that meet each cause with their defaults."""
+    """For each difference's id, the clients and abilities that it affects with default settings."""
     untried: set[Need] = field(default_factory=set)
-    """The needs with a request that was left out after a difference."""
+    """The clients and abilities for which a request was not sent, because an earlier response differed."""
     causes: dict[str, Evidence] = field(default_factory=dict)
     seeds: dict[str, int] = field(default_factory=dict)
     """The seed that has shown each cause."""
     unrepeated: dict[str, str] = field(default_factory=dict)
     """The titles of the differences that did not repeat."""
     unselected: dict[str, Level] = field(default_factory=dict)
-    """The levels of the differences that were not followed up, without those of level KAFKA."""
+    """The level of each difference that --case or --skip excludes, by id. Level KAFKA is left out."""
     undecided: set[str] = field(default_factory=set)
-    """The wider and finer ids under which those differences may be known failures."""
+    """All ids, general and specific, under which a known-failures file may list the `unselected` differences."""
 
     @property
     def broken(self) -> set[ApiKey]:
@@ -85,9 +88,9 @@ class _EpisodePlan(NamedTuple):
 
 
 class Search:
-    """Searches a target for differences with some `themes`.
+    """Searches for differences between the target and the reference, with the kinds of sequences in `themes`.
 
-    Only the causes that are `wanted`, by their id and their wider ids, are followed up.
+    A difference is investigated only if `wanted` accepts its id and its wider ids.
     """
 
     def __init__(
@@ -101,7 +104,10 @@ class Search:
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
         self._avoided: set[Unusual] = set()
-        """The unusual values that have failed. Later episodes do without them, so that they hide nothing."""
+        """The request values that the target mishandles.
+
+        Later sequences avoid them, so that they hide no other fault.
+        """
 
     def prepare(self, skipped: Collection[str]) -> None:
         """Try out the target and start the reference. Raises TargetError, UnreachableError, ConfigError."""
@@ -158,7 +164,10 @@ class Search:
         }
 
     def _plans(self, seed: int, number: int) -> Iterator[_EpisodePlan]:
-        """Yield the episodes of a round. A run begins with those of real clients with their defaults."""
+        """Yield a plan for each request sequence of a round.
+
+        The first round begins with real clients' default requests.
+        """
         themes = [theme for theme in self._themes if self.offered.keys() >= set(theme.needs)]
         usual = [theme for theme in themes if issubclass(theme.recorder, Activity)]
         workflows = [(theme, theme.workflow) for theme in themes if theme.workflow is not None]
@@ -200,7 +209,10 @@ class Search:
         )
 
     def _may_be_wanted(self, symptom: Symptom) -> bool:
-        """Only the investigation shows whether a difference needs an unusual value."""
+        """Return whether a symptom is selected, or one of its variants that need an unusual request value.
+
+        Only the investigation shows which variant a difference is.
+        """
         return any(self._wanted(form.id, *form.wider_ids) for form in (symptom, *map(symptom.only_with, UNUSUAL)))
 
     def _count(self, compared: Compared) -> None:

@@ -57,19 +57,19 @@ class Plan:
 
     @property
     def groups(self) -> set[str]:
-        """The groups that the run has to compare."""
+        """The ids of the selected groups of cases, such as E-TOP."""
         return {each for each in GROUPS if any(case.startswith(each) for case in self.cases or [each])} - {
             *self.skipped
         }
 
     @property
     def themes(self) -> list[Theme]:
-        """The themes that can find a cause in the groups, without those of a skipped group."""
+        """The kinds of request sequences that test a selected group, except those that mainly test a skipped one."""
         useful = (each for each in THEMES if not self.groups.isdisjoint(each.groups.split()))
         return [each for each in useful if not each.groups.startswith(tuple(self.skipped))]
 
     def includes(self, id_: str, *wider_ids: str) -> bool:
-        """Return whether a case is selected, also as a part of wider ones."""
+        """Return whether a case is selected and not skipped, by its own id, its group or one of `wider_ids`."""
         names = {id_, *wider_ids, id_.rpartition("-")[0]}
         return (not self.cases or not names.isdisjoint(self.cases)) and names.isdisjoint(self.skipped)
 
@@ -126,7 +126,10 @@ class _Run:
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
     def search(self) -> None:
-        """Only the pool's threads send requests, so Ctrl-C cuts off neither a request nor a clean-up."""
+        """Probe the target and run all rounds, noting an outage or an interruption.
+
+        Only the pool's threads send requests, so Ctrl-C cuts off neither a request nor a clean-up.
+        """
         with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
             workers = Workers(pool, self._status.show)
             try:
@@ -171,19 +174,21 @@ class _Run:
 
     @property
     def compared_groups(self) -> set[str]:
-        """The groups with a compared request. One that the target denies does not count, even if a part got through."""
+        """The groups of cases in which a request was compared, except those that the target's ACLs
+        deny, even partly.
+        """
         groups = {APIS[key].group for key in self._search.tally.compared} - self._clusters.target.denied
         return groups | {CONNECTION_GROUP} if any(id_.startswith(CONNECTION_GROUP) for id_ in self._tried) else groups
 
     @property
     def offered_groups(self) -> set[str]:
-        """The groups for whose episodes the target has the APIs, whether or not it lets the run use them."""
+        """The groups of cases whose APIs the target offers, including those that its ACLs deny."""
         usable = (each for each in self._plan.themes if self._search.offered.keys() >= set(each.needs))
         own = {api.group for key, api in APIS.items() if key in self._search.offered}
         return {each.groups.split()[0] for each in usable} & own | self._clusters.target.denied
 
     def has_looked_for(self, id_: str) -> bool:
-        """Return whether a whole run has compared the group of a selected cause."""
+        """Return whether the run has finished and has tested for the failure with this id."""
         is_whole = self.outage is None and not self.is_interrupted
         if any(case.id == id_ for case in CASES):
             return is_whole and id_ in self._tried
@@ -201,7 +206,7 @@ class _Run:
             each.rerun = self._command("--seed", str(tally.seeds.get(each.id, plan.seed)), "--case", each.id)
             known.apply(each, tally.causes[each.id].symptom.wider_ids if each.id in tally.causes else ())
             if each.verdict is report.Verdict.KNOWN and each.title.startswith(each.reason or ""):
-                each.reason = each.title  # A user's note stays, but the title of the whole gives way to the part's.
+                each.reason = each.title  # Keep a user's note, but replace a general title with the specific one.
         if self.outage is not None:
             cases.insert(0, self._results.outage(self.outage))
         words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]

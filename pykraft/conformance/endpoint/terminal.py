@@ -23,7 +23,7 @@ _SECTIONS: Final = {
     Verdict.KNOWN: ("Known failures", "warn", "known failure"),
     Verdict.SKIP: ("Allowed differences", "quiet", "allowed difference"),
 }
-"""The heading, the tone and the noun of the causes with each verdict."""
+"""For each verdict: the heading of its section, its text style, and the noun for counting it."""
 _LEVELS: Final = {
     Level.MUST: "MUST marks a difference that makes a correct client fail, get wrong data, or escape fencing.",
     Level.SHOULD: "SHOULD marks a difference that few clients notice.",

@@ -1,4 +1,4 @@
-"""Turns the names, ids and epochs of a recorded episode into those of the cluster that gets it again."""
+"""Translates the names, ids and epochs of a recorded request sequence for the cluster on which it is replayed."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _NOT_ISSUED: Final = 1 << 62
 
 
 class Episode(NamedTuple):
-    """Recorded steps. `topic_names` has the topics by id, in the order of their creation."""
+    """A recorded sequence of requests and responses. `topic_names` has the topics by id, in order of creation."""
 
     prefix: str
     now_ms: int
@@ -39,7 +39,10 @@ class Episode(NamedTuple):
 
 
 class Translation:
-    """Pairs what two clusters choose freely. Epochs may count differently; if `is_strict`, they must rise together."""
+    """Maps the ids and epochs of a recording to those of the cluster on which it is replayed.
+
+    Epochs may have other values; if `is_strict`, they must rise at the same steps.
+    """
 
     def __init__(self, episode: Episode, client: Client, *, is_strict: bool) -> None:
         self._episode, self._client, self._is_strict = episode, client, is_strict
@@ -50,7 +53,7 @@ class Translation:
         """The pairs of recorded and actual epochs, by producer id, group id or member id."""
 
     def of(self, message: OutcomeT, step: Step) -> OutcomeT:
-        """Return a copy of a step's request or response."""
+        """Return a copy of a recorded request or response, with the current cluster's names, ids and epochs."""
         if not is_response(message):
             return message
         translated = mapped(message, partial(self._value, getattr(step.request, "group_id", None)))
@@ -60,7 +63,7 @@ class Translation:
         return translated
 
     def pair_ids(self, step: Step, actual: Outcome) -> None:
-        """Pair the values in the recorded and in the actual response."""
+        """Learn which member ids, producer ids and epochs of the actual response correspond to the recorded ones."""
         recorded, key = step.response, step.request.API_KEY
         if not is_response(recorded) or not is_response(actual):
             return
@@ -137,5 +140,5 @@ class Translation:
 
 
 def _move_alike(recorded_change: int, actual_change: int) -> bool:
-    """An epoch must rise where the reference's rises, by any amount, and stay where that stays."""
+    """Return whether the actual epoch rose, by any amount, where the recorded one rose, and stayed where it stayed."""
     return actual_change == 0 if recorded_change == 0 else (recorded_change > 0) == (actual_change > 0)

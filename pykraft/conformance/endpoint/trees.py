@@ -12,7 +12,7 @@ ABSENT: Final = "(absent)"
 
 
 class Difference(NamedTuple):
-    """A field, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
+    """A differing field, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
 
     field: str
     expected: FieldValue
@@ -21,7 +21,7 @@ class Difference(NamedTuple):
 
 
 def merged(entries: Iterable[FieldValues]) -> list[FieldValues]:
-    """Return the entries of a list with each topic once, and none twice or without partitions."""
+    """Merge list entries of the same topic, and drop duplicates and topics without partitions."""
     found: dict[str, FieldValues] = {}
     for entry in entries:
         inner = next((each for each in ("partitions", "partition_responses") if each in entry), None)
@@ -34,7 +34,7 @@ def merged(entries: Iterable[FieldValues]) -> list[FieldValues]:
 
 
 def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: str = "") -> Iterator[Difference]:
-    """Yield the differences. Beside another error code, no other field counts."""
+    """Yield the differences between two values. If a struct's error code differs, its other fields are ignored."""
     if expected == actual:
         return
     if isinstance(expected, dict) and isinstance(actual, dict):

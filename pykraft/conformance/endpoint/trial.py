@@ -1,4 +1,4 @@
-"""One attempt at a fixed case: a connection, a topic, and requests with the values of Java's client."""
+"""One attempt at a scripted case: a connection, a topic, and requests with the Java client's default values."""
 
 from __future__ import annotations
 
@@ -65,7 +65,10 @@ def require(subject: str, expected: object, actual: object) -> None:
 
 
 class Trial:
-    """Requests are about partition 0 of the topic, and `sequence` describes them. Methods raise both errors above."""
+    """Sends the requests of one attempt at a scripted case, by default for partition 0 of its topic.
+
+    `sequence` describes the requests for the report. Methods raise FailedError and SkippedError.
+    """
 
     def __init__(self, client: Client, target: Target) -> None:
         self.client = client
@@ -76,7 +79,7 @@ class Trial:
         self.group = f"{client.allowed.prefix}group"
 
     def connect_as(self, client_id: str | None, first_correlation_id: int = 1) -> None:
-        """Go on with a new connection, whose requests have this header."""
+        """Switch to a new connection that uses this client id and first correlation id."""
         self.connection.close()
         self.connection = self.client.connection_to(next(iter(self.target.endpoint.brokers)))
         self.connection.client_id = client_id
@@ -104,7 +107,9 @@ class Trial:
         self.prepare(K.DELETE_TOPICS, before=6, topic_names=[self._topic["name"]])
 
     def init_transactions(self) -> FieldValues:
-        """Return the fields that name a new transactional producer."""
+        """Initialize a transactional producer, and return its transactional id, producer id and epoch as request
+        fields.
+        """
         name = f"{self.client.allowed.prefix}tx"
         given = self.prepare(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS)
         return {"transactional_id": name, "producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
@@ -126,14 +131,14 @@ class Trial:
         return checked(key, self.client.exchange(self.request(key, version, fields), version), *allowed)
 
     def prepare(self, key: ApiKey, **fields: FieldValue) -> ApiMessage:
-        """Like `call`, for a request that the case does not test. If it fails, the case is skipped."""
+        """Send a set-up request and return its response. If it fails, the case is skipped."""
         try:
             return self.call(key, **fields)
         except FailedError as failure:
             raise SkippedError(f"its {api_name(key)} has failed") from failure
 
     def repeat_until(self, is_done: Callable[[], object]) -> bool:
-        """Repeat some requests until a condition holds or the timeout ends. Only the first and last are described."""
+        """Call `is_done` until it is true or the timeout ends. The report lists only its first and last requests."""
         described_max = len(self.sequence) + _REPETITIONS_DESCRIBED_MAX
 
         def attempt() -> bool:
@@ -166,11 +171,11 @@ class Trial:
         self.sequence[-1] += f" with the value {_text(value)}, on another connection"
 
     def response(self, key: ApiKey, *allowed: ErrorCode, extra_s: float = 0) -> ApiMessage:
-        """Return the next response, which is that of `key` and has no other error than the `allowed` ones."""
+        """Read the next response, which is of the API `key`. An error that is not `allowed` ends the case."""
         return checked(key, self.connection.poll(self.target.endpoint.timeout_s + extra_s) or NO_RESPONSE, *allowed)
 
     def response_within(self, key: ApiKey, timeout_s: float, *allowed: ErrorCode) -> ApiMessage | None:
-        """Like `response`, but return None if the response takes longer."""
+        """Return the next response after checking its errors, or None if it does not arrive within `timeout_s`."""
         outcome = self.connection.poll(timeout_s)
         return None if outcome is None else checked(key, outcome, *allowed)
 
@@ -255,7 +260,10 @@ def _text(value: object) -> str:
 
 
 def checked(key: ApiKey, outcome: object, *allowed: ErrorCode) -> ApiMessage:
-    """Return an outcome that is a response without other errors than the `allowed` ones, or else fail or skip."""
+    """Return the outcome if it is a response with only `allowed` errors.
+
+    Otherwise raises FailedError, or SkippedError if the target's configs cause the error.
+    """
     if not is_response(outcome):
         raise FailedError(f"{api_name(key)}Response", "a response", outcome)
     if errors := sorted(set(error_names(outcome)) - {code.name for code in allowed}):

@@ -1,4 +1,4 @@
-"""Requests and values as short texts, without the run's prefix."""
+"""Formats requests and values as short texts for a report, without the run's name prefix."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def version_ranges(versions: Iterable[int]) -> str:
 
 
 class Wording:
-    """Describes the evidence of one cause. Member ids that the target chose become `member-1` and so on."""
+    """Formats a difference and its request sequence. Member ids that the target chose become `member-1` and so on."""
 
     def __init__(self, evidence: Evidence) -> None:
         self._evidence = evidence
@@ -85,7 +85,7 @@ class Wording:
         return Comparison(name.rstrip("."), expected, actual, part=self._short(where).strip("/"))
 
     def explanation(self) -> str | None:
-        """Return why a null is a fault, or the reference's message about the error that the target lacks."""
+        """Explain the difference, if possible: why a null is wrong, or the message of the expected error."""
         step = self._evidence.sequence[-1].step
         difference = self._evidence.difference
         if rejecting_client(difference):
@@ -101,7 +101,10 @@ class Wording:
         return None
 
     def sequence(self) -> Iterator[str]:
-        """Yield each request, the last one whole, with what later requests need of the target's response."""
+        """Yield a line for each request.
+
+        The last has all fields; the others show the errors or ids in their response.
+        """
         for each in self._evidence.sequence:
             step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
             is_last = each is self._evidence.sequence[-1]
@@ -133,7 +136,7 @@ class Wording:
         return "null" if value is None else text(value) or '""'
 
     def _is_telling(self, field: Field, value: FieldValue) -> bool:
-        """Return whether a value is worth its room in a request that only prepares the last one."""
+        """Return whether a field is worth showing in the abbreviated text of a set-up request."""
         name = role(field)
         if self._evidence.unusual is not None and name == self._evidence.unusual.field:
             return True

@@ -1,4 +1,4 @@
-"""Works on several things side by side, and keeps showing which one the run waits for."""
+"""Runs tasks in a thread pool, and shows which one the run is waiting for."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ class Workers(NamedTuple):
     show: Callable[[str], None]
 
     def map(self, work: Callable[[_Item], _Result], items: Collection[_Item], status: str) -> Iterator[_Result]:
-        """Yield the results in order. `status` may have the fields `{number}` and `{count}`."""
+        """Run `work` on all items in parallel, and yield the results in order.
+
+        `status` may use `{number}` and `{count}`.
+        """
         futures = [self.pool.submit(work, item) for item in items]
         try:
             for number, future in enumerate(futures, 1):
