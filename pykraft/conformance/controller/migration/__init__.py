@@ -9,7 +9,7 @@ from typing import Final
 from pykraft.conformance.controller.migration.steps import GROUP as GROUP
 
 MODULES: Final = ("takeover", "copied_metadata", "broker_requests", "dual_writes", "fencing")
-"""The order of execution. Importing a module adds its steps."""
+"""The modules of migration steps, in the order in which they run. Importing a module adds its steps."""
 
 for _module in MODULES:
     import_module(f"{__name__}.{_module}")

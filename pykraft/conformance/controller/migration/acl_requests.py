@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 COPIED: Final = "secured"
 WRITTEN: Final = "granted"
-"""The names for `acls_of_each_kind` before the copy, and during dual write."""
+"""The resource name of the ACLs that are created during dual write. COPIED names those from before the migration."""
 
 
 async def create_acls(migration: MigrationRun, *acls: Acl) -> None:
@@ -64,7 +64,8 @@ async def delete_cluster_acls(migration: MigrationRun) -> None:
 
 
 async def _delete_everywhere(migration: MigrationRun) -> str | None:
-    """Return why the ACL for every user may remain, or None if it is gone.
+    """Delete the suite's cluster ACLs at the controller and in ZooKeeper. Return None, or why the User:* ACL may
+    remain.
 
     An equal ACL is left alone in a log that has none of the suite's other ones: there it is not the suite's.
     """

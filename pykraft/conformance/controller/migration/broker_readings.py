@@ -1,6 +1,6 @@
-"""What a ZooKeeper-mode broker makes of the texts in znodes, of which several spellings mean the same.
+"""Parses znode contents as a ZooKeeper-mode broker does, so that equivalent spellings compare equal.
 
-Nothing here uses pykraft's migration code, which is among the targets.
+Nothing here uses pykraft's migration code, because that code is also under test.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from pykraft.controller.authorizer import AclOperation, AclPermission
 from pykraft.image.model import ScramCredential
 
 _BITS: Final = {"producer_byte_rate": 64, "consumer_byte_rate": 64, "connection_creation_rate": 32}
-"""The quotas that a broker parses as whole numbers. Source: QuotaConfigs."""
+"""The quotas that a broker parses as integers, with their size in bits. Source: QuotaConfigs."""
 _CREDENTIAL_KEYS: Final = ("salt", "stored_key", "server_key")
 
 
 def unreadable(value: object) -> str:
-    """Return the fact for a value with which a broker fails."""
+    """Return the text that a report shows for a znode value that a broker cannot parse."""
     return f"{value!r}, which a broker cannot read"
 
 
@@ -93,5 +93,5 @@ def announced_resource(notification: object) -> object:
 
 
 def resource_text(pattern: str, kind: str, name: str) -> str:
-    """Return a resource as `announced_resource` does."""
+    """Format an ACL resource as a text such as `LITERAL TOPIC:orders`."""
     return f"{pattern.upper()} {kind.upper().replace('_', '')}:{name}"

@@ -1,4 +1,4 @@
-"""ZooKeeper-mode brokers learn of each change from UpdateMetadata, LeaderAndIsr and StopReplica."""
+"""Checks that ZooKeeper-mode brokers learn of each change from UpdateMetadata, LeaderAndIsr and StopReplica."""
 
 from __future__ import annotations
 
@@ -39,9 +39,12 @@ from pykraft.protocol.uuids import random_uuid
 from pykraft.transport import FrameError
 
 ADDS_PARTITIONS_SINCE: Final = Release(3, 5)
-"""Kafka 3.4 cannot write an added partition to ZooKeeper, and then drops each change that touches it (KAFKA-15149)."""
+"""The first Kafka release that writes added partitions to ZooKeeper.
+
+Kafka 3.4 cannot, and then drops each change that touches such a partition (KAFKA-15149).
+"""
 DELETES_TOPICS_SINCE: Final = Release(3, 5)
-"""Kafka 3.4 leaves a deleted topic in ZooKeeper."""
+"""The first Kafka release that removes a deleted topic from ZooKeeper during dual write."""
 
 
 async def expect_sent(
@@ -67,7 +70,7 @@ def _with_partitions(api: str, **fields: object) -> Mutant:
 
 
 async def _announces(migration: MigrationRun, *brokers: SimulatedBroker) -> str:
-    """Create a topic on all hosts, and wait until these brokers have heard of it. Raises FailedError."""
+    """Create a topic, and return its name once these brokers have got it in UpdateMetadata. Raises FailedError."""
     name = await migration.controller.topic((await migration.replicas())[:HOSTS])
 
     async def uninformed() -> list[int]:
@@ -84,7 +87,10 @@ async def _announces(migration: MigrationRun, *brokers: SimulatedBroker) -> str:
 async def _survives(
     migration: MigrationRun, faulty: SimulatedBroker, api: str, error: ErrorCode | None, times: int
 ) -> None:
-    """Let a broker reject the requests of an API, or close the connection without an `error`, and then recover."""
+    """Check that a faulty broker does not block updates to the others, and gets updates again once it recovers.
+
+    It rejects the requests of `api` with `error`, or closes the connection if that is None.
+    """
     usual, failed = faulty.answers[api], []
 
     def fail(request: Any, response: Any) -> Any:
@@ -131,7 +137,7 @@ async def faulty_broker(migration: MigrationRun) -> None:
 
 
 async def _deleted_partitions(migration: MigrationRun, copied: str) -> States:
-    """Delete a copied topic, and then new ones together, which are being reassigned. Returns their last states."""
+    """Delete a migrated topic, and then new topics that are being reassigned. Return their partitions' last states."""
     deletions, states = [[copied]], States()
     with if_possible("new topics"):
         a, b, c, *_ = await migration.replicas()
@@ -187,7 +193,10 @@ async def full(migration: MigrationRun) -> None:
 
 
 async def create_topics(migration: MigrationRun, mirror: Mirror) -> str:
-    """Create topics in several ways, and compare after each request. Returns one of three partitions and replicas."""
+    """Create topics in several ways, and check with `mirror` that each creation is propagated.
+
+    Returns the name of a topic with three partitions of three replicas.
+    """
     controller, (a, b, c, d, _) = migration.controller, await migration.replicas()
     name = controller.topic_name()
     several = (
@@ -233,7 +242,7 @@ async def creates(migration: MigrationRun) -> None:
 
 
 async def elect_leaders(migration: MigrationRun, mirror: Mirror, copied: str) -> None:
-    """Change leaders in each way, and compare after each change."""
+    """Change partition leaders by election and by fencing, and check with `mirror` that each change is propagated."""
     (a, b, c, *_), partition = await migration.replicas(), await migration.partition()
     await mirror.excuse()
     await mirror.follows(partition.move_leadership())
@@ -330,7 +339,10 @@ async def forgets(migration: MigrationRun) -> None:
 
 
 async def _expect_higher_epochs(migration: MigrationRun, change: Awaitable[object]) -> None:
-    """Raises FailedError unless each partition whose ISR loses a member in the change tells its leader so."""
+    """Make a change, and check that each ISR shrink reaches the partition's leader with a higher leader epoch.
+
+    Raises FailedError.
+    """
 
     async def all_states() -> States:
         topics = (await migration.controller.image()).topics_by_name.values()

@@ -16,13 +16,15 @@ from pykraft.protocol.uuids import Uuid
 
 LEADER_DURING_DELETE: Final = -2
 EPOCH_DURING_DELETE: Final = -2
-"""Source: LeaderAndIsr.scala."""
+"""The leader epoch in StopReplica for a topic that is being deleted. Source: LeaderAndIsr.scala."""
 FULL: Final = 2
 """The Type of a request that has all partitions. Source: AbstractControlRequest.Type."""
 
 
 class BrokerView:
-    """The requests to one broker since its start or since an election, oldest first, and the facts that they leave."""
+    """The controller's requests to one broker since its start or an election, oldest first, and the
+    resulting metadata.
+    """
 
     def __init__(self, broker_id: int) -> None:
         self.broker_id = broker_id
@@ -37,7 +39,7 @@ class BrokerView:
         self.requests, self.facts = [], {}
 
     def keep(self, is_kept: Callable[[Any], bool]) -> None:
-        """Forget the other requests."""
+        """Keep only the requests that `is_kept` accepts, and rebuild the broker's metadata from them."""
         requests = self.requests
         self.clear()
         for request in filter(is_kept, requests):
@@ -83,7 +85,7 @@ class BrokerView:
         return None
 
     def wanted(self, image: MetadataImage) -> Facts:
-        """Return the facts that the broker should have."""
+        """Return the endpoints and partition states that the broker should know, according to the metadata image."""
         facts: Facts = {}
         for broker in image.brokers.values():
             if not broker.fenced:

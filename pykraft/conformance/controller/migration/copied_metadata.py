@@ -1,4 +1,4 @@
-"""The metadata log has all that ZooKeeper held before the migration."""
+"""Checks that the metadata log has everything that ZooKeeper held before the migration."""
 
 from __future__ import annotations
 
@@ -76,14 +76,17 @@ def _is_of_marked_topic(key: Key) -> bool:
 
 
 async def _expect_copy(migration: MigrationRun, *aspects: Aspect) -> None:
-    """Compare these aspects of the copy with all that ZooKeeper held. Raises FailedError."""
+    """Check that the log has these kinds of metadata as ZooKeeper had them before the migration. Raises FailedError."""
     wanted = {key: value for key, value in migration.seeded.items() if key[0] in aspects}
     found = differences(wanted, of_log(await _copy(migration), aspects))
     expect_none({key: values for key, values in found.items() if not _is_of_marked_topic(key)}, "the log's")
 
 
 async def _expect_copied_and_kept(migration: MigrationRun, aspect: Aspect) -> None:
-    """Also raises FailedError if the first writes have changed what a broker reads in ZooKeeper."""
+    """Check that one kind of metadata was copied to the log, and still reads the same in ZooKeeper.
+
+    Raises FailedError.
+    """
     await _expect_copy(migration, aspect)
     wanted = {key: value for key, value in migration.seeded.items() if key[0] is aspect}
     expect_none(differences(wanted, await of_zookeeper(migration.znodes, [aspect])), "ZooKeeper's")
@@ -165,7 +168,9 @@ async def topic_configs(migration: MigrationRun) -> None:
 
 
 def _broker_configs(migration: MigrationRun) -> Mapping[str, object]:
-    """One broker has no configs, and one that has configs is no longer in the cluster."""
+    """Return broker config znodes, including an empty one, the defaults, and one of a broker that
+    has left the cluster.
+    """
     znodes = {paths.broker_config(migration.ids[0]): config_znode({})}
     for number, broker_id in enumerate((*migration.ids[1:], 0, None), 1):
         configs = {

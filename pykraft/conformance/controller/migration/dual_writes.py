@@ -1,4 +1,4 @@
-"""Each change reaches ZooKeeper, where ZooKeeper-mode brokers read it and a rollback finds it."""
+"""Checks that each change reaches ZooKeeper, where ZooKeeper-mode brokers read it and a rollback finds it."""
 
 from __future__ import annotations
 
@@ -187,7 +187,7 @@ async def reassignments(migration: MigrationRun) -> None:
     await partition.state()
     await mirror.follows(partition.alter(a, b, c))
     await mirror.follows(neighbour.reassign(replicas=None), "a cancelled reassignment")
-    await mirror.follows(partition.reassign(a, c, d))  # Its end leaves the replicas as they are.
+    await mirror.follows(partition.reassign(a, c, d))  # Completing this reassignment changes no replicas.
     await partition.state()
     await mirror.follows(partition.alter(a, c, d))
     for target in (d, a, c), (d, a):
@@ -369,7 +369,7 @@ async def config_changes(migration: MigrationRun) -> None:
 async def set_credentials(
     migration: MigrationRun, users: Sequence[str], mechanism: int, iterations: int | None
 ) -> None:
-    """Give users new credentials of a mechanism, or delete these without `iterations`. Raises FailedError."""
+    """Set new SCRAM credentials for the users, or delete theirs if `iterations` is None. Raises FailedError."""
     request, rng = AlterUserScramCredentialsRequestData(), migration.controller.random
     for user in users:
         if iterations is None:
@@ -536,7 +536,7 @@ async def producer_ids(migration: MigrationRun) -> None:
 
 
 async def _expect_offset(migration: MigrationRun) -> None:
-    """Wait until /migration has the last change that ZooKeeper needs. Raises FailedError."""
+    """Wait until the offset in /migration covers the last record that must be dual-written. Raises FailedError."""
     controller = migration.controller
     await controller.log.read()
     await migration.reaches(paths.MIGRATION, "kraft_metadata_offset", max(copied_offsets(controller.log), default=0))

@@ -1,6 +1,6 @@
-"""A cluster's metadata as plain facts, in which the metadata log, ZooKeeper and a broker's view can be compared.
+"""Flattens metadata into key-value pairs ("facts"), to compare the metadata log, ZooKeeper and a broker's view.
 
-Nothing here uses pykraft's migration code, which is among the targets.
+Nothing here uses pykraft's migration code, because that code is also under test.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pykraft.zookeeper import paths
 
 
 class Aspect(StrEnum):
-    """A kind of fact. Its value names the fact in a verdict, before the subject."""
+    """A kind of metadata that is compared. Its value is the label in a report, such as "replicas of" a partition."""
 
     TOPIC_ID = "id of topic"
     ASSIGNMENT = "replicas of"
@@ -52,7 +52,11 @@ DUAL_WRITTEN: Final = (
     Aspect.ACL,
     Aspect.TOKEN,
 )
-"""Not the partition epoch: Kafka writes a state once for several changes (`state-version` among its differences)."""
+"""The kinds of metadata that dual write must keep equal in the log and in ZooKeeper.
+
+The partition epoch is left out: Kafka writes a state znode once for several changes (see `state-version` among the
+known differences from Kafka).
+"""
 SENT_PARTITIONS: Final = (Aspect.CACHED_STATE, Aspect.LEADERSHIP, Aspect.SENT_ISR)
 SENT: Final = (*SENT_PARTITIONS, Aspect.LIVE_BROKER)
 MECHANISMS: Final = {SCRAM_SHA_256: "SCRAM-SHA-256", SCRAM_SHA_512: "SCRAM-SHA-512"}
@@ -62,16 +66,16 @@ ROWS_MAX: Final = 10
 Key: TypeAlias = tuple[Aspect, str]
 Facts: TypeAlias = dict[Key, object]
 Differences: TypeAlias = dict[Key, tuple[object, object]]
-"""The expected and the actual value of each fact that differs. None is a missing fact."""
+"""The expected and the actual value of each metadata entry that differs. None means that the entry is missing."""
 
 
 def differences(wanted: Facts, found: Facts) -> Differences:
-    """Compare two sets of facts."""
+    """Return the wanted and the found value of each key in which two sets of metadata differ."""
     return {key: (wanted.get(key), found.get(key)) for key in wanted | found if wanted.get(key) != found.get(key)}
 
 
 def expect_none(found: Differences, where: str) -> None:
-    """Raises FailedError with a row for each of the first differences."""
+    """Raise FailedError if there are differences. It lists at most ROWS_MAX of them."""
     rows = {f"{aspect} {subject}": values for (aspect, subject), values in list(found.items())[:ROWS_MAX]}
     expect_equal(where, {name: pair[0] for name, pair in rows.items()}, {name: pair[1] for name, pair in rows.items()})
 
@@ -117,7 +121,7 @@ def acl_entry(acl: Acl) -> dict[str, str]:
 
 
 def acl_key(path: str, entry: Mapping[str, object]) -> Key:
-    """Return the key of an entry in the znode of a resource."""
+    """Return the key under which an ACL entry of the znode at `path` is compared."""
     return Aspect.ACL, "{}: {} {} for {} from {}".format(
         path, *map(entry.get, ("permissionType", "operation", "principal", "host"))
     )
@@ -137,7 +141,7 @@ def token_fields(token: DelegationToken) -> dict[str, object]:
 
 
 def of_log(image: MetadataImage, aspects: Collection[Aspect]) -> Facts:
-    """Return these aspects of the metadata log, as far as ZooKeeper has them too."""
+    """Return these kinds of metadata from an image, in the flat form in which they are compared with ZooKeeper."""
     return {key: value for key, value in (_topics(image) | _settings(image)).items() if key[0] in aspects}
 
 

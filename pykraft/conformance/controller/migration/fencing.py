@@ -1,4 +1,4 @@
-"""Only the latest controller writes to ZooKeeper, and a new controller continues the migration."""
+"""Checks that only the latest controller writes to ZooKeeper, and that a new controller continues the migration."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ from pykraft.zookeeper import paths
 
 RIVAL_ID: Final = 999_999
 RIVAL_EPOCH: Final = 1_000_000
-"""The node id and leader epoch of the later KRaft controller as which the cases write to ZooKeeper."""
+"""The leader epoch of the newer KRaft controller, with node id RIVAL_ID, that the cases imitate in ZooKeeper."""
 CHANGE: Final = "CreateTopics, IncrementalAlterConfigs"
 ELECTION: Final = "DescribeQuorum, Vote"
 Changes: TypeAlias = dict[str, Callable[[], Awaitable[object]]]
@@ -92,7 +92,10 @@ async def _fail_over(migration: MigrationRun) -> None:
 
 @asynccontextmanager
 async def _rival(migration: MigrationRun, path: str, **fields: int) -> AsyncIterator[None]:
-    """Replace fields of a znode during the block. As in any claim, /controller_epoch rises with /controller."""
+    """Imitate another controller by replacing fields of a znode during the block.
+
+    A write of /controller also increments /controller_epoch, as a real takeover does.
+    """
     znodes = migration.znodes
     own = await znodes.read(path)
     require(isinstance(own, dict), path, "a JSON object", own)
@@ -116,7 +119,7 @@ def _unrelated_acls(name: str, pattern: PatternType) -> list[Acl]:
 
 
 async def _changes(migration: MigrationRun) -> Changes:
-    """Return a change of each kind of znode, once the controller is seen to write to ZooKeeper. Raises FailedError."""
+    """Wait until dual write works, and return a function that changes each kind of metadata. Raises FailedError."""
     if migration.has_lost_claim:
         with setting_up("electing a controller"):
             await _fail_over(migration)
@@ -135,7 +138,7 @@ async def _changes(migration: MigrationRun) -> Changes:
 
 
 async def _contents(migration: MigrationRun) -> dict[str, object]:
-    """Return all that dual writes change in ZooKeeper."""
+    """Return the current contents of the znodes that dual writes change."""
     facts = await of_zookeeper(migration.znodes, DUAL_WRITTEN)
     others = await migration.znodes.read_all([paths.PRODUCER_ID_BLOCK, paths.MIGRATION, paths.CONTROLLER_EPOCH])
     if await migration.znodes.field(paths.CONTROLLER, "brokerid") == RIVAL_ID:
@@ -150,7 +153,7 @@ async def _contents(migration: MigrationRun) -> dict[str, object]:
 
 
 async def _expect_no_write(migration: MigrationRun, rival: Callable[[], AbstractAsyncContextManager[None]]) -> None:
-    """Raises FailedError if a change reaches ZooKeeper while there is a rival.
+    """Raise FailedError if a change reaches ZooKeeper while `rival` imitates a newer controller there.
 
     A controller may stop writing after its first failure, so each kind of change gets a new controller if possible.
     """
@@ -211,7 +214,7 @@ again("C-MIG-49")(offset)  # A controller that has not made the copy must record
 
 @again("C-MIG-08")
 async def names_new_epoch(migration: MigrationRun) -> None:
-    """Provoke each kind of request."""
+    """Make the newly elected controller send each kind of request to the brokers, and check the epochs in them."""
     with if_possible("a deleted topic"):
         await migration.delete(await migration.topic())
         await migration.topic()
@@ -234,7 +237,7 @@ async def fenced_by_epoch(migration: MigrationRun) -> None:
 
 
 async def _further_changes(migration: MigrationRun) -> Changes:
-    """Return changes that replace or remove what ZooKeeper has, and those of the remaining kinds of znode."""
+    """Return functions that replace or remove existing metadata, or change the kinds that `_changes` leaves out."""
     controller, (a, b, c, *_) = migration.controller, await migration.replicas()
     name, elected, moved = (
         await configured_topic(migration),

@@ -23,11 +23,17 @@ from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 
 _MAY_BE_STALE: Final = (Aspect.LIVE_BROKER, Aspect.LEADERSHIP, Aspect.SENT_ISR)
-"""Kafka lists fenced brokers as live (`fenced-broker-listed`), and can leave a broker a replica (`stray-replica`)."""
+"""The kinds of metadata in which a broker may have entries that the log lacks.
+
+Kafka lists fenced brokers as live (`fenced-broker-listed`), and can leave a broker a replica (`stray-replica`).
+"""
 
 
 class Mirror:
-    """Some aspects of the metadata, which must follow the log. Differences in `excused` are left to other cases."""
+    """Checks that some kinds of metadata in ZooKeeper, or at the brokers, match the metadata log.
+
+    Differences in `excused` are left to other cases.
+    """
 
     def __init__(self, migration: MigrationRun, *aspects: Aspect, brokers: Sequence[SimulatedBroker] = ()) -> None:
         """`brokers` are those whose requests are compared, by default all."""
@@ -40,13 +46,15 @@ class Mirror:
 
     @classmethod
     async def from_now(cls, migration: MigrationRun, *aspects: Aspect) -> Mirror:
-        """Return a mirror that excuses what differs now, so that a case is not blamed for an earlier one's fault."""
+        """Return a Mirror that ignores the current differences, so that a case is not blamed for an earlier one's
+        fault.
+        """
         mirror = cls(migration, *aspects)
         await mirror.excuse()
         return mirror
 
     async def excuse(self) -> None:
-        """Leave the present differences to other cases. A fact counts again once it changes in the log."""
+        """Ignore the current differences from now on. An entry is compared again once it changes in the log."""
         self.excused |= await self.differences()
 
     async def _wanted(self) -> Facts:
@@ -58,7 +66,7 @@ class Mirror:
         }
 
     async def differences(self) -> Differences:
-        """Return what differs from the log now, unless it is excused. Raises FailedError."""
+        """Return the current differences from the metadata log, except those in `excused`. Raises FailedError."""
         wanted = self._compared = await self._wanted()
         if self._is_of_brokers:
             found = {
@@ -73,7 +81,10 @@ class Mirror:
         return {key: values for key, values in differences(wanted, found).items() if key not in excused}
 
     async def agrees(self, unless: Callable[[Key], bool] = lambda _: False) -> None:
-        """Wait until nothing differs from the log, apart from the facts that `unless` accepts. Raises FailedError."""
+        """Wait until ZooKeeper or the brokers match the log, except for keys that `unless` accepts.
+
+        Raises FailedError.
+        """
 
         async def remaining() -> Differences:
             return {key: values for key, values in (await self.differences()).items() if not unless(key)}
@@ -83,7 +94,10 @@ class Mirror:
         expect_none(left, "last" if self._is_of_brokers else "ZooKeeper's")
 
     async def follows(self, change: Awaitable[object], optional: str | None = None) -> None:
-        """Make a change, and wait as in `agrees`. An `optional` one, by this name, is left out if it fails."""
+        """Make a metadata change, and wait until ZooKeeper or the brokers match the log again.
+
+        If `optional` names the change, a failure to make it is only noted in the report.
+        """
         with if_possible(optional) if optional else setting_up("changing the metadata"):
             await change
             require(await self._wanted() != self._compared, "metadata log", "the change", "no change")
@@ -91,7 +105,7 @@ class Mirror:
 
 
 async def note_reported(migration: MigrationRun) -> None:
-    """After a failed step, keep the aspects that differ, so that the comparisons of everything do not fail as well."""
+    """Record which kinds of metadata differ after a failed step, so that later full comparisons ignore them."""
     with suppress(FailedError, SkippedError):
         for aspects in DUAL_WRITTEN, SENT:
             migration.reported |= {aspect for aspect, _ in await Mirror(migration, *aspects).differences()}

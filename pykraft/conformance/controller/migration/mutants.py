@@ -1,4 +1,4 @@
-"""Mutants inside a migrating controller, which no change of its Kafka traffic can imitate."""
+"""Mutants: faults injected into a migrating controller to test the cases. No change of its traffic can imitate them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pykraft.conformance.case import Mutant
 
 
 def miscopies(record: str, **fields: object) -> Mutant:
-    """Return a mutant whose copy has other values in `fields` of a record type; without fields, it lacks the type."""
+    """Return a fault that migrates a record type with the wrong values in `fields`, or drops it if there are none."""
     return {"miscopies": record, "fields": fields}
 
 

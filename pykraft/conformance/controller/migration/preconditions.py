@@ -15,7 +15,7 @@ _REMEDY: Final = "the cases of C-MIG need a new controller, and a ZooKeeper or c
 
 
 def is_configured_to_migrate(controller: Controller) -> bool:
-    """Return False if the controller says that it does not migrate. That of Kafka 3.4 cannot say so."""
+    """Return False if the controller reports that migration is off. Kafka 3.4 cannot report it, and counts as True."""
     return controller.is_migrating or not controller.release.advertises_migration_readiness
 
 

@@ -41,7 +41,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 BROKERS: Final = 5
 HOSTS: Final = 3
-"""The first three brokers host the topics. The fourth has a single replica, and the fifth none."""
+"""The number of brokers that host the topics. Of the other two, one has a single replica and one has none."""
 HEARTBEAT_INTERVAL_S: Final = 0.2
 STEP_TIMEOUT_FACTOR: Final = 4
 """The timeout of a migration step, as a multiple of the response timeout."""
@@ -51,7 +51,7 @@ SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")
 
 Probe: TypeAlias = Callable[[], Awaitable[Any]]
 Seed: TypeAlias = Callable[["MigrationRun"], Mapping[str, object]]
-"""Returns the JSON of znodes by path."""
+"""A function that returns the znodes to create before the migration, as JSON values by path."""
 
 
 class StuckError(FailedError):
@@ -72,9 +72,9 @@ class MigrationRun:
         self.seeded: Facts = {}
         """What ZooKeeper held before the copy."""
         self.reported: set[Aspect] = set()
-        """The aspects in which a step has found a difference."""
+        """The kinds of metadata in which a failed step has already found a difference."""
         self.probes: dict[str, Any] = {}
-        """What the tasks of `meanwhile` have returned or raised, by their names."""
+        """The result or error of each background task that `meanwhile` has started, by name."""
         self.is_required = True
         """Whether the running step is of level MUST. Other steps wait less, because Kafka fails some of them."""
         self.has_failed = False
@@ -184,7 +184,7 @@ class MigrationRun:
     # -- changes, which raise FailedError ------------------------------------------------------------------------
 
     async def partition(self, *replicas: Broker) -> Partition:
-        """Create a partition with twins, by default on the first three brokers."""
+        """Create a partition and others in the same state, by default on the first three brokers."""
         partition = await partition_with_twins(self.controller, *(replicas or (await self.replicas())[:HOSTS]))
         await self._announced(*(name for name, _ in partition.indexes))
         return partition
@@ -205,7 +205,7 @@ class MigrationRun:
             await self.becomes("the new topic is in UpdateMetadata", is_known, True)
 
     async def copied(self, name: str, index: int = 0) -> Partition:
-        """Return a partition of a seeded `usual_topic`."""
+        """Return a partition of a topic that `usual_topic` has put into ZooKeeper before the migration."""
         return Partition(self.controller, name, seeded_id(name), tuple((await self.replicas())[:HOSTS]), index=index)
 
     async def delete(self, *topics: str) -> None:
@@ -226,7 +226,7 @@ class MigrationRun:
         await trio.sleep(self.controller.settings.quiet_s * QUIET_PERIODS * share)
 
     def meanwhile(self, name: str, task: Probe) -> None:
-        """Run a task beside the following steps. Its result, or its error, is then in `probes`."""
+        """Run a task in the background during the following steps. Its result or error is stored in `probes`."""
 
         async def run() -> None:
             try:
@@ -237,9 +237,10 @@ class MigrationRun:
         self._nursery.start_soon(run)
 
     async def poll(self, probe: Probe, accepts: Callable[[Any], object]) -> Any:
-        """Call `probe` until `accepts` is true for its result, or the step's time is over. Returns the last result.
+        """Call `probe` until `accepts` is true for its result, or the step times out. Return the last result.
 
-        Raises FailedError if the wait ends well after a broker was fenced, because that changes what is right.
+        Raises FailedError if the wait succeeds but a broker was fenced during it, because that changes the expected
+        state.
         """
         if accepts(found := await probe()):
             return found

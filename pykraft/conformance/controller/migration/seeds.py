@@ -23,7 +23,10 @@ AMPLE: Final = 1_000_000_000
 OPEN_CLUSTER: Final = Acl(
     AclResourceType.CLUSTER, "kafka-cluster", PatternType.LITERAL, "User:*", "*", AclOperation.ALL, AclPermission.ALLOW
 )
-"""Any ACL of the cluster ends allow.everyone.if.no.acl.found for it, so this one lets the suite's requests pass."""
+"""An ACL that allows every user everything on the cluster resource, so that the suite's requests pass.
+
+Once that resource has any ACL, allow.everyone.if.no.acl.found no longer applies to it.
+"""
 
 LONG_MAX: Final = 2**63 - 1
 """The usual quota of a user who is exempt from the default. As a double in the metadata log, it is one higher."""

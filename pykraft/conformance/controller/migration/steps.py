@@ -27,7 +27,7 @@ Check: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
 
 
 class Step(NamedTuple):
-    """A case, its part of the migration, and the znodes that it needs before the copy."""
+    """One step of the migration: its case, its check, and the znodes that must exist before the migration begins."""
 
     case: Case[Controller]
     check: Check
@@ -56,7 +56,10 @@ async def migrate(controller: Controller, omissions: Omissions) -> Failures:
 
 
 async def _run_steps(migration: MigrationRun, steps: Sequence[Step], omissions: Omissions) -> Failures:
-    """Only a StuckError ends the migration early."""
+    """Run the steps in order, and return each case's failure or None.
+
+    A StuckError, or a fault that keeps the brokers from starting, ends the migration early.
+    """
     controller = migration.controller
     failures: dict[str, FailedError | SkippedError | None] = {}
     end: FailedError | SkippedError | None = None
@@ -88,7 +91,10 @@ MIGRATION: Final = Observation(migrate, only_once=True)
 def step(
     case_id: str, level: Level, title: str, *, sends: str = "", seed: Seed | None = None, **options: Any
 ) -> Callable[[Check], Check]:
-    """Add the decorated function as a case, and as the next step. It `sends` APIs besides those of the takeover."""
+    """Register the decorated function as a case and as the next migration step.
+
+    `sends` names the APIs that it needs besides TAKEOVER_APIS.
+    """
     options.setdefault("apis", f"{TAKEOVER_APIS}, {sends}")
 
     def add(run_step: Check) -> Check:

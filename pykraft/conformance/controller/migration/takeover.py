@@ -1,4 +1,4 @@
-"""The controller waits for the ZooKeeper-mode brokers, claims ZooKeeper, and introduces itself to the brokers."""
+"""Checks that the controller waits for the ZooKeeper-mode brokers, claims ZooKeeper, and sends them its metadata."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 from pykraft.zookeeper.ops import get_data
 
 WAITS_SINCE: Final = Release(3, 5)
-"""Kafka 3.4 waits only for brokers with replicas, so it has stopped waiting before the suite fills ZooKeeper."""
+"""The first Kafka release in which the suite can see the controller wait for all brokers to register.
+
+Kafka 3.4 waits only for brokers with replicas, so it has stopped waiting before the suite fills ZooKeeper.
+"""
 PROBE_S: Final = 0.02
 COPIED: Final = frozenset(
     {
@@ -60,7 +63,7 @@ COPIED: Final = frozenset(
     mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
 )
 async def before_a_broker(migration: MigrationRun) -> None:
-    """Register a KRaft broker in each version, and try again as a broker does."""
+    """Check that a KRaft broker's registration and its retry are rejected in each version before the migration."""
     controller = migration.controller
     for version in controller.usable_versions(ApiKey.BROKER_REGISTRATION):
         broker = await controller.broker()
@@ -82,7 +85,7 @@ async def before_a_broker(migration: MigrationRun) -> None:
     mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
 )
 async def before_a_topic(migration: MigrationRun) -> None:
-    """Create topics in each version, and validate them."""
+    """Check that CreateTopics gets NOT_CONTROLLER before the migration, in each version and also with ValidateOnly."""
     controller = migration.controller
     manual = CreatableTopic(controller.topic_name(), -1, -1, [CreatableReplicaAssignment(0, migration.ids[:1] or [1])])
     for version in controller.each_version(ApiKey.CREATE_TOPICS):
@@ -150,7 +153,10 @@ async def waits_for_replicas(migration: MigrationRun) -> None:
 
 @again("C-MIG-03")
 async def no_broker_while_waiting(migration: MigrationRun) -> None:
-    """Also try the id of a ZooKeeper-mode broker that is down, and then keep trying throughout the copy."""
+    """Check that KRaft brokers are still rejected, also with the id of a ZooKeeper-mode broker that is down.
+
+    A background task then retries a registration while the metadata is copied.
+    """
     await before_a_broker(migration)
     controller = migration.controller
     broker = await controller.broker()
@@ -167,7 +173,10 @@ async def no_broker_while_waiting(migration: MigrationRun) -> None:
 
 @again("C-MIG-04")
 async def no_topic_while_waiting(migration: MigrationRun) -> None:
-    """Keep trying throughout the copy, but only with ValidateOnly, which leaves the copy as it is."""
+    """Check that CreateTopics is still rejected, and retry it in the background while the metadata is copied.
+
+    The retries use ValidateOnly, so that they change no metadata.
+    """
     await before_a_topic(migration)
     controller, name = migration.controller, migration.controller.topic_name()
 
@@ -192,7 +201,10 @@ async def no_topic_while_waiting(migration: MigrationRun) -> None:
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=5, error="BROKER_ID_NOT_REGISTERED"),
 )
 async def takes_over(migration: MigrationRun) -> None:
-    """Register the broker that was down, and then one that is only in /brokers/ids."""
+    """Register the last two brokers, and check that the controller claims ZooKeeper only after both.
+
+    The first was down and has a replica; the second is only in /brokers/ids.
+    """
 
     async def are_unfenced() -> bool:
         return not any(each.fenced for each in migration.brokers[:-1])
@@ -234,7 +246,7 @@ async def takes_over(migration: MigrationRun) -> None:
 
 
 def copied_offsets(log: MetadataLog) -> list[int]:
-    """Return the offsets of the records that are of the kinds that a copy has."""
+    """Return the offsets of the records whose types a migration copies from ZooKeeper."""
     return [record.offset for record in log.records if type(record.message).__name__ in COPIED]
 
 
@@ -269,7 +281,7 @@ def _is_positive(znode: object, field: str) -> bool:
     mutant=on("UpdateMetadata", change_request={"is_kraft_controller": False}),
 )
 async def sends_metadata(migration: MigrationRun) -> None:
-    """Check the first requests to each broker."""
+    """Check that each broker gets the migrated partitions, first in UpdateMetadata and then in LeaderAndIsr."""
 
     async def partitions() -> object:
         return [list(broker.partitions) for broker in migration.brokers[:HOSTS]]
@@ -285,7 +297,7 @@ async def sends_metadata(migration: MigrationRun) -> None:
 
 
 async def begins_with_metadata(migration: MigrationRun) -> None:
-    """Check the first request to each broker since its start or the last election."""
+    """Check that each broker's first request since its start or the last election is a complete UpdateMetadata."""
     image = await migration.controller.image()
     copied = {subject for _, subject in of_log(image, [Aspect.STATE]).keys() & migration.seeded.keys()}
     for first in (view.requests[0] for view in migration.views.values() if view.requests):
@@ -351,7 +363,10 @@ async def claims_persistently(migration: MigrationRun) -> None:
     mutant=on("UpdateFeatures", change={"error_code": "NONE", "results": {"error_code": "NONE"}}),
 )
 async def keeps_metadata_version(migration: MigrationRun) -> None:
-    """Ask for the current level, because the brokers' registrations rule out every other one anyway."""
+    """Check that UpdateFeatures for metadata.version is rejected.
+
+    It requests the current level, because the brokers' registrations rule out every other one anyway.
+    """
     update = FeatureUpdateKey(FEATURE_NAME, int((await migration.controller.image()).metadata_version))
     response = await migration.controller.send(UpdateFeaturesRequestData(feature_updates=[update], validate_only=True))
     code = response.error_code or any(each.error_code for each in response.results)

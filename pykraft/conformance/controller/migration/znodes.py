@@ -29,12 +29,12 @@ class Znodes:
         return None if found is None else _content(found)
 
     async def read_all(self, wanted: Sequence[str]) -> dict[str, tuple[Any, int]]:
-        """Return the content, as in `read`, and the version of those of these znodes that exist."""
+        """Return the JSON content and the version of each wanted znode that exists, by path."""
         results = zip(wanted, await get_data_many(self.port, wanted), strict=True)
         return {path: (_content(found), found.stat.version) for path, found in results if isinstance(found, DataResult)}
 
     async def children(self, *parents: str) -> list[str]:
-        """Return the paths of the children of those of these znodes that exist."""
+        """Return the full paths of these znodes' children. Missing parents are skipped."""
         results = zip(parents, await get_children_many(self.port, parents), strict=True)
         return [
             f"{parent}/{name}"

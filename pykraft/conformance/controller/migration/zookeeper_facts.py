@@ -1,4 +1,4 @@
-"""Reads all metadata in ZooKeeper as facts, as a starting broker would. What is malformed shows as a difference."""
+"""Reads ZooKeeper's metadata as a starting broker would, for comparison. Malformed data shows as a difference."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _CONFIG_DIRECTORIES: Final = {
 
 
 async def of_zookeeper(znodes: Znodes, aspects: Collection[Aspect]) -> Facts:
-    """Return these aspects of ZooKeeper. Raises ZooKeeperError."""
+    """Read these kinds of metadata from ZooKeeper as flat key-value pairs. Raises ZooKeeperError."""
     facts: Facts = {}
     if {Aspect.TOPIC_ID, Aspect.ASSIGNMENT, Aspect.REASSIGNMENT}.intersection(aspects):
         facts |= await _assignments(znodes)
