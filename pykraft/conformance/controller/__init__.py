@@ -33,7 +33,7 @@ MODULES: Final = (
     "migration",
     "log_contents",
 )
-"""The order of execution."""
+"""The modules of controller cases, in the order in which they run."""
 
 
 def groups() -> list[Group[Controller]]:

@@ -61,7 +61,10 @@ async def _bump_on_shrink(controller: Controller) -> bool:
 
 
 async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Broker]]]:
-    """Return a partition, and new ISRs for it: a smaller one, the current one, and in a varied round a larger one."""
+    """Create a partition, and return it with ISRs to propose: a smaller one and the current one.
+
+    With `controller.is_varied`, the ISR is shrunk first, so that there is also a larger one.
+    """
     partition = await in_sync(controller, 3 if controller.is_varied else 2)
     if controller.is_varied:
         with setting_up("shrinking an ISR"):
@@ -240,7 +243,10 @@ async def invalid_isr(controller: Controller) -> None:
 
 
 async def _expect_ineligible(partition: Partition, ineligible: Broker, follower: Broker, **options: Any) -> None:
-    """Propose ISRs with a broker at each position, in place of a follower, and without the members' epochs."""
+    """Expect INELIGIBLE_REPLICA for each proposed ISR that contains the `ineligible` broker.
+
+    The broker is tried at each position, in place of a follower, and without the members' epochs.
+    """
     leader, code = partition.replicas[0], ErrorCode.INELIGIBLE_REPLICA
     for isr in (
         (leader, follower, ineligible),

@@ -45,7 +45,7 @@ NEEDED: Final = {
 }
 """The APIs that brokers require, each with the lowest usable version."""
 NEEDED_WITH_DIRECTORIES: Final = {ApiKey.BROKER_REGISTRATION: 2, ApiKey.ASSIGN_REPLICAS_TO_DIRS: 0}
-"""The additional requirements from metadata.version 3.7-IV2 on."""
+"""The further APIs that brokers require from metadata.version 3.7-IV2 on, each with its lowest usable version."""
 FORWARDED: Final = (
     ApiKey.CREATE_TOPICS,
     ApiKey.DELETE_TOPICS,
@@ -82,7 +82,7 @@ async def _listed(controller: Controller, connection: WireConnection | None = No
 
 
 def _require_listed(listed: NodeApiVersions, needs: Iterable[Need]) -> None:
-    """Raises FailedError, with a row for each API, unless the controller meets all needs."""
+    """Raise FailedError unless ApiVersions lists each needed API in a usable version."""
     rows = []
     for need in (needs := list(needs)):
         actual = "v{} to v{}".format(*listed[need.key]) if need.key in listed else "not listed"

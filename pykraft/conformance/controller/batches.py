@@ -1,4 +1,4 @@
-"""Reads the batches in the responses of another implementation, so that one irregularity fails only one case."""
+"""Decodes the target's record batches leniently, so that one irregularity fails only one case."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ class Broker(BrokerIdentity):
         self.incarnation, self.epoch = random_uuid(self._random), -1
 
     async def register(self, version: int | None = None, **fields: Any) -> BrokerRegistrationResponseData:
-        """Send `registration`, and keep the broker epoch if the controller accepts it."""
+        """Send BrokerRegistration, and keep the broker epoch if the controller accepts it."""
         response: BrokerRegistrationResponseData = await self._send(self.registration(**fields), version)
         if not response.error_code:
             self.epoch = response.broker_epoch
@@ -76,7 +76,7 @@ class Broker(BrokerIdentity):
         return response
 
     async def heartbeat(self, version: int | None = None, **fields: Any) -> BrokerHeartbeatResponseData:
-        """Send `heartbeat_request`."""
+        """Send a BrokerHeartbeat with these field overrides, and note whether the broker is active afterwards."""
         response: BrokerHeartbeatResponseData = await self._send(self.heartbeat_request(**fields), version)
         if not response.error_code:
             self.is_active = not response.is_fenced and not fields.get("want_shut_down")
@@ -87,20 +87,23 @@ class Broker(BrokerIdentity):
         expect(await self.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
 
     async def unfence(self, **fields: Any) -> BrokerHeartbeatResponseData:
-        """Get unfenced, and return the last response. Raises FailedError."""
+        """Send heartbeats until the broker is unfenced, and return the last response. Raises FailedError."""
         send = partial(self.heartbeat, **fields)
         response = await async_poll(send, self.unfencing_s, until=lambda found: found.error_code or not found.is_fenced)
         expect(response, error_code=ErrorCode.NONE, is_fenced=False)
         return response
 
     async def reincarnate(self, **fields: Any) -> None:
-        """Register another incarnation. Raises FailedError, after which the broker is the one that it was."""
+        """Register a new incarnation. If that is rejected, raise FailedError and keep the old incarnation."""
         epoch = self.epoch
         expect(await self.register(incarnation_id=random_uuid(self._random), **fields), error_code=ErrorCode.NONE)
         self.previous_epoch = epoch
 
     async def restart_if_accepted(self) -> None:
-        """Register another incarnation of a fenced broker. From 4.0 on, Kafka first waits for its session to expire."""
+        """Try to register a new incarnation of a fenced broker, and ignore a rejection.
+
+        From 4.0 on, Kafka rejects it until the old session has expired.
+        """
         epoch = self.epoch
         if not (await self.register(incarnation_id=random_uuid(self._random))).error_code:
             self.previous_epoch = epoch

@@ -137,7 +137,10 @@ async def replace_configs(
 async def _resources(
     controller: Controller, at_creation: Mapping[str, str] | None = None
 ) -> tuple[list[ConfigResource], list[ConfigResource]]:
-    """Return a new topic, or in a varied round three, and their broker, whose configs are removed after the case."""
+    """Create a broker and a topic (three with `is_varied`), and return the topics and the broker as config resources.
+
+    The broker's configs are removed after the case.
+    """
     (broker,) = await controller.live_brokers(1)
     names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1), configs=at_creation)
     return [ConfigResource(ResourceType.TOPIC, name) for name in names], [broker_resource(controller, broker)]
@@ -195,7 +198,7 @@ async def altered(controller: Controller) -> None:
 
 
 def _as_lists(values: Mapping[str, str | None]) -> dict[str, str]:
-    """Return configs with their items sorted, and without the empty ones: both mean the same to a broker."""
+    """Normalize configs by sorting their list items and dropping empty values, since neither matters to a broker."""
     return {key: ",".join(sorted(value.split(","))) for key, value in values.items() if value}
 
 
@@ -328,7 +331,7 @@ def quota_changes(
 async def set_quotas(
     controller: Controller, entities: Sequence[Mapping[str, str | None]], values: Mapping[str, float | None]
 ) -> None:
-    """Send `quota_changes`. Raises FailedError."""
+    """Set these quotas for each entity, and remove those whose value is None. Raises FailedError."""
     codes = [entry.error_code for entry in (await controller.send(quota_changes(entities, values))).entries]
     expect_equal("AlterClientQuotasResponse.entries[].errorCode", [ErrorCode.NONE] * len(entities), codes)
 
@@ -456,7 +459,7 @@ async def concurrent(controller: Controller) -> None:
 async def _expect_quotas(
     controller: Controller, entities: Sequence[Mapping[str, str | None]], *changes: Mapping[str, float | None]
 ) -> None:
-    """Make each change and then remove what is left, and compare the log after each request."""
+    """Apply each quota change and finally remove all quotas, checking the metadata log after each request."""
     removal = dict.fromkeys(key for values in changes for key in values)
     controller.send_at_end(quota_changes(entities, removal))
     current: dict[str, float | None] = {}

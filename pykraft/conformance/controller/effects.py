@@ -26,12 +26,12 @@ NOT_FENCED: Final = "fencing is not written to the metadata log"
 NO_ISR_CHANGE: Final = "ISR changes are not written to the metadata log"
 STILL_LEADS: Final = "fenced brokers keep their leaderships"
 _SET_UP: Final = (NOT_REGISTERED, NOT_UNFENCED, NOT_CREATED)
-"""Nearly every case has these changes, so they explain only the failure of a case that has read the log."""
+"""The causes that concern set-up records. Nearly every case writes these, so they only count if it has read the log."""
 _FENCE: Final = 1
 """The value of Fenced in a BrokerRegistrationChangeRecord; -1 unfences."""
 
 Effect = tuple[str, object]
-"""The cause if a change is missing, and the broker id, topic name or topic id that the change is about."""
+"""An acknowledged change: the cause to report if the log lacks it, and its broker id, topic name or topic id."""
 
 
 class Effects:
@@ -43,7 +43,7 @@ class Effects:
 
     @property
     def may_explain(self) -> bool:
-        """Whether a missing change could be why the case has failed."""
+        """Whether the case could have failed because the metadata log lacks an acknowledged change."""
         return any(self.has_read_log or cause not in _SET_UP for cause, _ in self._acknowledged)
 
     def note(self, request: Message, response: Any) -> None:
@@ -69,7 +69,10 @@ class Effects:
                         add((NO_ISR_CHANGE, asked.topic_id))
 
     def missing(self, log: MetadataLog, *, has_read_log: bool) -> str | None:
-        """Return the cause for the first change that `log` lacks, if any. `has_read_log` says that of the case."""
+        """Describe the first acknowledged change that `log` lacks, or return None.
+
+        `has_read_log` says whether the failed case itself has read the log.
+        """
         recorded = {effect_of(record.message) for record in log.records}
         # A snapshot has only the outcome of the changes before it.
         last_in_snapshot = -1 if log.snapshot is None else log.snapshot.end_offset - 1

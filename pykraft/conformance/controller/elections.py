@@ -181,7 +181,10 @@ def _ids(*brokers: Broker) -> tuple[int, ...]:
 
 
 async def expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
-    """Compare the partition's ongoing reassignment, listed by name and among all. Without fields, expect none."""
+    """Check the partition's entry in ListPartitionReassignments, by name and unfiltered.
+
+    Without `wanted`, expect none.
+    """
     places = partition.places if wanted else []
     expected = {str(place): {name: sorted(ids) for name, ids in wanted.items()} for place in places}
     indexes = {name: sorted({0, *numbers}) for (name, _), numbers in partition.indexes.items()}

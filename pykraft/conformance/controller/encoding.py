@@ -45,7 +45,7 @@ UNKNOWN_TAG: Final = b"\x01\x63\x02ab"
 TAG_BEYOND_THE_FRAME: Final = b"\x01\x63\x7fab"
 NO_RESPONSE: Final = on("BrokerHeartbeat", close=True)
 UNKNOWN_FIELDS: Final = ((20, b""), (99, b"ab"), (1000, b"\xff" * 300))
-"""Tagged fields of which one is empty, and one needs two bytes each for its tag and its size."""
+"""Unknown tagged fields to send: one is empty, and one needs two bytes each for its tag and its size."""
 
 
 async def heartbeat(controller: Controller) -> tuple[WireConnection, int, bytes]:
@@ -97,7 +97,7 @@ async def old_header(controller: Controller) -> None:
 
 
 async def _expect_alike(controller: Controller, *, in_body: bool = False, **header_fields: Any) -> None:
-    """Expect the usual errors of each API and version, with these header fields or with unknown fields in the body."""
+    """Check that these header fields, or unknown tagged fields in the body, change no API's error codes."""
     connection = await controller.connect()
     has_tags = in_body or "unknown_tagged_fields" in header_fields
     for request, version, usual in await answered_samples(controller, listed_apis(controller)):

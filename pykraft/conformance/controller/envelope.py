@@ -24,7 +24,7 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 GROUP: Final = Group[Controller]("C-ENV", "Envelope (forwarding)", tests_listener=True)
 ACCEPTED: Final = on("Envelope", change={"error_code": "NONE"})
 PRINCIPAL: Final = bytes(2) + DefaultPrincipalData(type="User", name="a").encode(0)
-"""A version, followed by DefaultPrincipalData (DefaultKafkaPrincipalBuilder)."""
+"""A serialized principal: a version, followed by DefaultPrincipalData (DefaultKafkaPrincipalBuilder)."""
 ADDRESS: Final = bytes((127, 0, 0, 1))
 CORRELATION_ID: Final = 77
 UNKNOWN_VERSION: Final = 99
@@ -41,7 +41,7 @@ def forwarded_request(
 async def forward(
     controller: Controller, request: bytes, principal: bytes | None = PRINCIPAL, address: bytes = ADDRESS
 ) -> EnvelopeResponseData:
-    """Send `forwarded_request` and return the response."""
+    """Send a client's request frame to the controller in an Envelope, and return the Envelope response."""
     envelope: EnvelopeResponseData = await controller.send(forwarded_request(request, principal, address))
     return envelope
 

@@ -64,7 +64,10 @@ BEYOND: Final = 2**40
 """An offset that no log has."""
 REPEATED: Final = 60
 WAITING_FETCHES: Final = 24
-"""So many that the records of an idle controller cannot complete them one by one within the response timeout."""
+"""The number of Fetch requests that wait at once.
+
+It is too high for an idle controller's NoOpRecords to complete them one by one within the response timeout.
+"""
 SHORT_WAIT_MS: Final = 20
 LONG_WAIT_MS: Final = 1000
 WAIT_ATTEMPTS: Final = 6

@@ -100,7 +100,10 @@ async def brokers(controller: Controller) -> None:
 
 
 async def _admin_requests(controller: Controller) -> list[tuple[Message, int]]:
-    """Return valid changes of two topics each, in each version. Waits until the followers know these topics."""
+    """Create two topics, and return admin requests about two topics each, paired with each API version.
+
+    Waits until the follower controllers know the topics.
+    """
     brokers = await controller.live_brokers(1)
     names = await controller.topics([brokers], [brokers])
     alteration = change(names[0], "retention.ms", "1")

@@ -29,7 +29,7 @@ GROUP: Final = Group[Controller]("C-FRM", "frames and connections", tests_listen
 
 REQUESTS_AT_ONCE: Final = 150
 SEGMENT_PAUSE_S: Final = 0.003
-"""Without a pause, the target's kernel joins the segments before the target reads them."""
+"""The pause between TCP segments. Without it, the target's kernel joins them before the target reads them."""
 FRAME_BYTES_MAX: Final = 104_857_600
 """Kafka's default of socket.request.max.bytes."""
 LOST_CONNECTIONS: Final = 100

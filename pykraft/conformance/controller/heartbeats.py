@@ -95,7 +95,7 @@ async def another_epoch(controller: Controller) -> None:
 
 
 async def _fenced_with_offsets(controller: Controller) -> list[tuple[Broker, int | None]]:
-    """Return `fenced_brokers`, each with the offset of its registration record if the log shows it."""
+    """Return new fenced brokers, each with the offset of its registration record if the log shows it."""
     await controller.image_if_served()
     return [(broker, await controller.registration_offset(broker)) for broker in await fenced_brokers(controller)]
 

@@ -69,18 +69,21 @@ from pykraft.protocol.records.topic_record import TopicRecord
 GROUP: Final = Group[Controller]("C-LOG", "metadata log contents")
 
 _exercised: Final = WeakSet[Controller]()
-"""The controllers whose log has the records of `write_all_kinds`."""
+"""The controllers that have already been made to write each kind of metadata record."""
 
 TIMESTAMP_DELTA_AT: Final = 2
 OFFSET_DELTA_AT: Final = 3
-"""Where a short record has its deltas: after its length and its attributes."""
+"""The byte position of the offset delta in a short record, after its length, attributes and timestamp delta."""
 EMPTY: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
 MANY_PARTITIONS: Final = 150
 REFETCHED_MAX: Final = 30
 
 
 def log_with(*records: Message, byte: int = 0, value: int | None = None) -> Mutant:
-    """Return a mutant whose log is one batch with these records, in version 0, and `value` in a byte of the first."""
+    """Return a fault rule that replaces the fetched log with one batch of these records, in version 0.
+
+    If `value` is given, it overwrites position `byte` of the first record.
+    """
     values = [encode_record(record, 0) for record in records]
     batch = bytearray(encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=0))
     if value is not None:
@@ -108,7 +111,7 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
 
 
 async def records_of(controller: Controller) -> list[Record]:
-    """Return all committed records, once the controller has written each kind and removed it. Raises FailedError."""
+    """Return all committed records. The first call creates and removes metadata of each kind. Raises FailedError."""
     await controller.log.read()
     if controller not in _exercised:
         _exercised.add(controller)
@@ -193,7 +196,9 @@ async def leader_changes(controller: Controller) -> None:
 
 
 async def _beginnings(controller: Controller) -> list[Sequence[Record]]:
-    """Return the records that a new broker reads, and those of the latest snapshot and of the log before that."""
+    """Return three record lists, if available: what a new broker reads, the latest snapshot, and the log from its
+    start.
+    """
     await controller.log.read()
     found: list[Sequence[Record]] = [controller.log.records]
     with suppress(SkippedError):

@@ -17,7 +17,7 @@ from pykraft.conformance.wire import Sent
 Failures: TypeAlias = Mapping[str, FailedError | SkippedError | None]
 """The failure of each check of the scenario, or None where the check passed."""
 Omissions: TypeAlias = defaultdict[str, list[tuple[str, Exception]]]
-"""The parts of the set-up without which each check has run."""
+"""For each check, the optional set-up steps that were left out, each with its error."""
 
 
 class Observation:
@@ -56,14 +56,14 @@ class Observation:
         self._early_run_ended[controller].set()
 
     def _report_early_failure(self, controller: Controller, name: str) -> None:
-        """Add to the case's result how the check `name`, or the set-up of all checks, has failed in the early run."""
+        """Note in the case's result if the check `name`, or the shared set-up, failed in the earlier background run."""
         outcome = self._early_outcomes.get(controller)
         error = outcome.get(name) if isinstance(outcome, Mapping) else outcome
         if isinstance(error, Exception) and not isinstance(error, SkippedError):
             omit("counting a first attempt that failed beside other cases", error)
 
     async def check(self, controller: Controller, name: str) -> None:
-        """Raises FailedError when the check `name` has failed, and SkippedError when it could not run."""
+        """Run the shared scenario if needed, and raise the FailedError or SkippedError of its check `name`, if any."""
         if controller in self._early_run_ended:
             await self._early_run_ended[controller].wait()
         if controller in self._seen:

@@ -85,8 +85,8 @@ def expect_partition(state: PartitionRegistration, **wanted: Any) -> None:
 class Partition:
     """The partition under test. The epochs are the last ones seen, in a response or by `state`.
 
-    Its `twins` are in the same state. Each request names them too, and each check holds for them too. No request names
-    its `neighbours`, which must not change with it.
+    `twins` are other partitions in the same state: each request names them too, and each check holds for them too.
+    `neighbours` are partitions that no request names, and that must not change.
     """
 
     controller: Controller
@@ -103,19 +103,19 @@ class Partition:
 
     @property
     def places(self) -> list[Place]:
-        """The partition and its twins."""
+        """This partition, followed by its `twins`, which every request and check includes."""
         return [Place(self.topic, self.topic_id, self.index), *self.twins]
 
     @property
     def indexes(self) -> dict[tuple[str, Uuid], list[int]]:
-        """The indexes of `places` by the name and id of their topic."""
+        """The indexes of this partition and its `twins`, grouped by topic name and id."""
         found: dict[tuple[str, Uuid], list[int]] = {}
         for topic, topic_id, index in self.places:
             found.setdefault((topic, topic_id), []).append(index)
         return found
 
     def at(self, index: int) -> Partition:
-        """Return another partition of the topic, without twins."""
+        """Return the partition with this index in the same topic, with its initial epochs and no `twins`."""
         epochs = self.first_epochs
         return Partition(self.controller, self.topic, self.topic_id, self.replicas, *epochs, index, first_epochs=epochs)
 
@@ -127,7 +127,10 @@ class Partition:
     def request(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
     ) -> AlterPartitionRequestData:
-        """Build the request of the first replica, or of `by`, for this ISR. `fields` override the partition's."""
+        """Build an AlterPartition for this ISR, sent `by` a broker or the first replica.
+
+        `fields` override partition fields.
+        """
         sender = by or self.replicas[0]
         version = self.controller.version(ApiKey.ALTER_PARTITION) if version is None else version
         if version >= BROKER_EPOCHS_SINCE_VERSION:
@@ -144,7 +147,10 @@ class Partition:
     async def alter(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
     ) -> PartitionResponse:
-        """Send `request` and return the partition's response. Raises FailedError for a top-level error."""
+        """Send AlterPartition for this ISR, and return the partition's result.
+
+        Raises FailedError for a top-level error.
+        """
         result = self.altered(await self.send(self.request(*isr, by=by, version=version, **fields), version))
         if not result.error_code:
             self.leader_epoch, self.partition_epoch = result.leader_epoch, result.partition_epoch
@@ -167,7 +173,10 @@ class Partition:
         return self.result(results, "leader_id", "leader_epoch", "partition_epoch", "isr")
 
     async def expect_rejected(self, code: object, *isr: Broker, before_v2: int | None = None, **options: Any) -> None:
-        """Expect an error of `alter` in each tried version, and no change. Raises FailedError."""
+        """Check that AlterPartition for this ISR gets the error `code` in each tested version, and changes nothing.
+
+        `before_v2` is the error to expect in v0 and v1. Raises FailedError.
+        """
         async with changing_nothing(self.controller):
             for version in self.controller.tried_versions(ApiKey.ALTER_PARTITION):
                 response = await self.controller.send(self.request(*isr, version=version, **options), version)
@@ -210,7 +219,10 @@ class Partition:
         )
 
     async def send(self, request: Message, version: int | None = None) -> Any:
-        """Send a request about the partition. Raises FailedError for a top-level error, and if a neighbour changes."""
+        """Send a request about the partition.
+
+        Raises FailedError for a top-level error, or if one of `neighbours` changes.
+        """
         before = await self._neighbour_states()
         response = await self.controller.send(request, version)
         expect(response, error_code=ErrorCode.NONE)
@@ -224,7 +236,10 @@ class Partition:
         return {str(place): image.partition(place.topic_id, place.partition) for place in self.neighbours}
 
     def result(self, results: Mapping[tuple[str, int], S], *fields: str) -> S:
-        """Return the partition's result. Raises FailedError unless each twin has the same error code and `fields`."""
+        """Return this partition's result.
+
+        Raises FailedError unless all `twins` have the same error code and `fields`.
+        """
         keys = [(place.topic, place.partition) for place in self.places]
         require(results.keys() >= set(keys), "partitions in the response", keys, list(results))
         own, *others = (results[key] for key in keys)
@@ -238,7 +253,7 @@ class Partition:
             expect_partition(state, **wanted)
 
     async def reaches(self, **wanted: object) -> None:
-        """As `expect_state`, but wait for the state, which no response has promised yet."""
+        """Wait until the partition has these field values in the metadata log. Raises FailedError at the timeout."""
 
         async def difference() -> FailedError | None:
             states = await self.states()
@@ -264,7 +279,7 @@ class Partition:
         return (await self.states())[0]
 
     async def states(self) -> list[PartitionRegistration]:
-        """Read the metadata log and return the state of each of `places`. Raises FailedError."""
+        """Read the metadata log, and return the states of this partition and its `twins`. Raises FailedError."""
         image, states = await self.controller.image(), []
         for place in self.places:
             if (state := image.partition(place.topic_id, place.partition)) is None:
@@ -284,7 +299,10 @@ class Partition:
 
 
 async def partition_with_twins(controller: Controller, *replicas: Broker) -> Partition:
-    """Create two topics. Their partitions 0 are the neighbours, and the others the partition and its twins."""
+    """Create two topics, and return a partition whose requests also name two other partitions, its twins.
+
+    Partition 0 of each topic is a neighbour, which those requests must not change.
+    """
     first, second = [
         await created_partition(controller, name, controller.topic_ids[name], *replicas)
         for name in await controller.topics([replicas] * 3, [replicas] * 2)

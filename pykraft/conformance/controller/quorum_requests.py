@@ -46,7 +46,10 @@ async def describe(controller: Controller, version: int | None = None) -> descri
 
 
 async def leadership(controller: Controller) -> describe_quorum_response.PartitionData:
-    """Return `describe`, or without DescribeQuorum what Fetch tells: then the log ends at the high watermark."""
+    """Return the leader, epoch and high watermark from DescribeQuorum, or from Fetch if that API is missing.
+
+    With Fetch, the log end offset is taken to be the high watermark.
+    """
     if controller.offers(ApiKey.DESCRIBE_QUORUM):
         return await describe(controller)
     partition, m = await controller.log.fetch(), describe_quorum_response
@@ -67,7 +70,7 @@ def earlier_epochs(epoch: int) -> list[int]:
 def fetch_from(
     controller: Controller, epoch: int, offset: int, last_epoch: int, max_wait_ms: int = 0
 ) -> FetchRequestData:
-    """Build a Fetch request. It is anonymous, except in a varied round, where it has a ReplicaId as a broker's has."""
+    """Build a metadata Fetch. It has a ReplicaId, like a broker's, only if `controller.is_varied`."""
     request = fetch_request(epoch, offset, last_epoch, max_wait_ms=max_wait_ms)
     if controller.is_varied:
         set_replica(request, controller.version(ApiKey.FETCH), controller.observer_id)

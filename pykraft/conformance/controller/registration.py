@@ -44,7 +44,7 @@ EPOCH: Final = "BrokerRegistrationResponse.brokerEpoch"
 UNKNOWN_FEATURE: Final = "unknown.version"
 FEATURES_FROM_0_SINCE_VERSION: Final = 4
 RESERVED_DIRECTORIES: Final = (0, 1, 2, 5, 99)
-"""The first hundred ids are reserved. Source: DirectoryId.reserved."""
+"""A sample of the reserved directory ids, which are the first hundred. Source: DirectoryId.reserved."""
 
 
 async def image_with_directories(controller: Controller) -> MetadataImage:
@@ -55,7 +55,7 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
 
 
 async def _applicants(controller: Controller) -> list[Broker]:
-    """Return a new broker. A varied round adds one that is registered, and the next incarnation of another."""
+    """Return brokers to register: a new one, and with `is_varied` also a registered one and a restarted one."""
     brokers = [await controller.broker()]
     if controller.is_varied:
         brokers += await controller.fenced_brokers(2)

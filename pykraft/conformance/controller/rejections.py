@@ -29,7 +29,10 @@ def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, obj
 
 @asynccontextmanager
 async def changing_nothing(controller: Controller) -> AsyncIterator[None]:
-    """In a varied round, raises FailedError if the block changes this run's part of the metadata log."""
+    """Raise FailedError if the block changes the suite's own metadata.
+
+    This is checked only if `controller.is_varied`.
+    """
     image = await controller.image_if_served() if controller.is_varied else None
     before = None if image is None else _own_metadata(controller, image)
     yield
@@ -49,12 +52,15 @@ async def responses_to(controller: Controller, requests: Mapping[str, Message]) 
 
 
 async def error_codes(controller: Controller, requests: Mapping[str, Message]) -> dict[str, int]:
-    """Return the top-level error codes of `responses_to`."""
+    """Send requests that must change nothing, and return their top-level error codes by label and version."""
     return {label: response.error_code for label, response in (await responses_to(controller, requests)).items()}
 
 
 async def rejects(controller: Controller, request: Message, error_code: int, **wanted: object) -> None:
-    """Send one request as `responses_to` does, and check the responses as `expect_rejection` does."""
+    """Check that a request is rejected in each tested version.
+
+    Another error code or `wanted` value is only a warning.
+    """
     for response in (await responses_to(controller, {"": request})).values():
         expect_rejection(response, error_code, **wanted)
 

@@ -29,9 +29,10 @@ class Renewal(NamedTuple):
 
 
 class Renewals:
-    """The last accepted heartbeat of each unfenced broker. That of a stopping broker would end its shutdown.
+    """Keeps sessions alive by repeating the last accepted heartbeat of each unfenced broker.
 
-    A repeated heartbeat is never in flight together with a request of the case about that broker, which it could undo.
+    A stopping broker is left out, because its heartbeat would complete the shutdown. A repeated heartbeat is never in
+    flight together with a request of the case about that broker, which it could undo.
     """
 
     def __init__(self, send: Callable[[Message, int], Awaitable[Any]]) -> None:

@@ -15,7 +15,10 @@ from pykraft.conformance.controller.target import Controller
 
 
 async def in_rounds(case: Case[Controller], controller: Controller) -> None:
-    """Run the function of a case in each of its rounds. Raises FailedError, SkippedError."""
+    """Run a case, and repeat a MUST case with older API versions and a richer set-up.
+
+    Raises FailedError, SkippedError.
+    """
     await case.check(controller)
     if case.level is not Level.MUST or case.options or not case.apis:
         return
@@ -35,7 +38,7 @@ async def in_rounds(case: Case[Controller], controller: Controller) -> None:
 
 
 def _versions_by_round(case: Case[Controller], controller: Controller) -> list[dict[int, int]]:
-    """Return the version of each API of the case for each varied round, oldest first."""
+    """Return the API versions for each repetition of a case, oldest first."""
     usable = {}
     for need in case.apis:
         with suppress(MissingApiError):

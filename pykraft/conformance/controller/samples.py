@@ -1,4 +1,4 @@
-"""A request for each API and version that changes nothing, and whose response has entries in its arrays."""
+"""Sample requests for each API and version. They change nothing, and their responses have non-empty arrays."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, 
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 LEFT_OUT: Final = frozenset({ApiKey.CONTROLLER_REGISTRATION})
-"""ControllerRegistration would leave a registration behind that cannot be removed."""
+"""The APIs without a sample request. ControllerRegistration would leave a registration that cannot be removed."""
 CORRELATION_IDS: Final = (0, -1, 2**31 - 1, -(2**31), 70_000, 70_000, 0)
 
 
@@ -199,7 +199,10 @@ class Samples:
 
 
 async def answered_samples(controller: Controller, keys: Iterable[ApiKey]) -> list[tuple[Message, int, list[int]]]:
-    """Send the samples of these APIs in each version. Returns each answered one, with its version and error codes."""
+    """Send a harmless request in each version of these APIs, and return each with its version and error codes.
+
+    Requests that get no response are left out.
+    """
     samples, answered = Samples(controller), []
     for key in filter(controller.offers, keys):
         with if_possible(api_name(key)):  # C-COD-17 reports a missing response.

@@ -225,7 +225,10 @@ SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
     "serves": (_serves, partial(_serves, pause=0.6, is_old=True), partial(_serves, want_shut_down=True)),
     "stops fetching": (partial(_serves, is_stuck=True),),
 }
-"""The scenarios of each case. All but a case's first broker lead a partition. The stuck one delays each shutdown."""
+"""The session scenarios of each case. Each has its own broker, which leads a partition unless it is the case's first.
+
+The broker whose metadata offset is stuck delays every controlled shutdown.
+"""
 
 
 async def _watch(controller: Controller, omissions: Omissions) -> Failures:

@@ -36,7 +36,10 @@ GROUP: Final = Group[Controller]("C-SHD", "controlled shutdown", runs=in_rounds)
 PAUSE_S: Final = 0.02
 """The heartbeat interval of a broker that waits for its shutdown."""
 REAL_BROKER_FACTOR: Final = 6
-"""A shutdown waits until every broker has applied it, and a real one may still be busy with the topics of C-HB-12."""
+"""The multiplier of the shutdown timeout when the cluster has real brokers.
+
+A shutdown waits until every broker has applied it, and a real one may still be busy with the topics of C-HB-12.
+"""
 STAYS_UP: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": False})
 STOPS_AT_ONCE: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": True})
 
@@ -68,7 +71,10 @@ async def wait_for_shutdown(
 async def _expect_prompt_shutdown(
     controller: Controller, broker: Broker, lagging: Sequence[Broker] = (), **fields: Any
 ) -> None:
-    """The `lagging` brokers catch up after the first response, because a controller may wait for them."""
+    """Check that WantShutDown gets ShouldShutDown, and warn unless the first response has it.
+
+    The `lagging` brokers catch up after the first response, because a controller may wait for them.
+    """
     send = partial(broker.heartbeat, want_shut_down=True, **fields)
     response = await send()
     expect(response, error_code=ErrorCode.NONE)

@@ -46,6 +46,6 @@ class Silence:
         return key not in self.answered and self._unanswered[key] >= UNANSWERED_MAX
 
     def require_response(self, key: int) -> None:
-        """Raises SkippedError for a silent API, once a case has failed for it and so has failed the run."""
+        """Raise SkippedError if the API never responds and an earlier case has already failed because of that."""
         if self.is_silent(key) and unanswered(key) in self.causes:
             raise SkippedError(f"needs {api_name(key)}, which gets no response", cause=unanswered(key))

@@ -32,7 +32,7 @@ async def begin_shutdown(controller: Controller, broker: Broker) -> None:
 
 
 async def unfenced_brokers(controller: Controller) -> list[Broker]:
-    """Return an unfenced broker. A varied round adds one that is in controlled shutdown."""
+    """Return a new unfenced broker, and with `controller.is_varied` also one in controlled shutdown."""
     if not controller.is_varied:
         return await controller.live_brokers(1)
     *brokers, leaving = await controller.brokers(live=2, fenced=0, has_restarted=True)
@@ -43,7 +43,7 @@ async def unfenced_brokers(controller: Controller) -> list[Broker]:
 
 
 async def fenced_brokers(controller: Controller) -> list[Broker]:
-    """Return a broker that was never unfenced. A varied round adds one that was, and is the last member of an ISR."""
+    """Return a broker that was never unfenced, and with `is_varied` also a fenced one that is an ISR's last member."""
     if not controller.is_varied:
         return await controller.fenced_brokers(1)
     *brokers, former_leader = await controller.fenced_brokers(2)
@@ -57,7 +57,7 @@ async def fenced_brokers(controller: Controller) -> list[Broker]:
 
 
 async def registered_brokers(controller: Controller) -> list[Broker]:
-    """Return `unfenced_brokers`. A varied round adds a fenced one."""
+    """Return a new unfenced broker, and with `controller.is_varied` also a stopping one and a fenced one."""
     brokers = await unfenced_brokers(controller)
     if controller.is_varied:
         brokers.append(await controller.fenced_broker())
@@ -83,14 +83,14 @@ async def unregister(controller: Controller, broker: Broker) -> None:
 
 
 async def expect_fencing_in_log(controller: Controller, broker: Broker, *, fenced: bool) -> None:
-    """Raises FailedError if the controller serves its log, and the broker has the other state there."""
+    """Raise FailedError unless the broker's state in the metadata log matches `fenced`. Does nothing without a log."""
     if controller.serves_log:
         found = (await controller.registration(broker)).fenced
         expect_equal("the broker is fenced in the metadata log", fenced, found)
 
 
 async def states_with(controller: Controller, broker: Broker) -> States:
-    """Return the partitions of this run's topics on a broker, and the other partitions of these topics."""
+    """Return all partition states of the suite's topics that have a replica on this broker."""
     states: States = {}
     for name, topic in (await controller.image()).topics_by_name.items():
         is_on_broker = any(broker.id in state.replicas for state in topic.partitions.values())

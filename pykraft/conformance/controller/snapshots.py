@@ -246,7 +246,7 @@ async def same_metadata(controller: Controller) -> None:
 
 
 async def _next_snapshot(controller: Controller, brokers: Sequence[Broker]) -> SnapshotId:
-    """Write a few kilobytes. Returns the snapshot that a controller with a low limit takes then, else the last."""
+    """Write a few kilobytes of metadata to trigger a snapshot, and return its id, or the previous one if none comes."""
     end_offset, _ = await log_end(controller)
     for _ in range(2):
         await controller.topic(*[brokers] * FILLING_PARTITIONS)

@@ -63,7 +63,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 T = TypeVar("T")
 Send: TypeAlias = Callable[..., Awaitable[Any]]
-"""Sends a request, in the version of the case's round unless one is given. Raises FailedError and SkippedError."""
+"""A function that sends a request, by default in the version under test. It raises FailedError and SkippedError."""
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 QUIET_PERIOD_S: Final = 0.3
@@ -149,7 +149,7 @@ class Controller:
         self.prefix = "pykraft-" + "".join(self.random.choices(string.ascii_lowercase, k=8)) + "-"
         """The prefix of the topic names of this run."""
         self.observer_id = self.random.choice(BROKER_IDS)
-        """The ReplicaId with which the varied rounds fetch."""
+        """The ReplicaId with which cases fetch as an observer when `is_varied` is set."""
         self.traffic = Traffic()
         self.log = MetadataLog(self.send, quorum.leader_epoch)
         self.finalized = {each.name: each.max_version_level for each in versions.finalized_features}
@@ -165,7 +165,9 @@ class Controller:
         self._connections: dict[str, list[WireConnection]] = {}
         """The idle connections of `send` to each address."""
         self.is_varied = False
-        """Whether the case is in a round with the varied set-up, which `rounds` describes."""
+        """Whether the case is being repeated with a richer set-up, such as restarted brokers; see
+        the module `rounds`.
+        """
         self._round_versions: Mapping[int, int] = {}
         self._brokers: list[Broker] = []
         self.topic_ids: dict[str, Uuid] = {}
@@ -186,7 +188,10 @@ class Controller:
         return controller
 
     async def _find_cluster_id(self) -> None:
-        """Ask the controller, else use the setting or the broker's. Raises NodeRequestError for another cluster."""
+        """Take the cluster id from the controller, else from the settings, else from the broker.
+
+        Raises NodeRequestError if the broker belongs to another cluster.
+        """
         async with self.case():
             with suppress(FailedError, SkippedError):
                 request = DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER)
@@ -227,7 +232,7 @@ class Controller:
 
     @contextmanager
     def varied(self, versions: Mapping[int, int]) -> Iterator[None]:
-        """Use the varied set-up in the block, and send the APIs in `versions` in these versions."""
+        """Set `is_varied` in the block, so that cases use a richer set-up, and send APIs in the given `versions`."""
         self.is_varied, self._round_versions = True, versions
         try:
             yield
@@ -249,7 +254,10 @@ class Controller:
         return LOG.version(self.versions) is not None and self.offers(LOG.key)
 
     def take_exit(self) -> None:
-        """The suite does not see a controller's process. The next case fails to connect instead."""
+        """Report no exit, because the suite cannot see a controller's process.
+
+        The next case fails to connect instead.
+        """
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raises SkippedError when the controller does not list an API of the case, or never responds to it."""
@@ -285,7 +293,10 @@ class Controller:
         return await self._exits.enter_async_context(connection)
 
     def version(self, key: int, at_least: int = 0, *, exactly: int | None = None) -> int:
-        """Return this round's version of an API within the limits. Raises MissingApiError when there is none."""
+        """Return the version in which to send an API now, within the limits.
+
+        Raises MissingApiError if there is none.
+        """
         if exactly is None and self._round_versions.get(key, -1) >= at_least:
             return self._round_versions[key]
         return _version(key, self._route(key)[1], exactly, at_least)
@@ -296,18 +307,23 @@ class Controller:
         return range(max(at_least, self._route(key)[1][key][0], request_class(key).MIN_VERSION), highest + 1)
 
     def usable_versions(self, key: int, at_least: int = 0) -> Sequence[int]:
-        """As `each_version`, but without the versions of BrokerRegistration that a metadata.version may rule out."""
+        """Return an API's common versions. BrokerRegistration without LogDirs is left out if there are later versions.
+
+        The metadata.version may rule out a registration without LogDirs.
+        """
         versions = self.each_version(key, at_least)
         if key == ApiKey.BROKER_REGISTRATION:
             return [version for version in versions if version >= LOG_DIRS_SINCE_VERSION] or versions
         return versions
 
     def tried_versions(self, key: int) -> Sequence[int]:
-        """Return the versions in which to send a request that changes nothing: this round's, and all newer ones."""
+        """Return the versions in which to send a request that changes nothing: the one under test,
+        and all newer ones.
+        """
         return self.each_version(key, self.version(key))
 
     async def send(self, request: Message, version: int | None = None, *, prefers_broker: bool = False) -> Any:
-        """Send a request, in this round's version unless one is given. Raises FailedError, SkippedError.
+        """Send a request, by default in the version under test. Raises FailedError, SkippedError.
 
         Several tasks may send at once. The set-up sends with `prefers_broker`, in the highest common version.
         """
@@ -345,11 +361,14 @@ class Controller:
             await connection.send(request, version)
 
     def let_sessions_expire(self, *brokers: Broker) -> None:
-        """Send only the case's own heartbeats for these brokers. Any other unfenced broker keeps its session."""
+        """Stop the background heartbeats of these brokers. Any other unfenced broker keeps its session."""
         self._renewals.let_expire(broker.id for broker in brokers)
 
     async def _connect_to_route(self, address: str) -> WireConnection:
-        """Raises OSError for the controller, which ends the run, and only FailedError for the broker."""
+        """Connect to the controller or to the broker that takes admin requests.
+
+        Raises OSError for the controller, which ends the run, and only FailedError for the broker.
+        """
         try:
             return await self.connect(address)
         except OSError as error:
@@ -391,7 +410,10 @@ class Controller:
         return False
 
     async def _follow_leader_or_connect(self) -> None:
-        """Raises OSError if the controller is gone, which no later case would notice after the last one."""
+        """Find the current leader, or else check that the old one still accepts connections.
+
+        Raises OSError if the controller is gone, which would go unnoticed after the last case.
+        """
         try:
             await self.follow_leader()
         except FailedError:
@@ -414,7 +436,7 @@ class Controller:
         raise FailedError(f"an active controller within {self.settings.timeout_s:g} s", got, "quorum")
 
     async def _is_active(self) -> bool:
-        """Return whether the leader handles heartbeats. One that cannot do so yet is taken to be active."""
+        """Return whether the leader is the active controller. One that lacks working heartbeats counts as active."""
         key = ApiKey.BROKER_HEARTBEAT
         if not self.offers(key):
             return True
@@ -510,7 +532,7 @@ class Controller:
         return brokers
 
     async def image_if_served(self) -> MetadataImage | None:
-        """Return `image` for a further check of a case that does not need the log, or None if it cannot be read."""
+        """Return the current metadata image, or None if the log cannot be read. This is for optional checks."""
         if self.serves_log:
             with if_possible("the metadata log"):
                 return await self.image()
@@ -623,7 +645,10 @@ def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at
 
 
 def _generation(response: ApiVersionsResponseData) -> Release:
-    """Return the oldest release with the controller's highest metadata.version. Its APIs are what can be missing."""
+    """Return the oldest Kafka release that supports the controller's highest metadata.version.
+
+    Only the APIs of that release are reported as missing.
+    """
     highest = next((each.max_version for each in response.supported_features if each.name == FEATURE_NAME), None)
     able = (each for each in RELEASES if highest is not None and each.metadata_versions[-1] >= highest)
     return next(able, RELEASES[-1])

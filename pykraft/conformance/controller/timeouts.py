@@ -45,7 +45,7 @@ GROUP: Final = Group[Controller](
 )
 
 WITHOUT_LEADER_S_MAX: Final = 3.0
-"""Twice Kafka's default of controller.quorum.election.timeout.ms, plus a second."""
+"""The longest acceptable election: twice Kafka's default controller.quorum.election.timeout.ms, plus a second."""
 RESTART_S_MAX: Final = 60.0
 TOPICS_BEFORE_RESTART: Final = 50
 AFTER_ELECTION_OFFSET: Final = CAUGHT_UP_OFFSET - 1
@@ -239,7 +239,7 @@ async def crash(controller: Controller) -> None:
 
 
 def _durable(controller: Controller, image: MetadataImage | None) -> dict[str, object]:
-    """Return what no expiring session changes about the topics and registrations of this run."""
+    """Return the fields of the suite's topics and registrations that stay the same even if sessions expire."""
     found: dict[str, object] = {}
     if image is None:
         return found

@@ -114,7 +114,7 @@ _STATES: Final = {
 
 
 async def leave_unfinished(controller: Controller) -> Callable[[], Awaitable[None]]:
-    """Set up each state as far as the controller can. Returns the check for the next leader."""
+    """Begin operations that the next quorum leader must continue, and return a function that checks that it does."""
     continuations = []
     for name, set_up in _STATES.items():
         with if_possible(name):
@@ -126,7 +126,10 @@ async def leave_unfinished(controller: Controller) -> Callable[[], Awaitable[Non
 
 
 async def _expect_continued(controller: Controller, continuations: Sequence[tuple[str, Continuation, int]]) -> None:
-    """Each continuation comes with the name of its state, and the log end offset after its set-up."""
+    """Check that the new leader continues each unfinished operation. A failure after a session expiry is only noted.
+
+    Each entry has the operation's name, its check, and the log end offset after its set-up.
+    """
     for name, (check, brokers), offset in continuations:
         try:
             await check()
