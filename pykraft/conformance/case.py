@@ -307,9 +307,9 @@ def above(bound: int) -> Above:
 
 def expect(response: AnyStruct, **wanted: object) -> None:
     """Compare fields of a response, or of a struct in it. Raises FailedError with all of these fields."""
-    found = {name: getattr(response, name) for name in wanted}
-    if not all(matches(value, found[name]) for name, value in wanted.items()):
-        raise fields_differ(type(response), wanted, found)
+    actual = {name: getattr(response, name) for name in wanted}
+    if not all(matches(value, actual[name]) for name, value in wanted.items()):
+        raise fields_differ(type(response), wanted, actual)
 
 
 def fields_differ(struct: Any, wanted: Mapping[str, object], found: Mapping[str, object]) -> FailedError:

@@ -21,9 +21,9 @@ _VALUES: Final = {Option.ZOOKEEPER: "HOST:PORT", Option.RESTART_COMMAND: "COMMAN
 def command(case: Case[Any]) -> str:
     """Return the command that runs this case alone, with placeholders in capitals for what only its user knows."""
     kind, target = _COMMANDS[case.id[0]]
-    words = ["pykraft conformance", kind, "--case", case.id]
+    arguments = ["pykraft conformance", kind, "--case", case.id]
     if case.level is Level.KAFKA:
         release = _USUAL_RELEASE if case.applies_to(_USUAL_RELEASE) else case.until or case.since
-        words += "--release", str(release)
-    words += (f"{each} {_VALUES.get(each, '')}".rstrip() for each in case.options)
-    return " ".join([*words, target])
+        arguments += "--release", str(release)
+    arguments += (f"{each} {_VALUES.get(each, '')}".rstrip() for each in case.options)
+    return " ".join([*arguments, target])

@@ -20,9 +20,9 @@ def junit_xml(report: Report) -> bytes:
     root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
     causes = {id_: cause.title for cause in reversed(report.causes) if len(cause.cases) > 1 for id_ in cause.cases}
     for group, results in groupby(report.cases, key=lambda each: each.group):
-        found = list(results)
-        suite = ET.SubElement(root, "testsuite", {"name": f"{group} {report.groups[group]}", **_totals(found)})
-        for result in found:
+        group_results = list(results)
+        suite = ET.SubElement(root, "testsuite", {"name": f"{group} {report.groups[group]}", **_totals(group_results)})
+        for result in group_results:
             case = ET.SubElement(
                 suite,
                 "testcase",

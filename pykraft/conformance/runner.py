@@ -101,8 +101,8 @@ class Selection:
 
     def includes(self, case: Case[Any]) -> bool:
         """Return whether the case is selected."""
-        wanted = not self.run or any(_is_like(case.id, pattern) for pattern in self.run)
-        return wanted and not any(_is_like(case.id, pattern) for pattern in self.skip)
+        wanted = not self.run or any(_matches_pattern(case.id, pattern) for pattern in self.run)
+        return wanted and not any(_matches_pattern(case.id, pattern) for pattern in self.skip)
 
     def missing(self, case: Case[Any], release: Release) -> str | None:
         """Return why a selected case cannot run, or None if it can."""
@@ -120,7 +120,7 @@ class Selection:
         """Raises SelectionError for an unknown id, also among `listed`, and when no case is selected."""
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
-            if not any(_is_like(case.id, pattern) for case in cases):
+            if not any(_matches_pattern(case.id, pattern) for case in cases):
                 meant = _meant_case(pattern, [case.id for case in cases])
                 hint = f"did you mean {meant}? " if meant else ""
                 raise SelectionError(f"there is no case {pattern}: {hint}`pykraft conformance list` prints all")
@@ -139,7 +139,7 @@ class Selection:
         yield from (str(option) for option in self.allowed if not option.has_value)
 
 
-def _is_like(id_: str, pattern: str) -> bool:
+def _matches_pattern(id_: str, pattern: str) -> bool:
     return any(fnmatchcase(each, pattern.upper()) for each in (id_, id_.rpartition("-")[0]))
 
 
@@ -230,31 +230,31 @@ async def _run_groups(
     unreachable: str | None = None
     for group in groups:
         chosen = list(filter(selection.includes, group))
-        found = []
+        group_results = []
         for number, case in enumerate(chosen, 1):
             watcher.begins(group, case, number, len(chosen))
             reason = selection.missing(case, target.release) or (NO_CONNECTION if unreachable else None)
             if reason is not None:
                 cause = unreachable if reason == NO_CONNECTION else None
-                found.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
+                group_results.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
                 continue
-            found.append(await _run_with_retries(case, target, watcher, attempts, strict=selection.strict))
-            if found[-1].reason == NO_CONNECTION:
-                found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
+            group_results.append(await _run_with_retries(case, target, watcher, attempts, strict=selection.strict))
+            if group_results[-1].reason == NO_CONNECTION:
+                group_results[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *group_results])}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
-                known.apply(found[-1])
+                known.apply(group_results[-1])
             if (ended := target.take_exit()) is not None:
-                loss = f"target ended by itself during or before {_last_cases([*results, *found])}"
+                loss = f"target ended by itself during or before {_last_cases([*results, *group_results])}"
                 watcher.exited(f"The {loss}: {ended}")
-                found[-1] = _failed_by_exit(found[-1], ended, f"the {loss}")
-        watcher.ends(group, found)
-        results += found
+                group_results[-1] = _failed_by_exit(group_results[-1], ended, f"the {loss}")
+        watcher.ends(group, group_results)
+        results += group_results
     return results
 
 
 def _failed_by_exit(found: Result, ended: str, cause: str) -> Result:
     """Turn a result into a failure because the target exited, regardless of level, verdict and known failures."""
-    verdict, fields = _judged(FailedError("a running process", ended, "target", cause=cause))
+    verdict, fields = _verdict_of_error(FailedError("a running process", ended, "target", cause=cause))
     fields["rows"] = [*fields["rows"], *found.rows]
     return msgspec.structs.replace(found, verdict=verdict, reason=None, **fields)
 
@@ -269,32 +269,37 @@ async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts
     try:
         target.require_apis(case)
     except SkippedError as skipped:
-        verdict, fields = _judged(skipped)
+        verdict, fields = _verdict_of_error(skipped)
         return result(case, verdict, **fields)
     disturbed: list[tuple[Result, str]] = []
     for attempt in range(1, attempts + 1):
         epoch = target.leader_epoch
         async with _stalls() as stalls:
-            found = await _run(case, target)
-        if found.verdict in (Verdict.PASS, Verdict.SKIP) or attempt == attempts:
+            case_result = await _run(case, target)
+        if case_result.verdict in (Verdict.PASS, Verdict.SKIP) or attempt == attempts:
             break
         if target.leader_epoch != epoch and Option.DISRUPTIVE not in case.options:
             disturbance = "the leader changed"
         elif stalls:
             disturbance = "the machine stalled the suite"
-        elif found.seconds > target.session_s:
+        elif case_result.seconds > target.session_s:
             disturbance = "it took longer than --session-timeout"
         else:
             break
-        disturbed.append((found, disturbance))
+        disturbed.append((case_result, disturbance))
     for earlier, why in disturbed:
-        if earlier.verdict is not found.verdict:
+        if earlier.verdict is not case_result.verdict:
             watcher.discarded(f"{case.id} ran again because {why}. This failure does not count: {outcome(earlier)}")
-    if found.verdict is Verdict.FAIL and case.level is Level.SHOULD and not strict and found.reason != NO_CONNECTION:
-        found.verdict = Verdict.WARN
-    if found.verdict is Verdict.WARN and strict:
-        found.verdict = Verdict.FAIL
-    return found
+    if (
+        case_result.verdict is Verdict.FAIL
+        and case.level is Level.SHOULD
+        and not strict
+        and case_result.reason != NO_CONNECTION
+    ):
+        case_result.verdict = Verdict.WARN
+    if case_result.verdict is Verdict.WARN and strict:
+        case_result.verdict = Verdict.FAIL
+    return case_result
 
 
 async def _run(case: Case[T], target: T) -> Result:
@@ -317,7 +322,7 @@ async def _run(case: Case[T], target: T) -> Result:
                         f"{part} ({why})" for part, why in dict(omissions).items()
                     )
                 if departures:
-                    verdict, fields = Verdict.WARN, _judged(departures[0])[1]
+                    verdict, fields = Verdict.WARN, _verdict_of_error(departures[0])[1]
                     fields["rows"] = list(dict.fromkeys(row for each in departures for row in each.rows))
                     checked_s = _last_time_s(traffic)
             except Exception as error:
@@ -326,7 +331,7 @@ async def _run(case: Case[T], target: T) -> Result:
                     raise decisive(error) from None
                 raise
     except Exception as error:
-        verdict, fields = _judged(decisive(error))
+        verdict, fields = _verdict_of_error(decisive(error))
     seconds = round(trio.current_time() - begun_s, 3)
     wire = exchanges(traffic, PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf)
     if verdict in (Verdict.PASS, Verdict.SKIP) and sum(len(sent.data) for sent in traffic) > PASSED_BYTES_MAX:
@@ -338,7 +343,7 @@ def _last_time_s(traffic: Iterable[Sent]) -> float:
     return round(max((each.time_s for each in traffic), default=0), 4)
 
 
-def _judged(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
+def _verdict_of_error(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
     """Return the verdict of a case that raised this error, and the fields of its result."""
     match error:
         case FailedError():
@@ -347,10 +352,10 @@ def _judged(error: BaseException) -> tuple[Verdict, dict[str, Any]]:
         case SkippedError():
             return Verdict.SKIP, {"reason": str(error), "cause": error.cause, "missing": list(error.missing)}
         case OSError():
-            verdict, fields = _judged(FailedError("a connection", str(error), "listener", cause=UNREACHABLE))
+            verdict, fields = _verdict_of_error(FailedError("a connection", str(error), "listener", cause=UNREACHABLE))
             return verdict, {**fields, "reason": NO_CONNECTION}
         case trio.BrokenResourceError():
-            return _judged(FailedError("an open connection", "a connection reset", "connection"))
+            return _verdict_of_error(FailedError("an open connection", "a connection reset", "connection"))
     return Verdict.ERROR, {"reason": "".join(traceback.format_exception(error))}
 
 

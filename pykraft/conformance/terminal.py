@@ -94,7 +94,7 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
     """Yield the whole report. `again` returns the command that runs one case alone."""
     yield [(_described(report.target), "title")]
     for section in (
-        _next(report),
+        _top_causes(report),
         ability_lines(report),
         _groups(report, verbose=verbose),
         _failures(report, again, verbose=verbose),
@@ -176,7 +176,7 @@ def _wrapped(items: Sequence[str]) -> Iterator[str]:
         yield line
 
 
-def _next(report: Report) -> Iterator[Line]:
+def _top_causes(report: Report) -> Iterator[Line]:
     for heading, causes in by_urgency(report.causes, report.cases).items():
         more = len(causes) - NEXT_MAX[heading]
         yield [(heading, "title"), (f" ({more} more below)" if more > 0 else "", "quiet")]

@@ -249,16 +249,16 @@ def frames(sent: Sequence[Sent]) -> Iterator[Sent]:
     """Reassemble the recorded bytes into frames, as far as possible. A frame has the time of its last bytes."""
     unfinished: dict[tuple[int, bool], bytes] = {}
     last: dict[tuple[int, bool], Sent] = {}
-    for each in sent:
-        if not each.data:
-            yield each
+    for chunk in sent:
+        if not chunk.data:
+            yield chunk
             continue
-        way = each.connection, each.to_target
-        data = unfinished.pop(way, b"") + each.data
+        direction = chunk.connection, chunk.to_target
+        data = unfinished.pop(direction, b"") + chunk.data
         while len(data) >= 4 and 0 <= (size := int.from_bytes(data[:4], "big", signed=True)) <= len(data) - 4:
-            yield replace(each, data=data[: 4 + size])
+            yield replace(chunk, data=data[: 4 + size])
             data = data[4 + size :]
         if data:
-            unfinished[way], last[way] = data, each
-    for way, data in unfinished.items():
-        yield replace(last[way], data=data)
+            unfinished[direction], last[direction] = data, chunk
+    for direction, data in unfinished.items():
+        yield replace(last[direction], data=data)
