@@ -112,8 +112,8 @@ async def begins(broker: Broker) -> None:
 )
 async def unknown_api_versions(broker: Broker) -> None:
     def reject(_: Request) -> ApiVersionsResponseData:
-        own = ApiVersion(ApiKey.API_VERSIONS, listed[0], listed[-1])
-        return ApiVersionsResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[own])
+        supported = ApiVersion(ApiKey.API_VERSIONS, listed[0], listed[-1])
+        return ApiVersionsResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[supported])
 
     await broker.serving()
     for listed in (range(KNOWN + 1), range(1, 2), range(1)):

@@ -30,7 +30,7 @@ def partition_of(fetch: Request) -> FetchPartition:
     return partitions[0]
 
 
-def _with_room(fetch: Request) -> None:
+def _raise_byte_limits(fetch: Request) -> None:
     """Raise the byte limits of a Fetch, so that one response has all new batches and a case can edit them together."""
     fetch.message.max_bytes = max(fetch.message.max_bytes, FETCH_BYTES)
     for partition in (partition for topic in fetch.message.topics for partition in topic.partitions):
@@ -54,7 +54,7 @@ class Feed:
         self._injected: dict[int, bytes] = {}
         self._to_inject: list[tuple[int, bytes]] = []
         """Pairs of an offset and an encoded record, which is to replace the next NoOpRecord after that offset."""
-        broker.on("Fetch", change_request=_with_room, change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
+        broker.on("Fetch", change_request=_raise_byte_limits, change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
 
     @classmethod
     async def of_serving(cls, broker: Broker) -> Feed:

@@ -293,9 +293,12 @@ async def no_burst(broker: Broker) -> None:
     delay_s = 2 * broker.settings.quiet_s
     late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=delay_s, times=2), 2, delay_s=delay_s)
     # A burst can be over before the wait for its first heartbeat returns.
-    found = await count(await broker.next("BrokerHeartbeat", late))
-    if found >= 2 * usual + BURST_MIN:  # A busy machine may have slowed down the first count.
+    after_delay = await count(await broker.next("BrokerHeartbeat", late))
+    if after_delay >= 2 * usual + BURST_MIN:  # A busy machine may have slowed down the first count.
         usual = max(usual, await count(broker.requests.latest))
     require(
-        found < 2 * usual + BURST_MIN, "heartbeats in one quiet period", f"about {usual} heartbeats, as before", found
+        after_delay < 2 * usual + BURST_MIN,
+        "heartbeats in one quiet period",
+        f"about {usual} heartbeats, as before",
+        after_delay,
     )

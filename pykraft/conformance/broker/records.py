@@ -18,21 +18,21 @@ def instead_of(record: str, changed: Callable[[Message, int], bytes]) -> Callabl
         for partition in (each for topic in response.responses for each in topic.partitions):
             if not partition.records:
                 continue
-            found = []
-            at = 0
+            batches = []
+            position = 0
             for batch in iter_batches(partition.records):
                 header = batch.header
-                original = partition.records[at : at + header.size]
-                at += header.size
+                original = partition.records[position : position + header.size]
+                position += header.size
                 if header.is_control:
-                    found.append(original)
+                    batches.append(original)
                     continue
                 values = []
                 for value in batch.values:
                     message, version = decode_record(value)
                     values.append(changed(message, version) if type(message).__name__ == record else value)
-                found.append(batch_like(header, values))
-            partition.records = b"".join(found)
+                batches.append(batch_like(header, values))
+            partition.records = b"".join(batches)
 
     return change
 

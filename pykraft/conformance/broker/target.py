@@ -424,8 +424,8 @@ class Broker:
         def found() -> Request | None:
             return next(iter(self.requests.sent(api, after, **fields)), None)
 
-        words = "".join(f" {name}={value}" for name, value in fields.items())
-        request = await self.until(found, f"{api}{words}", within_s)
+        conditions = "".join(f" {name}={value}" for name, value in fields.items())
+        request = await self.until(found, f"{api}{conditions}", within_s)
         self._traffic.add_earlier(request)
         return request
 
@@ -469,10 +469,10 @@ class Broker:
 
     async def heartbeats(self, count: int) -> list[Request]:
         """Wait for the next heartbeats. Raises FailedError."""
-        found = [self.requests.latest]
+        requests = [self.requests.latest]
         for _ in range(count):
-            found.append(await self.next("BrokerHeartbeat", found[-1]))
-        return found[1:]
+            requests.append(await self.next("BrokerHeartbeat", requests[-1]))
+        return requests[1:]
 
     async def until(self, found: Callable[[], T | None], expected: str, within_s: float | None = None) -> T:
         """Poll `found` until it is not None. Raises FailedError at the timeout, or when the broker exits by itself."""
