@@ -101,22 +101,22 @@ class View:
             for field in fields_of(struct.__class__, self.version)
             if not is_own(self.request.API_KEY, field.attr)
         }
-        found: FieldValues = {}
+        reduced: FieldValues = {}
         if fields.pop("topic_id", None):
             name = self.topic_names.get(struct.topic_id, "an unknown topic")
-            found = {"has_topic_id": any(struct.topic_id)} if "name" in fields else {"name": name}
+            reduced = {"has_topic_id": any(struct.topic_id)} if "name" in fields else {"name": name}
         topic = topic or self._topic(struct)
         for name, field in fields.items():
             key = "error_code" if name == "partition_error_code" else name
             is_fetched = field.kind == "records"
-            found[key] = (
+            reduced[key] = (
                 self._records(topic, struct) if is_fetched else self._value(field, getattr(struct, name), topic)
             )
         if allow := ALLOWANCES.get(self.request.API_KEY):
-            found = allow(found, Place(self.request, topic, partial(self._wanted, topic), topic in self.truncated))
-        if found.get("error_code", "NONE") != "NONE":
-            return {name: value for name, value in found.items() if name in _BESIDE_AN_ERROR}
-        return found
+            reduced = allow(reduced, Place(self.request, topic, partial(self._wanted, topic), topic in self.truncated))
+        if reduced.get("error_code", "NONE") != "NONE":
+            return {name: value for name, value in reduced.items() if name in _BESIDE_AN_ERROR}
+        return reduced
 
     def _topic(self, struct: ApiStruct) -> str:
         name = getattr(struct, "name", None) or getattr(struct, "topic", None)

@@ -111,12 +111,16 @@ def discover(addresses: Sequence[HostPort], timeout_s: float, security: ClientSe
     with closing(Client(endpoint, new_prefix())) as client:
         for node in endpoint.brokers:
             try:
-                own = listed_versions(client.query(K.API_VERSIONS, 0, node) or _fail(endpoint.brokers[node]))
+                broker_versions = listed_versions(
+                    client.query(K.API_VERSIONS, 0, node) or _fail(endpoint.brokers[node])
+                )
             except UnreachableError as error:
                 raise TargetError(
                     f"{error}; this is the address that the target advertises for broker {node}"
                 ) from None
-            common = {key: [v for v in each if own.supports(key, v)] for key, each in endpoint.versions.items()}
+            common = {
+                key: [v for v in each if broker_versions.supports(key, v)] for key, each in endpoint.versions.items()
+            }
             endpoint.versions = {K.API_VERSIONS: [0]} | {key: each for key, each in common.items() if each}
         target.settings = _settings(client)
     return target
@@ -162,14 +166,14 @@ def _target(client: Client, address: HostPort) -> Target:
         request = message(K.API_VERSIONS, client_software_name="pykraft", client_software_version="1")
         finalized = getattr(client.exchange(request, 3), "finalized_features", ())
         features = {each.name: each.max_version_level for each in finalized}
-    found = client.query(K.METADATA, topics=[])
-    if found is None or not found.brokers:
+    metadata = client.query(K.METADATA, topics=[])
+    if metadata is None or not metadata.brokers:
         raise TargetError(
             f"{address} gives no valid response to Metadata that names a broker; SASL needs --command-config"
         )
-    endpoint.brokers = dict(sorted((each.node_id, HostPort(each.host, each.port)) for each in found.brokers))
-    endpoint.controller_id = found.controller_id
-    endpoint.cluster_id = found.cluster_id
+    endpoint.brokers = dict(sorted((each.node_id, HostPort(each.host, each.port)) for each in metadata.brokers))
+    endpoint.controller_id = metadata.controller_id
+    endpoint.cluster_id = metadata.cluster_id
     return Target(address, endpoint, listed, features)
 
 

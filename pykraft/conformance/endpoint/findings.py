@@ -99,7 +99,7 @@ _LOOK_UPS: Final = {
     -2: ("earliest", "for the earliest offset"),
     -3: ("largest", "for the largest timestamp"),
 }
-_OF_THE_STATE: Final = frozenset(
+_STATE_FIELDS: Final = frozenset(
     {
         "base_offset",
         "low_watermark",
@@ -172,13 +172,13 @@ def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> S
     facts: tuple[str, str]
     if not field:
         facts = kind_of(expected).value, kind_of(actual).value
-        level, title = _of_outcomes(kind_of(expected), kind_of(actual))
+        level, title = _classify_outcomes(kind_of(expected), kind_of(actual))
     elif client := rejecting_client(difference):
         facts = "a null", ""
         level, title = Level.MUST, f"{{}} has null in {camel_case(name)}, which {client} rejects"
     elif name == "error_code":
         facts = expected, actual
-        level, title = _of_errors(expected, actual)
+        level, title = _classify_errors(expected, actual)
         if is_usual and actual != _NONE:
             level = Level.MUST
         if _NONE not in facts or expected in _SHARED_CHECKS:
@@ -192,7 +192,7 @@ def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> S
             level, facts = Level.MUST, (name, "the opposite")
         elif _is_a_choice(key, field) or "Assigning" in (expected, actual):
             level, facts = Level.KAFKA, (name, "a choice")
-        title = _of_values(field, expected, actual)
+        title = _title_of_wrong_value(field, expected, actual)
     found = Symptom(_id(APIS[key].group, scope, *facts), level, title)
     if key is K.INIT_PRODUCER_ID and field == "producer_epoch" and actual > expected:
         # A client goes on with either epoch. An epoch that does not rise fences nobody, and keeps the level MUST.
@@ -223,7 +223,7 @@ def splits_states(difference: Difference) -> bool:
         return bool(expected != -1)
     if field == "assignment":  # A coordinator may repeat an assignment.
         return expected is not None
-    return not field or field.rpartition(".")[2] in _OF_THE_STATE
+    return not field or field.rpartition(".")[2] in _STATE_FIELDS
 
 
 def camel_case(field: str) -> str:
@@ -241,7 +241,7 @@ def _is_a_choice(key: ApiKey, field: str) -> bool:
     return field == "leader" or (is_of_consumers and "assignment" in field)
 
 
-def _of_outcomes(expected: Kind, actual: Kind) -> tuple[Level, str]:
+def _classify_outcomes(expected: Kind, actual: Kind) -> tuple[Level, str]:
     if (expected, actual) == (Kind.CLOSED, Kind.SILENT):
         return Level.SHOULD, "{} with acks=0 fails, but the connection stays open"
     if (expected, actual) == (Kind.SILENT, Kind.UNDECODABLE):
@@ -256,7 +256,7 @@ def _of_outcomes(expected: Kind, actual: Kind) -> tuple[Level, str]:
     return Level.KAFKA if expected is Kind.CLOSED else Level.MUST, f"{request} gets {WORDS[actual]}"
 
 
-def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
+def _classify_errors(expected: str, actual: str) -> tuple[Level, str]:
     if expected == _NONE:
         is_cautious = actual == "GROUP_SUBSCRIBED_TO_TOPIC"  # Kafka learns of a subscription only after the rebalance.
         return Level.SHOULD if is_cautious else Level.MUST, f"{{}} gets {actual} where Kafka succeeds"
@@ -267,7 +267,7 @@ def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
     return Level.MUST if expected in _PROTECTIVE and actual not in _PROTECTIVE else Level.SHOULD, title
 
 
-def _of_values(field: str, expected: FieldValue, actual: FieldValue) -> str:
+def _title_of_wrong_value(field: str, expected: FieldValue, actual: FieldValue) -> str:
     name = camel_case(field.rpartition(".")[2])
     if field == TRAILING:
         return "{} has bytes after the end of its response"

@@ -88,16 +88,16 @@ def probe_coordinators(client: Client, target: Target, groups: Collection[str]) 
             continue
         for _ in range(_COORDINATOR_ATTEMPTS):
             client.endpoint.timed_out.discard(api_name(K.FIND_COORDINATOR))
-            found = client.query(
+            coordinator = client.query(
                 K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions)
             )
-        errors = error_names(client.query(key, **fields) if key in client.versions else found)
+        errors = error_names(client.query(key, **fields) if key in client.versions else coordinator)
         # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
         for code in (code for code in (ErrorCode.UNSUPPORTED_VERSION, *_DENIALS) if code.name in errors):
-            keys = {own for own in client.versions if own in APIS and APIS[own].group in concerned} - {
+            keys = {api_key for api_key in client.versions if api_key in APIS and APIS[api_key].group in concerned} - {
                 K.INIT_PRODUCER_ID
             }
-            asked = key if key in client.versions else K.FIND_COORDINATOR
-            target.switched_off |= dict.fromkeys(keys, f"{api_name(asked)} gets {code.name}")
+            probed_key = key if key in client.versions else K.FIND_COORDINATOR
+            target.switched_off |= dict.fromkeys(keys, f"{api_name(probed_key)} gets {code.name}")
             if code in _DENIALS:
-                target.denied |= {APIS[own].group for own in keys}
+                target.denied |= {APIS[api_key].group for api_key in keys}

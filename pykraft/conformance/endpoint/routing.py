@@ -17,10 +17,10 @@ def by_leader(request: ApiMessage, version: int, leader: Callable[[str | bytes, 
     shares = defaultdict(list)
     for topic in topics:
         inner, partitions = _first_list(topic, version)
-        own = defaultdict(list)
-        for each in partitions:
-            own[leader(_key(topic, version), _key(each, version))].append(each)
-        for node, entries in own.items():
+        by_node = defaultdict(list)
+        for partition in partitions:
+            by_node[leader(_key(topic, version), _key(partition, version))].append(partition)
+        for node, entries in by_node.items():
             shares[node].append(replace(topic, **{inner: entries}))
     return {node: replace(request, **{outer: entries}) for node, entries in shares.items()}
 

@@ -129,9 +129,9 @@ class Search:
         """Run one of the ROUNDS of a seed. Raises TargetError, UnreachableError."""
         plans = list(self._plans(seed, number))
         stage = f"seed {seed}, round {number + 1} of {len(ROUNDS)}"
-        played = list(workers.map(self._episode, plans, stage + ": episode {number} of {count}"))
+        replayed = list(workers.map(self._episode, plans, stage + ": episode {number} of {count}"))
         new: dict[str, list[tuple[Episode, Symptom]]] = defaultdict(list)
-        for episode, sequence in played:
+        for episode, sequence in replayed:
             self.tally.generated += len(episode.steps)
             tried = {compared.position for compared in sequence}
             self.tally.untried.update(
@@ -157,7 +157,7 @@ class Search:
                 self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
         self._accepted |= {
             (compared.key, difference.expected)
-            for _, sequence in played
+            for _, sequence in replayed
             for compared in sequence
             for symptom, difference in compared.differences
             if symptom.id in self._known and difference.actual == "NONE"

@@ -93,16 +93,16 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
     with ExitStack() as stack:
         run = _Run(Clusters(target, plan.release, stack), plan, arguments)
         run.search()
-    made = run.report(known)
+    run_report = run.report(known)
     with redirect_stdout(sys.stderr if output.json else sys.stdout):
-        output.show(report_lines(made, verbose=output.verbose))
+        output.show(report_lines(run_report, verbose=output.verbose))
     if run.is_interrupted:
         return SUITE_ERROR
-    output.write(made)
+    output.write(run_report)
     if output.rewrite_known and output.known_failures is not None and run.outage is None:
         known.listed = {id_: note for id_, note in known.listed.items() if not run.has_looked_for(id_)}
-        known.write(output.known_failures, made.cases)
-    code, missed = exit_code(made), plan.groups - run.compared_groups
+        known.write(output.known_failures, run_report.cases)
+    code, missed = exit_code(run_report), plan.groups - run.compared_groups
     has_compared_requests = bool(plan.groups - missed - {CONNECTION_GROUP})
     if not plan.cases and has_compared_requests:
         missed &= run.offered_groups
@@ -209,8 +209,12 @@ class _Run:
                 each.reason = each.title  # Keep a user's note, but replace a general title with the specific one.
         if self.outage is not None:
             cases.insert(0, self._results.outage(self.outage))
-        words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]
-        words += (word for each in plan.cases for word in ("--case", each))
+        arguments = [
+            "--seed",
+            str(plan.seed),
+            *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"]),
+        ]
+        arguments += (word for each in plan.cases for word in ("--case", each))
         facts = report.Target(
             "endpoint",
             None,
@@ -232,7 +236,7 @@ class _Run:
         return report.Report(
             suite=report.SUITE,
             time=utc(self._began_ms),
-            command=self._command(*words),
+            command=self._command(*arguments),
             target=facts,
             options=options,
             seconds=round(real_time.monotonic() - self._begun_s, 3),
