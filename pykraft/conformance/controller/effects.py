@@ -63,10 +63,10 @@ class Effects:
             case CreateTopicsRequestData() if not request.validate_only:
                 self._acknowledged += [(NOT_CREATED, each.name) for each in response.topics if not each.error_code]
             case AlterPartitionRequestData() if not response.error_code:
-                for asked, topic in zip(request.topics, response.topics, strict=False):
-                    pairs = zip(asked.partitions, topic.partitions, strict=False)
+                for requested, topic in zip(request.topics, response.topics, strict=False):
+                    pairs = zip(requested.partitions, topic.partitions, strict=False)
                     if any(not new.error_code and new.partition_epoch > old.partition_epoch for old, new in pairs):
-                        add((NO_ISR_CHANGE, asked.topic_id))
+                        add((NO_ISR_CHANGE, requested.topic_id))
 
     def missing(self, log: MetadataLog, *, has_read_log: bool) -> str | None:
         """Describe the first acknowledged change that `log` lacks, or return None.

@@ -156,18 +156,18 @@ async def each_version(controller: Controller) -> None:
     quorum = await leadership(controller)
     requests = [recent] if controller.is_varied else [recent, fetch_request(quorum.leader_epoch, *AFTER_FIRST_RECORD)]
     for request in requests:
-        found = {}
+        batches_by_version = {}
         for version in controller.each_version(ApiKey.FETCH, FIRST_VERSION):
             set_replica(request, version, controller.observer_id if controller.is_varied else -1)
             partition = await fetch(controller, request, version)
             if request is recent:
                 first_batch(partition)
             headers = [batch.header for batch in _batches(partition)]
-            found[version] = {
+            batches_by_version[version] = {
                 header.base_offset: header for header in headers if header.next_offset <= quorum.high_watermark
             }
-        newest = list(found[max(found)].items())
-        for version, batches in found.items():
+        newest = list(batches_by_version[max(batches_by_version)].items())
+        for version, batches in batches_by_version.items():
             count = max(1, min(len(newest), len(batches)))  # A response may end after any batch.
             expect_equal(f"batch in v{version} at offset", dict(newest[:count]), dict(list(batches.items())[:count]))
 
@@ -300,7 +300,7 @@ async def invalid_fields(controller: Controller) -> None:
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
-async def _redirection(controller: Controller, request: FetchRequestData) -> PartitionData:
+async def _fetch_without_records(controller: Controller, request: FetchRequestData) -> PartitionData:
     """Send a Fetch that does not match the leader's log. Raises FailedError for an error, and for records."""
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
@@ -602,7 +602,7 @@ async def epoch_without_records(controller: Controller) -> None:
         if 0 <= response.diverging_epoch.epoch < earlier:
             lacking.append(earlier)
     for last_epoch, offset in product(lacking, (end, 1, max(1, end // 2), BEYOND)):
-        response = await _redirection(controller, fetch_from(controller, epoch, offset, last_epoch))
+        response = await _fetch_without_records(controller, fetch_from(controller, epoch, offset, last_epoch))
         is_redirected = response.diverging_epoch.epoch >= 0 or response.snapshot_id.epoch >= 0
         require(is_redirected, PARTITION, "a DivergingEpoch or a SnapshotId", "neither")
 
@@ -620,7 +620,7 @@ async def epoch_without_records(controller: Controller) -> None:
 async def diverging_epoch(controller: Controller) -> None:
     (log_end_offset, epoch), is_checked = await log_end(controller), False
     for earlier in earlier_epochs(epoch)[:-1]:
-        response = await _redirection(controller, fetch_from(controller, epoch, BEYOND, earlier))
+        response = await _fetch_without_records(controller, fetch_from(controller, epoch, BEYOND, earlier))
         end = response.diverging_epoch
         if response.snapshot_id.epoch >= 0 or end.epoch == 0:
             continue
@@ -629,7 +629,7 @@ async def diverging_epoch(controller: Controller) -> None:
         is_next = following.base_offset == end.end_offset and following.leader_epoch > earlier
         require(is_next, "first batch", f"a batch of a later epoch at offset {end.end_offset}", _batch(following))
         for offset in end.end_offset + 1, log_end_offset:
-            overrun = await _redirection(controller, fetch_from(controller, epoch, offset, earlier))
+            overrun = await _fetch_without_records(controller, fetch_from(controller, epoch, offset, earlier))
             expect(overrun.diverging_epoch, epoch=end.epoch, end_offset=end.end_offset)
         is_checked = True
     if not is_checked:

@@ -55,14 +55,14 @@ async def addressed(controller: Controller) -> list[Send]:
 
 async def followers(controller: Controller) -> list[Send]:
     """Return a sender for each follower among the bootstrap controllers. Raises SkippedError when there is none."""
-    found = []
+    senders = []
     for send in await addressed(controller):
         response = await send(describe_request())
         if only(only(response.topics).partitions).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-            found.append(send)
-    if not found:
+            senders.append(send)
+    if not senders:
         raise SkippedError("--bootstrap-controller names no follower")
-    return found
+    return senders
 
 
 @GROUP.case(
@@ -82,18 +82,18 @@ async def brokers(controller: Controller) -> None:
     partition = await new_partition(controller, known)
     await trio.sleep(controller.settings.quiet_s)  # A follower may respond from its own copy of the metadata.
     for send, broker in product(senders, (unknown, known)):
-        found = {}
+        codes = {}
         for version in controller.tried_versions(ApiKey.ALTER_PARTITION):
-            found[f"AlterPartition v{version}"] = (
+            codes[f"AlterPartition v{version}"] = (
                 await send(partition.request(known, by=broker, version=version), version)
             ).error_code
         requests = [
             AllocateProducerIdsRequestData(broker.id, broker.epoch),
             UnregisterBrokerRequestData(broker.id),
             broker.registration(),
-            *(broker.heartbeat_request(**wish) for wish in WISHES),
+            *(broker.heartbeat_request(**heartbeat_fields) for heartbeat_fields in WISHES),
         ]
-        expect_all(found, ErrorCode.NOT_CONTROLLER)
+        expect_all(codes, ErrorCode.NOT_CONTROLLER)
         for request in requests:
             for version in controller.tried_versions(request.API_KEY):
                 expect(await send(request, version), error_code=ErrorCode.NOT_CONTROLLER)

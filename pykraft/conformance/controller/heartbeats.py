@@ -198,7 +198,7 @@ async def fenced_and_back(controller: Controller) -> None:
         await expect_fencing_in_log(controller, broker, fenced=False)
 
 
-async def _responses_of_a_life(broker: Broker, version: int) -> dict[str, object]:
+async def _lifecycle_responses(broker: Broker, version: int) -> dict[str, object]:
     """Send the heartbeats from a broker's start to its shutdown, and return the responses."""
     heartbeats: dict[str, dict[str, Any]] = {
         "behind": {"current_metadata_offset": 0},
@@ -230,7 +230,7 @@ async def each_version(controller: Controller) -> None:
     for version in versions:
         response = await broker.heartbeat(version)
         expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False, should_shut_down=False)
-    lives = await concurrently(*(partial(_responses_of_a_life, *pair) for pair in zip(others, versions, strict=True)))
+    lives = await concurrently(*(partial(_lifecycle_responses, *pair) for pair in zip(others, versions, strict=True)))
     for version, responses in zip(versions, lives, strict=True):
         expect_equal(f"response in v{version}:", lives[-1], responses)
 

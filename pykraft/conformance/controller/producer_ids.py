@@ -46,10 +46,10 @@ def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
 )
 async def blocks(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
-    found: list[AllocateProducerIdsResponseData] = []
+    responses: list[AllocateProducerIdsResponseData] = []
 
     async def allocate(broker: Broker) -> None:
-        found.append(await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch)))
+        responses.append(await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch)))
 
     for broker in first, first, second, first:
         await allocate(broker)
@@ -63,8 +63,8 @@ async def blocks(controller: Controller) -> None:
             await allocate(first)
             await unregister(controller, first)
         await allocate(second)
-    _require_disjoint(found)
-    starts = [block.producer_id_start for block in found]
+    _require_disjoint(responses)
+    starts = [block.producer_id_start for block in responses]
     expect_equal("AllocateProducerIdsResponse.producerIdStart", sorted(starts), starts)
 
 

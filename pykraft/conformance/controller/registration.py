@@ -54,7 +54,7 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
     return controller.log.image
 
 
-async def _applicants(controller: Controller) -> list[Broker]:
+async def _brokers_to_register(controller: Controller) -> list[Broker]:
     """Return brokers to register: a new one, and with `is_varied` also a registered one and a restarted one."""
     brokers = [await controller.broker()]
     if controller.is_varied:
@@ -102,7 +102,7 @@ async def new_broker(controller: Controller) -> None:
     mutant=ACCEPTED,
 )
 async def another_cluster(controller: Controller) -> None:
-    for broker, cluster_id in product(await _applicants(controller), await other_cluster_ids(controller)):
+    for broker, cluster_id in product(await _brokers_to_register(controller), await other_cluster_ids(controller)):
         request = broker.registration(cluster_id=cluster_id)
         await rejects(controller, request, ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
 
@@ -120,7 +120,7 @@ async def another_cluster(controller: Controller) -> None:
 async def other_metadata_version(controller: Controller) -> None:
     level = (await controller.image()).metadata_version.value
     others = [each for each in controller.features if each.name != FEATURE_NAME]
-    for broker in await _applicants(controller):
+    for broker in await _brokers_to_register(controller):
         requests = {}
         for lowest, highest in (level + 1, level + 1), (1, level - 1), (level + 1, level + 9), (level - 1, level - 1):
             feature = Feature(FEATURE_NAME, lowest, highest)
@@ -182,7 +182,7 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
     controller.version(ApiKey.BROKER_REGISTRATION, at_least=FEATURES_FROM_0_SINCE_VERSION)
     expect_errors({UNKNOWN_FEATURE: ErrorCode.NONE}, {UNKNOWN_FEATURE: await with_feature(controller, 0)})
     unknown = [Feature(f"unknown-{highest}", 0, highest) for highest in (0, 1, 32_767)]
-    for broker in await _applicants(controller):
+    for broker in await _brokers_to_register(controller):
         expect(await broker.register(features=[*unknown, *controller.features]), error_code=ErrorCode.NONE)
 
 
@@ -332,7 +332,7 @@ async def replaced(controller: Controller) -> None:
 async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
         raise SkippedError("this controller migrates a cluster from ZooKeeper")
-    for broker in await _applicants(controller):
+    for broker in await _brokers_to_register(controller):
         request = broker.registration(is_migrating_zk_broker=True)
         await rejects(controller, request, ErrorCode.BROKER_ID_NOT_REGISTERED)
         if level := controller.finalized.get(FEATURE_NAME):  # A ZooKeeper-mode broker supports exactly one level.
@@ -361,7 +361,7 @@ async def wrong_directories(controller: Controller) -> None:
     for other in others:
         for number, directory in enumerate(other.registration().log_dirs, 1):
             bad_ids[f"id {number} of broker {other.id}"] = directory
-    for broker in await _applicants(controller):
+    for broker in await _brokers_to_register(controller):
         own, second = broker.directory, random_uuid(controller.random)
         wrong = {"no directory": [], "a duplicate id": [own, own], "a duplicate id apart": [own, second, own]}
         for label, bad in bad_ids.items():

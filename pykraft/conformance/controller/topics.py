@@ -168,26 +168,26 @@ async def created(controller: Controller) -> None:
     topics[1].configs = config_entries({"retention.ms": "12345"})
     for version in controller.each_version(ApiKey.CREATE_TOPICS, COUNTS_SINCE_VERSION)[:-1]:
         name = controller.topic_name()
-        found = (await create(controller, topic(name, 3, 2), version=version))[name]
-        expect(found, error_code=ErrorCode.NONE, num_partitions=3, replication_factor=2)
-        require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
+        result = (await create(controller, topic(name, 3, 2), version=version))[name]
+        expect(result, error_code=ErrorCode.NONE, num_partitions=3, replication_factor=2)
+        require(result.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
     results, image = await create(controller, *topics), await controller.image()
     taken_ids, id_field = {ZERO_UUID, METADATA_TOPIC_ID}, "CreateTopicsResponse.topics[].topicId"
     for name, (partitions, replicas) in shapes.items():
-        found = results[name]
-        expect(found, error_code=ErrorCode.NONE, num_partitions=partitions, replication_factor=replicas)
-        require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
-        has_config = any(config.value == "12345" for config in found.configs or ())
+        result = results[name]
+        expect(result, error_code=ErrorCode.NONE, num_partitions=partitions, replication_factor=replicas)
+        require(result.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
+        has_config = any(config.value == "12345" for config in result.configs or ())
         expect_equal(f"retention.ms 12345 is among the configs of {name}", name == topics[1].name, has_config)
-        require(found.topic_id not in taken_ids, id_field, "a new topic id", found.topic_id)
-        taken_ids.add(found.topic_id)
+        require(result.topic_id not in taken_ids, id_field, "a new topic id", result.topic_id)
+        taken_ids.add(result.topic_id)
         sizes = {index: len(set(ids)) for index, ids in _assignment(image, name).items()}
         expect_equal("distinct replicas in the log of partition", dict.fromkeys(range(partitions), replicas), sizes)
         require(
-            image.topics_by_name[name].id == found.topic_id,
+            image.topics_by_name[name].id == result.topic_id,
             id_field,
             "the topic id of the metadata log",
-            found.topic_id,
+            result.topic_id,
         )
 
 

@@ -97,9 +97,9 @@ async def _rival(migration: MigrationRun, path: str, **fields: int) -> AsyncIter
     A write of /controller also increments /controller_epoch, as a real takeover does.
     """
     znodes = migration.znodes
-    own = await znodes.read(path)
-    require(isinstance(own, dict), path, "a JSON object", own)
-    values = {path: own | fields}
+    original = await znodes.read(path)
+    require(isinstance(original, dict), path, "a JSON object", original)
+    values = {path: original | fields}
     if path == paths.CONTROLLER:
         values[paths.CONTROLLER_EPOCH] = await znodes.read(paths.CONTROLLER_EPOCH) + 1
     await znodes.write(values)
@@ -107,7 +107,7 @@ async def _rival(migration: MigrationRun, path: str, **fields: int) -> AsyncIter
     try:
         yield
     finally:
-        await znodes.write({path: own})
+        await znodes.write({path: original})
 
 
 _rival_claim: Final = partial(_rival, path=paths.CONTROLLER, brokerid=RIVAL_ID, kraftControllerEpoch=RIVAL_EPOCH)
