@@ -7,7 +7,7 @@ from enum import StrEnum, unique
 
 @unique
 class Code(StrEnum):
-    """Every code. The manual and the listing of the public surface read this table."""
+    """The codes of all findings and waits. The manual and the listing of the public API take their codes from here."""
 
     # The preflight of ZooKeeper's contents.
     ACL_LEFT_BEHIND = "acl-left-behind"

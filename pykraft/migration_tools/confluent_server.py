@@ -68,7 +68,10 @@ def _needs_confluent_server(config: KafkaConfig) -> bool:
 
 
 def _lacks_link_topic(config: KafkaConfig) -> bool:
-    """A value from a config provider, or one that an agent has masked, is not known to be wrong."""
+    """Return whether a migration-mode file fails to enable Confluent's cluster link metadata topic.
+
+    Returns False if the value is unknown because it comes from a config provider or is masked.
+    """
     is_migrating = is_enabled(config.known.get(MIGRATION_FLAG, ""))
     value = config.known.get(CONFLUENT_LINK_TOPIC, "")
     return is_migrating and CONFLUENT_LINK_TOPIC not in config.unknown and value != HIDDEN and not is_enabled(value)

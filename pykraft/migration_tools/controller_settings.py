@@ -115,7 +115,7 @@ def _inter_broker(connection: Connection) -> dict[str, str]:
 
 
 class BrokerSettings:
-    """The settings that controllers need from all brokers, given by file name as `to_carry_over` returns them."""
+    """Merges the settings that controllers must take over from the brokers, whose configs are keyed by file name."""
 
     def __init__(self, brokers: Mapping[str, KafkaConfig]) -> None:
         self._of_broker = {name: for_controller(config) for name, config in brokers.items()}
@@ -190,7 +190,7 @@ class BrokerSettings:
 
 
 def carry_of(key: str) -> Carry:
-    """Return what a controller needs of a key that `for_controller` returns."""
+    """Return how strictly a controller has to match the brokers' value of this setting."""
     if key == BROKER_SESSION_TIMEOUT:
         return Carry.ADVISED
     group = group_of(key)
@@ -202,7 +202,7 @@ def _store_of(key: str) -> tuple[str, ...] | None:
 
 
 def _has(controller: KafkaConfig, key: str) -> bool:
-    """Whether a controller has a setting, a synonym of it, or a store of its own."""
+    """Whether a controller's config has this setting or a synonym, or its own key or trust store in its place."""
     plain = without_listener(key)
     prefix = key.removesuffix(plain)
     if store := _store_of(key):

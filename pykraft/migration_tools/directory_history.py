@@ -19,15 +19,17 @@ class DirectoryHistory:
 
     def __init__(self) -> None:
         self._is_formatted: dict[Uuid, bool | None] = {}
-        """None where the log does not tell."""
+        """By directory id: whether `kafka-storage format` created the directory, or None if the log
+        does not show it.
+        """
         self._without_ids: set[int] = set()
         self._may_have_run_in_kraft_mode: set[int] = set()
         self._offset = -1
         self.has_unread_past = False
-        """Whether a snapshot has stood for records that the leader may still have."""
+        """Whether registrations were read from a snapshot, so that the leader's older records may reveal more."""
 
     def add(self, record: Message, offset: int) -> None:
-        """Take the next record. The records of a snapshot, which has no history, all have the same offset."""
+        """Track the directories in a broker registration record. A repeated offset marks a record from a snapshot."""
         is_snapshot, self._offset = offset == self._offset, offset
         if not isinstance(record, RegisterBrokerRecord):
             return
@@ -42,7 +44,9 @@ class DirectoryHistory:
             self._may_have_run_in_kraft_mode.add(record.broker_id)
 
     def supersede(self, partial: DirectoryHistory) -> None:
-        """Take the place of a history with an unread past. That one may have seen records that are deleted by now."""
+        """Mark this history as complete, and fill its gaps from `partial`, which may have seen
+        records deleted since.
+        """
         self.has_unread_past = False
         for directory, is_formatted in partial._is_formatted.items():
             if self._is_formatted.get(directory) is None:
@@ -53,7 +57,9 @@ class DirectoryHistory:
         return {broker_id: found for broker_id in image.brokers if (found := [*self._with(image, broker_id, True)])}
 
     def unknown(self, image: MetadataImage) -> list[int]:
-        """Return the registered brokers of which the log does not tell."""
+        """Return the brokers for which the log does not show whether `kafka-storage format` created
+        their directories.
+        """
         return [
             broker_id
             for broker_id in self._may_have_run_in_kraft_mode.intersection(image.brokers)

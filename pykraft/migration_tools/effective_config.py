@@ -55,7 +55,7 @@ class EffectiveConfig:
         self.own: dict[str, str] = {}
         """The broker's own dynamic configs, with secrets decrypted."""
         self.undecoded: list[str] = []
-        """The keys of its dynamic secrets that cannot be decrypted with what its file tells."""
+        """The names of the broker's dynamic passwords that its password.encoder settings cannot decrypt."""
         for key, stored in live.of_broker(broker_id).items():
             value = (
                 _decrypted(file.known.get(SECRET, ""), file.known.get(CIPHER_SETTING, ""), stored)
@@ -73,7 +73,9 @@ class EffectiveConfig:
         return self.file_with(self._live.cluster_wide, self.own)
 
     def file_with(self, *layers: Mapping[str, str]) -> KafkaConfig:
-        """Return the file with the session timeout that ZooKeeper grants, and with each layer over the one before."""
+        """Return the broker's static config, overridden by the granted ZooKeeper session timeout
+        and then by `layers`.
+        """
         requested = requested_session_ms(self.file)
         granted = requested if requested is None else self._live.granted_ms.get(requested, requested)
         if granted == requested and not any(layers):
@@ -94,10 +96,10 @@ def requested_session_ms(file: KafkaConfig) -> int | None:
 
 
 def to_carry_over(brokers: Mapping[str, EffectiveConfig]) -> dict[str, KafkaConfig]:
-    """Return the configurations from which the controllers' settings are derived, by the same names.
+    """Return each broker's config as it is used to derive the controllers' settings.
 
-    Dynamic configs for all brokers are left out: the copy brings them to the controllers, where the file's value has to
-    apply again once they are deleted. A broker's own default for topics counts only if it holds on every broker.
+    Cluster-wide dynamic configs are left out: the migration copies them anyway, and the file's value must apply again
+    once they are deleted. A per-broker dynamic topic default is included only if all brokers have the same value.
     """
 
     def is_carried(key: str, value: str) -> bool:

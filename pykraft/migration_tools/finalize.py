@@ -53,10 +53,10 @@ class FinalizeResult(NamedTuple):
 async def finalize(
     image: MetadataImage, directory: Path | None, *, force: bool = False, is_older_log: bool = False
 ) -> FinalizeResult:
-    """Check the preconditions in `image`, then finalize in the data `directory` that has this image, if one is given.
+    """Check the preconditions in `image`, then finalize the migration in `directory` unless that is None.
 
-    `force` ignores unmet preconditions in the state MIGRATION, but never a log that is older than ZooKeeper.
-    Raises FinalizeError and the errors of `run_node`.
+    `force` ignores unmet preconditions in the state MIGRATION, but never a log that is older than ZooKeeper. Raises
+    FinalizeError and the errors of `run_node`.
     """
     state = image.zk_migration_state
     gates = [] if state is ZkMigrationState.POST_MIGRATION else finalize_gates(image)
@@ -88,7 +88,7 @@ def is_older_than(
     starts: Sequence[EpochStart],
     before_snapshot: Sequence[EpochStart] = (),
 ) -> bool:
-    """Return whether a log lacks changes that another log has made in ZooKeeper, which must have been read first."""
+    """Return whether this metadata log lacks changes that are in ZooKeeper. Read ZooKeeper before the log."""
     stored = zookeeper.migration
     is_behind = stored is not None and log_behind_zookeeper(image, stored) is not None
     facts = StatusFacts(

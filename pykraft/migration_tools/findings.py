@@ -14,7 +14,7 @@ from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 
 ID_NAMES_MAX: Final = 3
-"""Names that an id spells out. An id of more names has the first name, the count of the others, and a hash of all."""
+"""The most names that a finding's id lists. Beyond that, it has the first name, a count and a hash."""
 _ID_HASH_CHARS: Final = 8
 _UNESCAPED: Final = "/:@="
 
@@ -76,7 +76,7 @@ def blockers(findings: Iterable[Finding]) -> list[Finding]:
 
 
 class Acceptances:
-    """The ids that an operator has judged harmless. Remembers which of them have matched."""
+    """The finding ids in the plan's `accept` list. Tracks which of them have matched a finding."""
 
     def __init__(self, ids: Iterable[str] = ()) -> None:
         self._has_matched = dict.fromkeys(ids, False)

@@ -22,9 +22,9 @@ from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration.states import EMPTY
 
 IDLE_WRITES_SINCE: Final = MetadataVersion.IBP_3_5_IV0
-"""A controller of Kafka's writes while it is idle if it supports this metadata.version."""
+"""Kafka controllers that support this metadata.version update /migration even while the cluster is idle."""
 RECORDS_IN_FLIGHT_MAX: Final = 2
-"""/migration may be this far behind the log without being watched."""
+"""The number of records by which /migration may trail the log before a stall of dual write is suspected."""
 
 _KEY: Final = re.compile(rb'"(\w+)"\s*:')
 

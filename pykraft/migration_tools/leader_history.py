@@ -12,9 +12,12 @@ from pykraft.protocol.uuids import Uuid
 
 
 class LeaderHistory:
-    """`leader_changes` has the offset of the last new leader epoch in each topic, the latest last, and `changes`
-    that of the last change of any of its partitions. The reader of the log sets `epoch_start_offset`, from which on the
-    records are known to be the active controller's. All records of a snapshot have its last offset."""
+    """Tracks the offsets of the latest leader change and partition change of each topic.
+
+    `leader_changes` maps a topic id to its last leader change, the most recent topic last. `changes` does so for any
+    partition change. The log's reader sets `epoch_start_offset`, from which on the records are known to be the active
+    controller's. All records of a snapshot have its last offset.
+    """
 
     def __init__(self) -> None:
         self.copy_offset = -1

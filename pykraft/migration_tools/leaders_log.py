@@ -29,9 +29,9 @@ from pykraft.security.client import ClientSecurity
 CONTROLLER_TIMEOUT_S: Final = 60.0
 """The limit for all reads from one controller, including its log."""
 HIDDEN_RECORDS_MAX: Final = 500_000
-"""If a snapshot hides more records after the offset in /migration, they are not fetched."""
+"""The maximum number of records to fetch between the offset in /migration and the end of a later snapshot."""
 VOTER_SILENCE_S_MAX: Final = 10.0
-"""A healthy voter fetches twice a second."""
+"""A voter is reported as silent after this long without a Fetch. A healthy voter fetches twice a second."""
 
 
 class LeadersLog:
@@ -52,9 +52,9 @@ class LeadersLog:
         self.leaders = LeaderHistory()
         self.epoch_starts: list[EpochStart] = []
         self._accepted_id: tuple[str, int] | None = None
-        """A cluster id, and the epoch whose leader has accepted it."""
+        """The last (cluster id, leader epoch) for which the leader accepted a Fetch with that cluster id."""
         self._before_snapshot: dict[int, EpochStart | None] = {}
-        """The records that were fetched by their offsets; None for one that the leader has deleted."""
+        """A cache of the records fetched from before the snapshot, by offset; None if the leader has deleted one."""
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
@@ -81,7 +81,7 @@ class LeadersLog:
         return quorum, image
 
     async def prove_leader(self) -> None:
-        """Read from a leader that a majority follows from now on. Raises NodeRequestError."""
+        """Find a leader that a majority currently follows, and use it for the next reads. Raises NodeRequestError."""
         self.search.last_leader = await proven_leader(self.search.addresses, self._security)
 
     async def image(self) -> MetadataImage:
@@ -89,7 +89,7 @@ class LeadersLog:
         return (await self.read())[1]
 
     async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
-        """Return the records at those `offsets` that a snapshot has hidden from `read`. Raises NodeRequestError.
+        """Fetch the epochs and times at those `offsets` that precede the snapshot. Raises NodeRequestError.
 
         The result is in order, and begins after the last of these offsets that the leader has deleted.
         """
@@ -105,7 +105,7 @@ class LeadersLog:
         return found
 
     async def is_end_of_copy(self, offset: int, image: MetadataImage) -> bool:
-        """Return whether the leader has the last record of the copy at this offset. Raises NodeRequestError."""
+        """Return whether the record at `offset` ends the initial copy from ZooKeeper. Raises NodeRequestError."""
         if offset > self.leaders.copy_offset + 1:  # Only the end of the transaction follows the new migration state.
             return False
         batches = await self._batches_at(offset, image.epoch)  # After a snapshot, `copy_offset` is only an upper limit.
@@ -113,7 +113,11 @@ class LeadersLog:
         return isinstance(records.get(offset), ZkMigrationStateRecord | EndTransactionRecord)
 
     async def _batches_at(self, offset: int, newest_epoch: int) -> list[Batch]:
-        """A Fetch that names the newest epoch gets a snapshot only for deleted records, or from the log's start."""
+        """Fetch the batches at an offset from the leader. Raises NodeRequestError.
+
+        The Fetch names the newest epoch, so the leader refers to a snapshot only for deleted records or the log's
+        start. The result is then empty.
+        """
         async with self.search.connected(CONTROLLER_TIMEOUT_S) as (node, now):
             try:
                 partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
@@ -122,10 +126,10 @@ class LeadersLog:
                 raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
 
     async def other_cluster_id(self, cluster_id: str, quorum: QuorumFacts) -> str | None:
-        """Return None if the quorum has this cluster id, and otherwise its own. Raises NodeRequestError.
+        """Return the quorum's cluster id if it differs from `cluster_id`, otherwise None. Raises NodeRequestError.
 
-        Every release checks the id of a Fetch first. The result is empty if the controllers do not describe their
-        cluster, as before 3.7.
+        The test is a Fetch, whose cluster id every release checks first. The result is empty if the controllers do not
+        report their id, as before Kafka 3.7.
         """
         if self._accepted_id == (cluster_id, quorum.leader_epoch):
             return None
@@ -140,14 +144,17 @@ class LeadersLog:
         return None
 
     async def read_history(self, image: MetadataImage) -> None:
-        """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
+        """Read the records before the snapshot, if needed to complete `directories`. Raises NodeRequestError."""
         if self.directories.has_unread_past and self.directories.unknown(image):
             whole = await whole_history(self.search.addresses, self._security, image.offset + 1) or self.directories
             whole.supersede(self.directories)
             self.directories = whole
 
     async def read_hidden_changes(self, image: MetadataImage) -> None:
-        """Fetch the unwritten records that a snapshot has hidden, if the leader has them. Raises NodeRequestError."""
+        """Fetch the changes that ZooKeeper still lacks and that were only seen as part of a snapshot.
+
+        Does nothing if they are too many or the leader has deleted them. Raises NodeRequestError.
+        """
         hidden, changes = self.unwritten.hidden, list[Change]()
         if not 0 < len(hidden) <= HIDDEN_RECORDS_MAX:
             return
@@ -160,9 +167,9 @@ class LeadersLog:
         self.unwritten.reveal(changes)
 
     def oldest_change_age_s(self) -> float:
-        """Return for how long the active controller has had the oldest unwritten change, by its own clock.
+        """Return how long the oldest change not yet in ZooKeeper has waited at the active controller, by its clock.
 
-        The result is infinite if a snapshot hides that.
+        The result is infinite if a snapshot hides the time.
         """
         if self.unwritten.hidden or self._quorum is None:
             return math.inf

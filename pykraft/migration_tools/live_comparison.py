@@ -1,4 +1,4 @@
-"""Leaves out of a comparison with the metadata log the znodes that are closed to the reader or never at rest."""
+"""Excludes unreadable and constantly changing znodes from a comparison of ZooKeeper with the metadata log."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from pykraft.zookeeper.port import DataResult, Op, ReadError, ReadRequest, ReadR
 
 
 class ClosedZnodes:
-    """Collects the `paths` that ZooKeeper does not let this reader see. Through `port` they seem not to exist."""
+    """Wraps a ZooKeeper client, turning NoAuth read errors into NoNode and collecting those znodes in `paths`."""
 
     def __init__(self, port: ZooKeeperPort) -> None:
         self._port = port
         self.paths: set[str] = set()
         self.port = cast("ZooKeeperPort", self)
-        """A port that can only read."""
+        """This wrapper, typed as a ZooKeeperPort. It supports only reads."""
 
     async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
         results = await self._port.read_many(requests)
@@ -33,7 +33,7 @@ class ClosedZnodes:
         return results
 
     def left_out_of(self, operations: Iterable[ZkOperation]) -> Iterator[ZkOperation]:
-        """Yield the differences that no closed znode explains. The partitions of a topic count one by one."""
+        """Yield the differences that are not caused by an unreadable znode. Partitions are filtered individually."""
         for operation in operations:
             if operation.type is ZkOperationType.UPDATE_PARTITION and self.paths:
                 states = (op for op in operation.ops if op.path.endswith("/state"))
@@ -64,7 +64,7 @@ class BusyZnodes:
         self._busy: set[str] = set()
 
     async def left_out_of(self, operations: list[ZkOperation], log_offset: int) -> list[ZkOperation]:
-        """Return the differences of one reading without those of busy znodes. Raises ZnodeError, ZooKeeperError."""
+        """Return `operations` without those on constantly changing znodes. Raises ZnodeError, ZooKeeperError."""
         if self._first_offset is None:
             self._first_offset = log_offset
         writes = [op for operation in operations for op in _metadata_writes(operation)]

@@ -31,12 +31,14 @@ ENABLED_MECHANISMS: Final = "sasl.enabled.mechanisms"
 DEFAULT_MECHANISM: Final = "GSSAPI"
 KEY_STORE: Final = ("ssl.keystore.", "ssl.key.password")
 TRUST_STORE: Final = ("ssl.truststore.",)
-"""The beginnings of the keys that describe one store. A node takes all of them from another node, or none."""
+"""The key prefixes of a trust store's settings. A node copies all of them from another node, or none."""
 
 
 class Connection(NamedTuple):
-    """The settings with which `config` connects to a listener. `listener` is empty for a client, and `mechanism`
-    without SASL. Methods raise ConfigError."""
+    """The security settings with which a node or client connects to a listener.
+
+    `listener` is empty for a client, and `mechanism` is empty without SASL. Methods raise ConfigError.
+    """
 
     config: KafkaConfig
     listener: str
@@ -55,7 +57,7 @@ class Connection(NamedTuple):
 
     @classmethod
     def of_client(cls, config: KafkaConfig) -> Self:
-        """Return the connection of a client's file."""
+        """Return the connection settings in a client's properties."""
         protocol = config.parsed("security.protocol", lambda name: parse_protocol(name or "PLAINTEXT"))
         return cls(config, "", protocol, config.get("sasl.mechanism", DEFAULT_MECHANISM) if protocol.has_sasl else "")
 
@@ -68,7 +70,7 @@ class Connection(NamedTuple):
 
     @property
     def prefix(self) -> str:
-        """The prefix of the listener's own keys."""
+        """The prefix `listener.name.NAME.` of per-listener configs, or an empty string for a client."""
         return listener_prefix(self.listener) if self.listener else ""
 
     @property
@@ -78,7 +80,7 @@ class Connection(NamedTuple):
 
     @property
     def login(self) -> LoginModule | None:
-        """The login as it is written, or None if it is missing, hidden, or a placeholder."""
+        """The parsed sasl.jaas.config, or None if it is missing, masked, or a config provider's placeholder."""
         try:
             return parse_jaas(self.config.written.get(self.jaas_key, ""), self.jaas_key)
         except SecurityError:
@@ -91,7 +93,10 @@ class Connection(NamedTuple):
         return None if name is None or any(placeholders(name)) else name
 
     def settings(self, *groups: Group) -> dict[str, str]:
-        """Return the written TLS and SASL settings that apply, of CONNECTING and `groups`, without `prefix`."""
+        """Return this connection's TLS and SASL settings, with the listener prefix removed from their keys.
+
+        Includes the settings needed to connect, plus those in `groups`.
+        """
         tls = ["ssl."] if self.protocol.has_tls else []
         sasl = ["sasl."] if self.protocol.has_sasl else []
         wanted = ("security.", *tls, *sasl)
@@ -107,7 +112,7 @@ class Connection(NamedTuple):
         return found
 
     def has_store(self, store: tuple[str, ...]) -> bool:
-        """Whether a setting of KEY_STORE or TRUST_STORE applies."""
+        """Whether the connection has any setting of `store`, which is KEY_STORE or TRUST_STORE."""
         return any(name.startswith(store) for name in self.settings())
 
     def accepts(self, other: Connection) -> bool | None:

@@ -19,7 +19,7 @@ BEFORE_FAILOVER: Final = (
     "Run `pykraft zk diff` before and after a restart of the active controller: its successor overwrites what other"
     " programs wrote to ZooKeeper, and Kafka's controller can erase SCRAM credentials there"
 )
-"""The conditions of any advice to restart a broker, or the active controller during dual write."""
+"""The caution that accompanies any advice to restart the active controller during dual write."""
 _BETWEEN_RESTARTS: Final = "restart a broker only while no partition is under-replicated"
 AFTER_IDLE_STANDSTILL: Final = (
     "set a topic's config to a new value. If /migration still does not move, the controller's writes fail, as after a"
@@ -35,7 +35,10 @@ _PROVE_DUAL_WRITE: Final = (
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:
-    """Restart ZooKeeper-mode brokers in migration mode. `last` is ZooKeeper's controller: each election costs time."""
+    """Return the instructions to restart ZooKeeper-mode brokers in migration mode.
+
+    `last` is the ZooKeeper-mode controller, which restarts last to avoid extra elections.
+    """
     ids = sorted(brokers, key=lambda id_: (id_ == last, id_))
     name, protocol = _listener(image)
     return (
@@ -51,7 +54,7 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
 
 
 def into_kraft_mode(brokers: Sequence[int]) -> Steps:
-    """Restart brokers of migration mode in KRaft mode."""
+    """Return the instructions to restart migration-mode brokers in KRaft mode."""
     number = str(brokers[0]) if len(brokers) == 1 else "(its broker.id)"
     return (
         _PROVE_DUAL_WRITE,
@@ -66,7 +69,10 @@ def into_kraft_mode(brokers: Sequence[int]) -> Steps:
 
 
 def finalize(leader: int, voters: Iterable[int]) -> Steps:
-    """Restart the controllers without ZooKeeper; the leader comes last, so that a restarted controller takes over."""
+    """Return the instructions to restart the controllers without ZooKeeper.
+
+    The leader comes last, so that an already restarted controller takes over.
+    """
     ids = sorted(voters, key=lambda id_: (id_ == leader, id_))
     return (
         "finalizing cannot be rolled back; when you are sure:",

@@ -33,9 +33,9 @@ _REGISTRATION: Final = bytes([RegisterBrokerRecord.API_KEY])
 async def whole_history(
     controllers: Sequence[str], security: ClientSecurity | None, end: int
 ) -> DirectoryHistory | None:
-    """Return the history before the offset `end`, or None if no copy of the log can be stored or read.
+    """Copy the leader's log up to offset `end`, and return the history of the brokers' log directories in it.
 
-    Raises NodeRequestError.
+    Returns None if the copy cannot be stored or read. Raises NodeRequestError.
     """
     try:
         with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:

@@ -51,10 +51,10 @@ from pykraft.zookeeper.znodes import (
 
 MIN_ISR: Final = "min.insync.replicas"
 LARGE_ZNODE_BYTES: Final = JUTE_MAXBUFFER_BYTES * 9 // 10
-"""A larger znode is close to the default limit of a request, or above it."""
+"""The size above which a znode gets a warning: 90% of ZooKeeper's default request limit, jute.maxbuffer."""
 _CLIENT_ENTITIES: Final = tuple(f"{path}/" for path in (paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS))
 _BROKEN_MAX: Final = 50
-"""Broken znodes that are reported one by one; the others are counted."""
+"""The maximum number of broken znodes that get a finding each. The others share one."""
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):

@@ -211,7 +211,7 @@ def _handshake(own: Connection, server: Connection, servers: str) -> Iterator[_P
 
 
 def _controller_to_broker(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:
-    """During the migration, the active controller sends LeaderAndIsr and UpdateMetadata to ZooKeeper-mode brokers."""
+    """Check that a controller can connect and log in to a ZooKeeper-mode broker, as it must to send LeaderAndIsr."""
     own, server = Connection.to_brokers(controller), Connection.to_brokers(broker)
     if broker.process_roles or (own.listener, own.protocol) != (server.listener, server.protocol):
         return  # The checks of the controller's file report another listener.
@@ -250,7 +250,10 @@ def _rights_at_broker(
 
 
 def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:
-    """A broker forwards admin requests with the client's principal, and only the controller authorizes them."""
+    """Report a blocker if ANONYMOUS is a super user only on the controller, and the broker admits anonymous clients.
+
+    A broker forwards admin requests with the client's principal, and only the controller authorizes them.
+    """
     if not broker.is_set(AUTHORIZER) or ANONYMOUS in super_users(broker) or ANONYMOUS not in super_users(controller):
         return
     if names := [each.listener for each in _own_listeners(broker) if _admits_anonymous(each)]:
@@ -264,7 +267,10 @@ def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterat
 
 
 def _principal_builders(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:
-    """The builder of the client's listener serializes a forwarded principal, and the controller's reads it."""
+    """Warn if a broker listener has a custom principal builder that differs from the controller's.
+
+    The broker's builder serializes a forwarded principal, and the controller's has to read it.
+    """
     own = controller.known.get(controller.key_for(PRINCIPAL_BUILDER, Connection.to_controllers(controller).listener))
     for key in plugin_keys(broker):
         if key.endswith(f".{PRINCIPAL_BUILDER}") and broker[key] != own:

@@ -103,7 +103,7 @@ def _topic(name: str, assignment: TopicAssignment, tree: TreeDump, values: Mappi
 
 
 def left_behind(unread: Mapping[str, object], consumer_groups: list[str]) -> Iterator[Finding]:
-    """Name the content that KRaft will not have. `unread` has the values of the znodes that are LEFT_BEHIND."""
+    """Yield findings about ZooKeeper content that is not migrated. `unread` has the values of those znodes."""
     configs, others = [], []
     for path, value in unread.items():
         if not value:

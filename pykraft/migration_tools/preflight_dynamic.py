@@ -26,7 +26,7 @@ from pykraft.migration_tools.setting_readers import UNCLEAN_ELECTION, group_of, 
 
 _ELECTION_KEYS: Final = (UNCLEAN_ELECTION, "min.insync.replicas")
 _NODE_LIMITS: Final = ("max.connection", "metric.reporters", "num.io.threads", "num.network.threads")
-"""The beginnings of the dynamic configs that a controller applies to itself."""
+"""The name prefixes of the dynamic broker configs that a controller also applies to itself."""
 _RECOVERY_THREADS: Final = "num.recovery.threads.per.data.dir"
 _STORES: Final = (*KEY_STORE, *TRUST_STORE)
 _LISTENER_KEYS: Final[Mapping[str, Callable[[KafkaConfig], object]]] = {
@@ -86,7 +86,7 @@ def check_restarts(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Finding]:
 
 
 def with_controller_protocols(broker: EffectiveConfig) -> KafkaConfig:
-    """Return a broker's running settings as they are once the finding `dynamic-hides` is repaired."""
+    """Return a broker's effective config, adding controller listeners that its dynamic protocol map lacks."""
     if not (hidden := _hidden_entries(broker)):
         return broker.running
     protocols = {name: protocol.name for name, protocol in broker.running.protocol_map.items()} | hidden
@@ -180,7 +180,7 @@ def _is_needed_at_start(broker: EffectiveConfig, key: str) -> bool:
 
 
 def _in_file(file: KafkaConfig, key: str) -> str | None:
-    """Return the file's text for a key. Only for a store does the key without the listener's prefix serve as well."""
+    """Return a key's value in a file. Key store and trust store settings fall back to the unprefixed key."""
     plain = without_listener(key)
     return file.written.get(key, file.written.get(plain) if plain.startswith(_STORES) else None)
 
@@ -208,5 +208,5 @@ def _is_same(broker: EffectiveConfig, key: str) -> bool | None:
 
 
 def _has_meaning(broker: EffectiveConfig, key: str) -> bool:
-    """Whether a setting has the value of the file."""
+    """Whether the effective value of a broker's setting equals the value in its properties file."""
     return meaning(key, broker.running.written.get(key)) == meaning(key, broker.file.written.get(key))

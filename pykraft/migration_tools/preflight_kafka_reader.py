@@ -20,7 +20,7 @@ _AS_KAFKA: Final = "write the znode as Kafka does, or restore it from a ZooKeepe
 
 
 def kafka_failures(tree: TreeDump, values: Mapping[str, Any]) -> Iterator[ZnodeError]:
-    """Yield an error for each such znode. `values` are the znodes that the copy reads, as pykraft has decoded them."""
+    """Yield an error for each znode that Kafka's controller would fail to copy. `values` are the decoded znodes."""
     for path, node in tree.items():
         if (found := _problem(path, node.data, values.get(path))) is not None:
             yield ZnodeError(path, f"{found[0]}, on which Apache Kafka's controller fails during the copy", found[1])

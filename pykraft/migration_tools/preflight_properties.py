@@ -167,7 +167,7 @@ def _roles(file: _File) -> Iterator[Finding]:
 
 
 def _shared_values(file: _File) -> Iterable[Finding]:
-    """Raise the error of a value that `_together` would compare and has to leave out."""
+    """Read the settings that are later compared across files, so that an unknown or invalid value raises here."""
     file.config.integer(MIN_ISR, 1)
     file.config.get(IBP)
     return ()
@@ -404,7 +404,10 @@ def _version(file: _File) -> Iterator[Finding]:
 
 
 def parse_version(text: str) -> MetadataVersion | None:
-    """The level of an IBP text; the lowest one for releases before KRaft; None for an unknown text."""
+    """Parse an inter.broker.protocol.version, or return None if the text is no version.
+
+    An unknown release before 3.0 gives the lowest metadata.version, and any other the latest.
+    """
     try:
         return metadata_version_from_text(text)
     except UnknownMetadataVersionError:
@@ -516,7 +519,10 @@ def _controller(file: _File) -> Iterator[Finding]:
 
 
 def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
-    """A broker's file has passed Kafka's checks in ZooKeeper mode; a controller's file is new."""
+    """Report the settings with which Kafka 3.9 would refuse to start a controller.
+
+    Brokers' files need no such check, since the brokers already run with them.
+    """
     name, config, _, _ = file
     release = Release(3, 9)
     keys = [key for key in config.known if config[key] != HIDDEN]
@@ -585,7 +591,7 @@ _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], .
 
 
 def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:
-    """Read a value of each file that has it. `_check_file` reports the values that are unknown or invalid."""
+    """Apply `read` to each file's config, skipping None results and errors, which `_check_file` reports."""
     found = {}
     for name, config in files.items():
         with suppress(ConfigError):
@@ -595,7 +601,10 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
 
 
 def _unused_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
-    """The ACLs in ZooKeeper are leftovers if no broker has an authorizer."""
+    """Yield a blocker for each controller that has no authorizer to enforce the ACLs in ZooKeeper.
+
+    Yields nothing if no broker has an authorizer, since the ACLs are then leftovers.
+    """
     if brokers and not any(config.is_set("authorizer.class.name") for config in brokers.values()):
         return
     for name, config in controllers.items():
@@ -634,7 +643,7 @@ def _together(
 def _carried_over(
     in_zookeeper_mode: Mapping[str, EffectiveConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
 ) -> Iterator[Finding]:
-    """The controllers need some of the brokers' settings."""
+    """Check that the controllers have the broker settings that they take over in KRaft mode."""
     for finding in BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers):
         # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
         if facts.granted_ms or (finding.code, finding.subject) != (Code.CONTROLLER_VALUE, BROKER_SESSION_TIMEOUT):
@@ -644,14 +653,14 @@ def _carried_over(
 def _release_limits(
     in_zookeeper_mode: Mapping[str, EffectiveConfig], versions: Mapping[str, str], facts: SurveyedCluster
 ) -> Iterator[Finding]:
-    """The oldest of the brokers' `versions` decides what the controllers can copy."""
+    """Check for features that the oldest of the brokers' inter.broker.protocol.versions may not migrate correctly."""
     levels = [each for each in map(parse_version, versions.values()) if each and each >= MetadataVersion.IBP_3_4_IV0]
     running = {name: broker.running for name, broker in in_zookeeper_mode.items()}
     yield from check_releases(facts, running, min(map(Release.of_metadata_version, levels), default=None))
 
 
 def _not_the_same(files: Mapping[str, KafkaConfig], versions: Mapping[str, str]) -> Iterator[Finding]:
-    """Some settings must be equal in all files that have them."""
+    """Yield a blocker if the files disagree on the voters, the protocol version or password.encoder.secret."""
     shared = {
         VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
         IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),

@@ -24,7 +24,7 @@ from pykraft.zookeeper.dump import TreeDump
 from pykraft.zookeeper.port import Stat
 
 SINGLE_READS_MAX: Final = 10_000
-"""Up to so many znodes, the ACL of each is read."""
+"""Up to this many znodes, each one's ACL is read. Beyond it, one ACL stands for a group of znodes."""
 _CHILDREN: Final = PERM_CREATE | PERM_DELETE
 _CHANGES: Final = PERM_WRITE | _CHILDREN
 _MAIN_PATHS: Final = {
@@ -39,7 +39,10 @@ _MAIN_PATHS: Final = {
     paths.DELETE_TOPICS: PERM_DELETE,
     paths.PRODUCER_ID_BLOCK: PERM_WRITE,
 }
-"""Plans have accepted ids that are made of these paths, so the table gets no further one."""
+"""The permissions that a controller needs on the main znodes.
+
+Do not add a path: these paths form a finding id that existing plans accept.
+"""
 FIXED_PATHS: Final = _MAIN_PATHS | {
     "/": _CHILDREN,
     paths.CONFIG_CLIENTS: PERM_CREATE,
@@ -126,9 +129,10 @@ def _granted(entries: ZkAcls, security: ZooKeeperSecurity) -> int:
 
 
 def check_znode_acls(tree: TreeDump, acls: Mapping[str, ZkAcls], security: ZooKeeperSecurity) -> Iterator[Finding]:
-    """Yield one finding for the closed FIXED_PATHS, and one for each open one that has closed znodes below it.
+    """Yield blockers for the znodes whose ACLs would deny a controller's writes.
 
-    The id of the latter names only that parent, so it stays the same while topics come and go.
+    Znodes of topics and entities are grouped under their parent, so that the id stays the same while topics come and
+    go.
     """
     if all(_granted(entries, security) & _CHANGES == _CHANGES for entries in set(acls.values())):
         return

@@ -22,12 +22,15 @@ from pykraft.zookeeper import paths
 
 MUTATION_RATE: Final = "controller_mutation_rate"
 ASSUMED_OLDEST: Final = Release(3, 6)
-"""The first release whose migration is meant for production. It counts where nothing tells the release."""
+"""The release assumed if the real one is unknown: the first whose migration is meant for production."""
 
 
 class Limit(NamedTuple):
-    """A feature that only releases with `is_handled` keep. `users` returns the parts of a cluster that have it, from
-    the survey and the brokers' running settings. Older releases have the `effect`."""
+    """A feature that older Kafka releases mishandle in a migration.
+
+    `is_handled` tests a release, `users` lists the parts of a cluster that use the feature, and `effect` says what
+    older releases do.
+    """
 
     name: str
     is_handled: Callable[[Release], bool]
@@ -150,7 +153,7 @@ def check_releases(
 
 
 def in_image(image: MetadataImage, controllers_release: Release) -> SurveyedCluster:
-    """Return the facts for the rows of IGNORED after the copy, when the metadata log has them."""
+    """Collect from an image the uses of settings that old controllers ignore: unclean election, mutation quotas."""
     values = {name: image.topic_configs(name).get(UNCLEAN_ELECTION) for name in image.topics_by_name}
     return SurveyedCluster(
         unclean_topics=[name for name, value in values.items() if meaning(UNCLEAN_ELECTION, value) is True],

@@ -48,13 +48,13 @@ _BESIDE_APACHE_KAFKA: Final = (
     "confluent.monitoring.",
     "confluent.telemetry.",
 )
-"""Confluent's keys that its community edition has too, or plugins that run in any broker."""
+"""Prefixes of confluent.* keys that do not indicate Confluent Server: the community edition or plugins use them."""
 
 _OUTSIDE_KAFKA_CONFIG: Final = (SUPER_USERS, ALLOW_EVERYONE)
 _LISTENER_PREFIX: Final = re.compile(r"listener\.name\.[^.]+\.(?:[^.]+\.(?=sasl\.|connections\.))?")
 _PROVIDER_NAMES: Final = re.compile(r"config\.providers(\.[^.]+\.class)?")
 _EMBEDDED_SECRET: Final = re.compile(r"(?i)(password|secret|credentials|\.key|jaas\.config)\s?=|://[^/@,:]*:[^/@,]*@")
-"""A setting that a backslash has joined to the line before it, or a URL with a password."""
+"""Matches a secret inside another setting's value: a line joined by a stray backslash, or a URL with a password."""
 
 
 class Readers(StrEnum):
@@ -65,19 +65,19 @@ class Readers(StrEnum):
 
 
 class Carry(Enum):
-    """What a controller needs of a setting that the brokers have."""
+    """How closely a controller's value of a setting has to match the brokers'."""
 
     EQUAL = auto()
-    """The brokers' value: any other changes how the cluster behaves."""
+    """The controller needs the brokers' value; any other changes how the cluster behaves."""
     ANY = auto()
-    """The brokers' value, or one of its own, such as its own key store."""
+    """The controller needs the setting, but may have its own value, such as its own key store."""
     ADVISED = auto()
-    """The brokers' value, without which only a description differs."""
+    """The brokers' value is recommended; with another, only the configs that the controller reports differ."""
     NOTHING = auto()
 
 
 class Group(NamedTuple):
-    """Settings with the same readers. `patterns` are their keys, separated by blanks, with `*` for any text."""
+    """Settings that the same kinds of node read at each migration stage. `patterns` has space-separated key globs."""
 
     title: str
     in_zookeeper: Readers
@@ -234,7 +234,7 @@ GROUPS: Final = (
         " offsets.* transaction.* transactional.* remote.* telemetry.max.bytes",
     ),
 )
-"""A key belongs to the first group that has a pattern for it."""
+"""All groups of settings. A key belongs to the first group with a matching pattern."""
 
 PLUGIN_CLASSES: Final = (
     AUTHORIZER,
@@ -329,7 +329,7 @@ def is_secret(key: str, value: str) -> bool:
 
 
 def meaning(key: str, text: str | None) -> object:
-    """Return a value that is equal for two texts which Kafka reads alike. `text` is None for a missing setting."""
+    """Normalize a config value for comparison, by parsing it as Kafka does. None stands for the default."""
     definition = BROKER_CONFIGS.get(without_listener(key))
     if text is None:
         text = "" if definition is None else definition.default or ""

@@ -32,7 +32,7 @@ DUAL_WRITE_LAG_MAX: Final = 1_000
 """Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
 
 STANDSTILL_S: Final = 30.0
-"""Dual write stands still if ZooKeeper has lacked a change for so long, and /migration has not moved in that time."""
+"""Dual write counts as stalled if ZooKeeper has lacked a change this long while /migration has not moved."""
 
 UNKNOWN_EPOCH: Final = -1
 _AFTER_EVERY_RECORD: Final = refused_logs.EpochStart(sys.maxsize, sys.maxsize, sys.maxsize)
@@ -114,7 +114,7 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: str | None = None
     refusal: refused_logs.Stored = None
     claim: claim_record.Stored = None
-    """The record of the log that has made the last claim."""
+    """The content of the znode that identifies the metadata log whose controller last took over ZooKeeper."""
     written_after_claim_ms: int = 0
     """The time from the last write of /controller to that of /migration."""
     lacks_cluster_id: bool = False
@@ -124,25 +124,31 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_pykraft_claim(self) -> bool:
-        """Whether the controller in /migration has recorded its claim, as pykraft's does without `like_kafka`."""
+        """Whether the controller in /migration has also written pykraft's znode that identifies its metadata log.
+
+        Only a pykraft controller without `like_kafka` does that.
+        """
         claim, stored = self.claim, self.migration
         return isinstance(claim, claim_record.ClaimRecord) and stored is not None and claim.claimant.is_named_by(stored)
 
 
 class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """The input of a status. `voters` has each voter's lag in records; `unwritten` counts the records after the offset
-    in `/migration` that are still to be written to ZooKeeper; `expected` are broker ids that the operator expects.
-    `formatted` has the ids of each broker's log directories that were formatted for KRaft, and `maybe_formatted` the
-    brokers of which that is not known. `observers` are the brokers that fetch the log from the leader.
+    """The facts from which a migration's status is computed.
 
-    `other_cluster_id` is the quorum's id if that is not ZooKeeper's, and empty if the quorum only rejects ZooKeeper's.
-    `is_log_behind` says that ZooKeeper names an epoch or a record which the log lacked when it was read afterwards.
-    `epoch_starts` has the first record that was read of each epoch. `before_snapshot` has the older records at the
-    `identifying_offsets`, as far as the leader still has them. `copy_failure` says why a copy that is due fails.
-
-    `is_lag_confirmed` says that the znodes lack one of the `unwritten` records, and `stands_still` that /migration has
-    not moved for STANDSTILL_S before one. `silent_voters` has the seconds since the last Fetch of those that seem dead.
-    `allows_unready_voters` is for a test that runs a voter without the migration settings on purpose.
+    - `voters` has each voter's lag in records, and `silent_voters` the seconds since the last Fetch of those that seem
+      dead. `observers` are the brokers that fetch the log from the leader.
+    - `expected` are the broker ids that the operator expects.
+    - `unwritten` counts the records after the offset in /migration that are still to be written to ZooKeeper.
+      `is_lag_confirmed` means that the znodes really lack one, and `stands_still` that /migration has not moved for
+      STANDSTILL_S despite one.
+    - `formatted` has each broker's log directory ids that were formatted for KRaft. `maybe_formatted` are the brokers
+      for which that is unknown.
+    - `other_cluster_id` is the quorum's id if it differs from ZooKeeper's, or empty if it differs but is unknown.
+    - `is_log_behind` means that ZooKeeper names an epoch or record that the log lacked when it was read afterwards.
+    - `epoch_starts` has the first record read of each epoch. `before_snapshot` has the older records at the
+      `identifying_offsets`, as far as the leader still has them.
+    - `copy_failure` says why a copy that is due fails.
+    - `allows_unready_voters` is for a test that runs a voter without the migration settings on purpose.
     """
 
     image: MetadataImage
@@ -169,11 +175,11 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     is_idle_write_due: bool = False
     """Whether /migration is behind the log although the controller writes it after every record."""
     have_idle_writes_stopped: bool = False
-    """Whether such a write has been due for STANDSTILL_S, in which /migration was seen not to move."""
+    """Whether /migration has not moved for STANDSTILL_S, although this controller updates it after every record."""
     differing_znodes: Sequence[str] = ()
     """The znodes that a comparison of all znodes has found to differ from the log."""
     closed_znodes: Sequence[str] = ()
-    """The znodes that were left out of that comparison, because ZooKeeper does not let the status read them."""
+    """The znodes that could not be compared with the log, because ZooKeeper denies reading them."""
 
 
 def has_claimed_zookeeper(facts: StatusFacts) -> bool:
@@ -235,7 +241,7 @@ def has_wrong_zookeeper(facts: StatusFacts) -> bool:
 
 
 def identifying_offsets(zookeeper: ZooKeeperFacts) -> set[int]:
-    """Return the offsets of the records by which ZooKeeper names the claiming log and the refused logs."""
+    """Return the log offsets stored in ZooKeeper to identify the last controller's log and the rejected older logs."""
     stored, claim, refusal = zookeeper.migration, zookeeper.claim, zookeeper.refusal
     if stored is None or not stored.guards_against_older_logs:
         return set()
@@ -246,7 +252,7 @@ def identifying_offsets(zookeeper: ZooKeeperFacts) -> set[int]:
 
 
 def has_older_log(facts: StatusFacts) -> bool:
-    """Whether the quorum's log lacks changes that the log of dual write has made in ZooKeeper."""
+    """Whether the quorum's log lacks changes that dual write has already made in ZooKeeper, as after a restore."""
     image, zookeeper = facts.image, facts.zookeeper
     if zookeeper is None or zookeeper.migration is None or image.zk_migration_state is not ZkMigrationState.MIGRATION:
         return False
@@ -263,14 +269,17 @@ def has_older_log(facts: StatusFacts) -> bool:
 
 
 def is_copy_due(facts: StatusFacts) -> bool:
-    """Whether nothing is known that keeps the active controller from claiming ZooKeeper for the copy."""
+    """Whether the copy from ZooKeeper is the next stage, is not blocked, and has not begun."""
     first = next((each for each in stages(facts) if each.state is not StageState.DONE), None)
     is_next = first is not None and (first.stage, first.state) == (StageName.COPY, StageState.WAITING)
     return is_next and not has_claimed_zookeeper(facts)
 
 
 def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
-    """Whether only one of the log and ZooKeeper shows a copy. A status then advises to delete a znode or a log."""
+    """Whether the metadata log and ZooKeeper disagree on whether the metadata has been copied.
+
+    The status then advises deleting a znode or a log.
+    """
     is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
         return is_copied
@@ -300,7 +309,11 @@ def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
 
 
 def _with_wrong_zookeeper(facts: StatusFacts, name: StageName, check: Callable[[StatusFacts], _Result]) -> _Result:
-    """Return a stage of a status that names the wrong address, and otherwise only what the log shows to be done."""
+    """Evaluate a stage when the given ZooKeeper is not this cluster's.
+
+    The first three stages are checked as usual and report that. Later ones count as done only if the log alone shows
+    it.
+    """
     if name in (StageName.QUORUM, StageName.CONTROLLERS, StageName.BROKERS):
         return check(facts)
     from_log = check(msgspec.structs.replace(facts, zookeeper=None))
@@ -415,7 +428,7 @@ def _controllers_in_dual_write(facts: StatusFacts) -> _Result:
 
 
 def _voters_with(facts: StatusFacts, *, migration_settings: bool) -> list[int]:
-    """Return the voters that have registered with these settings, or without. Before 3.7 none registers."""
+    """Return the voters that have registered with, or without, migration enabled. Before Kafka 3.7 none registers."""
     registered = facts.image.controllers
     return [
         id_ for id_ in facts.voters if id_ in registered and registered[id_].zk_migration_ready == migration_settings
@@ -548,7 +561,10 @@ def _copy(facts: StatusFacts) -> _Result:
 
 
 def _other_attempt(facts: StatusFacts) -> str | None:
-    """Why the znodes of another attempt are in the way of the copy. Kafka reads /migration only at its start."""
+    """Return why znodes from an earlier migration attempt block the copy, or None.
+
+    The advice allows for Kafka reading /migration only at startup.
+    """
     if facts.zookeeper is None or facts.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
         return None
     holder, stored = facts.zookeeper.controller, facts.zookeeper.migration
@@ -678,7 +694,10 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
 
 
 def _brokers_after_finalizing(image: MetadataImage, zk: Sequence[int], kraft: Sequence[int]) -> _Result:
-    """A ZooKeeper-mode broker's heartbeats keep it unfenced, so it gets leaderships that it never learns of."""
+    """Evaluate the kraft-brokers stage after finalizing: it is blocked while a ZooKeeper-mode broker is unfenced.
+
+    Such a broker's heartbeats keep it unfenced, so it gets leaderships that it never learns of.
+    """
     if running := [id_ for id_ in zk if not image.brokers[id_].fenced]:
         return _blocked(
             f"{_named(running)} in ZooKeeper mode after the migration was finalized, and gets no metadata: restart each"

@@ -73,13 +73,13 @@ async def status_facts(
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
-    `expected` and `lag_max` are copied to the result. Only `with_history` are the records before the newest snapshot
-    searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+    `expected` and `lag_max` are copied to the result. `with_history` also searches the records before the newest
+    snapshot for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
 
-    A standstill of dual write shows only to a `log` that has seen /migration for STANDSTILL_S: the time of that
-    znode's last change is from another clock than the log's. Only with `on_watch`, which gets notices, does this call
-    make the slow checks of dual write: it watches a /migration that should move, and compares all znodes if `lag_max`
-    is 0.
+    Stalled dual write is detected only after the same `log` has observed /migration for STANDSTILL_S, because the
+    znode's modification time is from another clock than the log's. Passing `on_watch`, which receives progress
+    messages, enables the slow checks: watching a /migration that should move, and comparing all znodes if `lag_max` is
+    0.
     """
 
     async def read() -> StatusFacts:
@@ -135,7 +135,7 @@ def _stored_offset(facts: StatusFacts) -> int:
 
 
 def _needs_comparison(facts: StatusFacts, log: LeadersLog) -> bool:
-    """Whether the lag may block dual write or cannot be counted, and no recent comparison has confirmed it."""
+    """Whether the znodes must be compared with the log, to confirm a dual-write lag that is large, old or unknown."""
     unwritten = log.unwritten
     if not (unwritten.changes or unwritten.hidden) or not _is_copied(facts) or _stored_offset(facts) < 0:
         return False
@@ -163,7 +163,10 @@ async def _missing_writes(
 
 
 async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts) -> int:
-    """Count the differences that the unwritten changes explain. For closed znodes, only /migration can tell."""
+    """Count the writes that ZooKeeper lacks for the records after the offset in /migration.
+
+    If znodes are unreadable, falls back to checking whether that offset catches up.
+    """
     offset = facts.image.offset
     last_change = max((change.offset for change in log.unwritten.changes), default=offset)
     writes, closed = await _missing_writes(log, port, facts, only_unwritten=True)
@@ -204,13 +207,19 @@ async def _is_idle_write_due(log: LeadersLog, facts: StatusFacts) -> bool:
 
 
 def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> StatusFacts:
-    """Add the result of a comparison. Where a snapshot hides changes, each difference counts as one."""
+    """Return `facts` with the dual-write lag, given the number of `differences` found between znodes and log.
+
+    If a snapshot hides records, each difference counts as one record.
+    """
     lag = max(len(log.unwritten.changes), differences if log.unwritten.hidden else 0)
     return replace(facts, unwritten=lag, is_lag_confirmed=lag > 0 and differences > 0)
 
 
 async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFacts:
-    """Add the znode on which the copy fails, if the copy is due. That reads all metadata. Raises ZooKeeperError."""
+    """If the copy from ZooKeeper is due, simulate it and set `copy_failure` on an error.
+
+    Reads all metadata. Raises ZooKeeperError.
+    """
     if is_copy_due(facts):
         try:
             with suppress(RequestFailedError):  # The controller may have other rights.

@@ -27,7 +27,7 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.zookeeper import paths
 
 Subject: TypeAlias = Uuid | str | tuple[Type, ...]
-"""What a record changes in ZooKeeper: a topic by its id or its name, or else the znodes of these types of writes."""
+"""What a record changes in ZooKeeper: a topic id, a topic name, or the types of ZooKeeper write that it causes."""
 
 _ACLS: Final = Type.UPDATE_ACL, Type.DELETE_ACL
 _TOKENS: Final = Type.UPDATE_DELEGATION_TOKEN, Type.DELETE_DELEGATION_TOKEN
@@ -45,7 +45,7 @@ _SUBJECTS: Final[dict[type[Message], Subject]] = {
 
 
 class Change(NamedTuple):
-    """A record that changes something that ZooKeeper holds too. The time is that of the leader of `epoch`."""
+    """A metadata record that dual write has to mirror to ZooKeeper. Its time is by the clock of `epoch`'s leader."""
 
     offset: int
     epoch: int
@@ -70,10 +70,12 @@ def subject_of(record: Message) -> Subject | None:
 
 
 class Unwritten:
-    """The `changes` after the offset in /migration, oldest first. Those at the `hidden` offsets were not read, because
-    a snapshot stood for them.
+    """Tracks the metadata changes that dual write may not have written to ZooKeeper yet.
 
-    A change may need no write, as a config that is set to its present value. pykraft's controller then leaves
+    `changes` are those after the offset in /migration, oldest first. `hidden` are offsets that were read only as part
+    of a snapshot.
+
+    A change may need no write, such as a config that is set to its present value. pykraft's controller then leaves
     /migration alone. So only a comparison of the znodes shows that ZooKeeper lacks something; `differences` counts what
     the last one has found.
     """
@@ -92,7 +94,7 @@ class Unwritten:
         self.changes = [each for each in self.changes if each.offset not in self.hidden]
 
     def reveal(self, changes: Sequence[Change]) -> None:
-        """Add the changes at the hidden offsets."""
+        """Add the changes that were fetched for the offsets which a snapshot had replaced."""
         self.changes, self.hidden = sorted([*changes, *self.changes], key=lambda each: each.offset), range(0)
 
     def forget_through(self, offset: int) -> None:
@@ -116,12 +118,12 @@ class Unwritten:
             self._unmoved_since_s = None
 
     def is_unmoved_since(self, time_s: float) -> bool:
-        """Return whether /migration has been seen to stay before a change since this time."""
+        """Return whether /migration has not advanced since `time_s` although changes were pending."""
         return self._unmoved_since_s is not None and self._unmoved_since_s <= time_s
 
     @property
     def has_only_topics(self) -> bool:
-        """Whether no other znodes than those of `topics` may need a write."""
+        """Whether all pending changes concern known topics, so that only those topics' znodes need comparing."""
         return not self.hidden and not any(isinstance(each.subject, tuple) for each in self.changes)
 
     def topics(self, image: MetadataImage) -> set[str]:
@@ -133,7 +135,7 @@ class Unwritten:
         return by_name | {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects}
 
     def lacking(self, operations: Iterable[ZkOperation], image: MetadataImage) -> list[ZkOperation]:
-        """Return the writes that the changes may call for. Another program may have caused the other differences."""
+        """Return those `operations` that the pending changes explain. Another program may have caused the rest."""
         writes = [operation for operation in operations if operation.ops]
         if self.hidden:
             return writes

@@ -96,7 +96,10 @@ async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperati
 
 
 class _Comparison:
-    """`differing` has the znodes that have differed from each image so far, and is None before the first."""
+    """Compares ZooKeeper's contents with successive images.
+
+    `differing` has the znodes that differed in every comparison so far, or is None before the first.
+    """
 
     def __init__(self, contents: ZkContents, passwords: PasswordEncoder, topics: Collection[str] | None) -> None:
         self.contents, self._topics = contents, topics
@@ -130,7 +133,7 @@ class _Comparison:
         ]
 
     def _with_read_error(self, operation: ZkOperation) -> ZkOperation:
-        """Say why a secret cannot be compared, since both values are shown as hidden."""
+        """Attach the read error to a difference if its znode has a secret in a form that cannot be decrypted."""
         error = self.contents.unreadable.get(operation.ops[0].path)
         is_about_form = error is not None and isinstance(error.__cause__, SecretFormError)
         return replace(operation, problem=str(error)) if is_about_form else operation

@@ -33,7 +33,10 @@ from pykraft.zookeeper.znodes import BrokerRegistration
 
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 PROBE_MS_MIN: Final = 6_000
-"""A shorter session leaves too little time to connect, and no controller gets a shorter one by default."""
+"""The shortest session timeout used to test what ZooKeeper grants.
+
+A shorter one leaves too little time to connect, and no controller gets one by default.
+"""
 _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
 
 
@@ -97,7 +100,7 @@ async def survey(
 
 
 async def dynamic_configs(port: ZooKeeperPort) -> dict[str, dict[str, str]]:
-    """Read `LiveSettings.dynamic`. A znode that cannot be read is left out: the preflight reports it."""
+    """Read the dynamic broker configs by broker id. Unreadable znodes are skipped; the preflight reports them."""
     (listed,) = await get_children_many(port, [paths.CONFIG_BROKERS])
     names = [] if isinstance(listed, ReadError) else listed.children
     wanted, found = [f"{paths.CONFIG_BROKERS}/{name}" for name in names], {}
@@ -113,9 +116,9 @@ async def dynamic_configs(port: ZooKeeperPort) -> dict[str, dict[str, str]]:
 async def granted_sessions(
     port: ZooKeeperPort, files: Iterable[Mapping[str, str]], known: Mapping[int, int] | None = None
 ) -> dict[int, int]:
-    """Return `LiveSettings.granted_ms` for the files of ZooKeeper-mode brokers, with the entries that are `known`.
+    """Map each session timeout that the brokers request to the one that ZooKeeper grants, in ms.
 
-    Opens one short session for each other timeout. Raises ZooKeeperError.
+    Opens one short session for each timeout that is not yet `known`. Raises ZooKeeperError.
     """
     granted = dict(known or {})
     if not isinstance(port, kazoo_port.KazooPort):  # A simulated ZooKeeper has no limits.

@@ -1,4 +1,4 @@
-"""The baseline of a migration, and its znodes.
+"""Stores the baseline in ZooKeeper: a record of the cluster's behaviour from before the migration.
 
 The baseline is compressed JSON, split over the children of ROOT. ROOT names the children of the current baseline, and
 is written after them, so an interrupted write leaves the previous baseline whole.
@@ -24,16 +24,17 @@ ROOT: Final = "/pykraft-migration-baseline"
 PART_BYTES_MAX: Final = 256 * 1024
 JSON_BYTES_MAX: Final = 512 * 1024 * 1024
 READ_ATTEMPTS_MAX: Final = 3
-"""An orchestrator may replace the baseline while a dry run reads it."""
+"""The number of attempts to read the baseline, which an orchestrator may replace while a dry run reads it."""
 
 _REMEDY: Final = "delete it with its children; the next run records a new baseline"
 
 
 class Baseline(msgspec.Struct, frozen=True, kw_only=True):
-    """The `observation` at the Unix time `recorded_s`, with the end offsets of the last comparison.
+    """The recorded cluster behaviour with which each migration step is compared.
 
-    `is_late` says that a broker had left ZooKeeper mode by then. `fallen` keeps the end offsets that were seen to fall,
-    since producers hide that soon.
+    `observation` is from the Unix time `recorded_s`, except that each comparison updates its end offsets. `is_late`
+    means that a broker had already left ZooKeeper mode then. `fallen` keeps the end offsets that were seen to decrease,
+    since new messages soon hide a decrease.
     """
 
     observation: Observation

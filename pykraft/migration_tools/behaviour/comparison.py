@@ -24,7 +24,7 @@ EXPECTED_BROKER_CONFIGS: Final = (
     "listener.security.protocol.map", "listeners", "advertised.listeners", "control.plane.listener.name",
     "inter.broker.protocol.version", "zookeeper.*", "authorizer.zookeeper.*", "password.encoder.*",
 )  # fmt: skip
-"""The settings of a broker that every migration may change. The aspect ADDRESS covers the listeners of clients."""
+"""The broker configs that a migration is expected to change. Client listeners are compared separately."""
 _CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
 
 
@@ -102,7 +102,7 @@ def differences(before: Observation, now: Observation) -> list[Difference]:
 
 
 def set_before(before: Observation, now: Observation) -> list[Difference]:
-    """Return the controller's settings that differ from the brokers', and did so in a baseline from after the copy."""
+    """Return the config differences between controller and brokers that the baseline already had."""
     known = set(_controller(before, before))
     return [each for each in _controller(before, now) if each in known]
 
@@ -150,7 +150,7 @@ def _topics(before: Observation, now: Observation) -> Iterator[Difference]:
 
 
 def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
-    """Compare each broker's settings. The key comes first in the id, so that one id accepts it for all brokers."""
+    """Yield the changed broker configs. Ids begin with the config name, so one prefix accepts it for all brokers."""
     for broker in sorted(before.keys() & now.keys()):
         old, new = before[broker], now[broker]
         control_plane = old.get(readers.CONTROL_PLANE_LISTENER)

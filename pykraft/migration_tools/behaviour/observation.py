@@ -25,7 +25,7 @@ MUTATION_RATE: Final = "controller_mutation_rate"
 _SCRAM_MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 
 Facts: TypeAlias = dict[str, dict[str, str]]
-"""Values by subject, such as a topic, and by key."""
+"""Observed values as {subject: {key: value}}, where a subject is, for example, a topic or a broker."""
 
 
 class Aspect(StrEnum):
@@ -68,7 +68,7 @@ class Observation(msgspec.Struct, kw_only=True):
 
     @property
     def has_mutation_quota(self) -> bool:
-        """Whether a request that validates a new topic might use up somebody's quota."""
+        """Whether a controller_mutation_rate quota may exist, which even a validate-only CreateTopics would consume."""
         quotas = self.facts.get(Aspect.QUOTA)
         return quotas is None or any(MUTATION_RATE in values for values in quotas.values())
 
@@ -79,7 +79,7 @@ def topic_id_text(topic_id: bytes) -> str:
 
 
 def topic_facts(topics: Iterable[MetadataResponseTopic]) -> dict[str, Facts]:
-    """Return the aspects TOPIC and REPLICAS of the topics in a Metadata response."""
+    """Extract the topic ids, partition counts and replica lists from a Metadata response, keyed by Aspect."""
     shapes: Facts = {}
     replicas: Facts = {}
     for topic in topics:
@@ -115,7 +115,7 @@ def topic_config(entries: Iterable[DescribeConfigsResourceResult], defaults: Fac
 
 
 def acl_facts(acls: Iterable[Acl]) -> Facts:
-    """Return the aspect ACL: each entry by its resource."""
+    """Convert ACLs to comparable strings, grouped by resource."""
     facts: Facts = {}
     for acl in acls:
         resource = f"{_name(AclResourceType, acl.resource_type)}:{_name(PatternType, acl.pattern_type)}"
@@ -126,7 +126,7 @@ def acl_facts(acls: Iterable[Acl]) -> Facts:
 
 
 def quota_facts(quotas: Iterable[tuple[Iterable[tuple[str, str | None]], Mapping[str, float]]]) -> Facts:
-    """Return the aspect QUOTA for pairs of an entity and its values. An entity's name None is the default."""
+    """Convert (entity, quota values) pairs to comparable strings. An entity name of None is the default entity."""
 
     def parts(entity: Iterable[tuple[str, str | None]]) -> Iterator[str]:
         return (f"default-{kind}" if name is None else f"{kind}={name}" for kind, name in entity)
@@ -139,7 +139,7 @@ def quota_facts(quotas: Iterable[tuple[Iterable[tuple[str, str | None]], Mapping
 
 
 def scram_facts(credentials: Iterable[tuple[str, int, int]]) -> Facts:
-    """Return the aspect SCRAM for triples of a user, a mechanism's code and its iterations."""
+    """Convert (user, SCRAM mechanism code, iterations) triples to comparable strings, grouped by user."""
     facts: Facts = {}
     for user, mechanism, iterations in credentials:
         facts.setdefault(user, {})[_SCRAM_MECHANISMS.get(mechanism, str(mechanism))] = f"{iterations} iterations"

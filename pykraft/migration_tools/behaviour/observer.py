@@ -52,12 +52,15 @@ OFFSET_PAUSE_S: Final = 1.0
 
 PROBE_TOPIC: Final = "pykraft-validate-only"
 PROBE_RETENTION_MS: Final = str(100 * 365 * 86_400_000)
-"""A policy is likely to reject a hundred years, and no message would be lost if `validateOnly` were ignored."""
+"""The retention.ms of the validate-only probe: 100 years.
+
+A policy is likely to reject that, and no message would be lost if `validateOnly` were ignored.
+"""
 _LATEST: Final = -1
 _CONSUMER: Final = -1
 _FETCH_WITH_TOPIC_IDS: Final = 13
 _FUTURE_EPOCH: Final = 2**31 - 1
-"""A broker compares the topic id first, and then rejects this leader epoch before it reads the log."""
+"""A leader epoch that makes a broker reject a Fetch after checking the topic id, without reading the log."""
 _DENIED: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 _TRANSIENT: Final = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 
@@ -86,9 +89,9 @@ class Logins(NamedTuple):
 
 
 async def observe(logins: Logins, target: Target) -> Observation:
-    """Observe a cluster. Without a baseline, brokers that cannot be queried give an observation without a listener.
+    """Query a cluster's topics, configs, ACLs, quotas and end offsets. Raises NodeRequestError.
 
-    Raises NodeRequestError.
+    If the target has no baseline and the brokers cannot be queried, returns an observation whose `listener` is empty.
     """
     if target.baseline is not None:
         return await _Observer(logins, target, target.baseline.listener).observe()
@@ -172,7 +175,10 @@ class _Observer:
         }
 
     def _is_granted(self, request: str, code: int, aspect: str) -> bool:
-        """Record the error code of a request, and a gap if the request is rejected."""
+        """Record a request's error code and return whether it succeeded.
+
+        A rejection marks `aspect` as unobserved. Raises NodeRequestError for a transient error.
+        """
         if code in _TRANSIENT:
             raise NodeRequestError(f"{request} failed with {error_name(code)}")
         self._responses[request] = {"": error_name(code)}

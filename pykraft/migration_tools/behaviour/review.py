@@ -15,7 +15,7 @@ from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity, blocker, warning
 
 LISTED_MAX: Final = 10
-"""The differences that are listed for each aspect. One more finding counts the rest."""
+"""The maximum number of differences listed per category. One further finding counts the rest."""
 
 _ALTER_POLICY: Final = "alter.config.policy.class.name"
 _LOGIN: Final = "give the plan an administrator's login as `broker_command_config`, on a host that reaches the brokers"
@@ -27,7 +27,7 @@ def unaccepted(differences: Iterable[Difference], acceptances: Acceptances) -> l
 
 
 def difference_findings(differences: Sequence[Difference], baseline: Baseline, *, can_stop: bool) -> list[Finding]:
-    """Return blockers for the differences, or warnings if nothing is left to stop."""
+    """Return a finding for each difference: a blocker if the migration can still stop, otherwise a warning."""
     severity = Severity.BLOCKER if can_stop else Severity.WARNING
     since = real_time.utc_text("%Y-%m-%d %H:%M UTC", baseline.recorded_s)
     findings, counts = [], Counter[str]()
@@ -54,7 +54,7 @@ def difference_findings(differences: Sequence[Difference], baseline: Baseline, *
 
 
 def wrong_id_findings(observation: Observation) -> list[Finding]:
-    """Return a blocker for each topic whose replicas a restart would set aside."""
+    """Return a blocker for each topic with inconsistent topic ids, whose logs a restart would treat as stray."""
     return [
         blocker(
             Code.WRONG_TOPIC_ID,

@@ -22,7 +22,7 @@ _MARK: Final = "pykraft.end.of.file"
 
 
 def with_added(text: str, settings: Mapping[str, str]) -> str:
-    """Return a file with a block of those `settings` that it lacks."""
+    """Append to a properties text a marked block with those `settings` that it lacks."""
     file = Properties(text)
     lines = properties_text({key: value for key, value in settings.items() if key not in file})
     if not lines:
@@ -33,7 +33,7 @@ def with_added(text: str, settings: Mapping[str, str]) -> str:
 
 
 def without_added(text: str) -> tuple[str, dict[str, str]]:
-    """Return a file without its unedited blocks, and their settings."""
+    """Remove the added blocks that the user has not edited. Return the remaining text and the removed settings."""
     added: dict[str, str] = {}
 
     def remove(block: re.Match[str]) -> str:

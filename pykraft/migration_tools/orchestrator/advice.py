@@ -13,14 +13,14 @@ from pykraft.migration_tools.status import StageName, StageState, has_claimed_zo
 
 
 def advice(state: ClusterState) -> tuple[Reason, ...]:
-    """Return the advice for any wait in this state."""
+    """Return the likely causes of a long wait in this cluster state, with advice for the operator."""
     suspect = next(_suspect_links(state), None)
     links = [] if suspect is None else [Wait.LINK(sign=suspect[1], check=suspect[0].advice)]
     return (*links, *lag_problems(state), *_isr_advice(state))
 
 
 def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
-    """Yield the links that may have failed, each with its sign. The failure of one explains the signs after it."""
+    """Yield (connection, symptom) for connections between nodes that may have failed, root causes first."""
     started = [node for node in state.controllers if node.mode is not Mode.ZOOKEEPER]
     for node in started:
         if node.mode is Mode.MIGRATION and not node.runs:
@@ -46,7 +46,10 @@ def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
 
 
 def _sends_no_heartbeats(state: ClusterState, node: NodeState) -> bool:
-    """A broker that cannot register keeps trying in migration mode, and ends after a minute in KRaft mode."""
+    """Return whether a broker that should have a session with the controller is unregistered or fenced.
+
+    A broker that cannot register keeps trying in migration mode, and exits after a minute in KRaft mode.
+    """
     if state.status is None or node.kind is not Kind.BROKER or node.mode is Mode.ZOOKEEPER:
         return False
     registration = state.status.image.brokers.get(node.node_id)

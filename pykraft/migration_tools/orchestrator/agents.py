@@ -123,14 +123,17 @@ class AgentsCluster(PlannedCluster):
 
     @property
     def controller(self) -> KafkaConfig:
-        """Reports have no secrets, so password.encoder.secret, which all nodes share, comes from the local node."""
+        """A controller's config, with password.encoder.secret taken from the local node.
+
+        The agents' reports omit secrets, and all nodes share this one.
+        """
         own = Properties() if self.own is None else Properties(self.own.settings().text)
         needed = {key: own[key] for key in own if key == SECRET or key.startswith(PROVIDERS)}
         return super().controller | KafkaConfig.of({SECRET: "", **needed})
 
     @property
     def _copying_controller(self) -> None:
-        """Reports have no secrets."""
+        """Always None: the controller's full config is unknown, because the agents' reports omit secrets."""
 
     def failures(self) -> list[str]:
         """Return what the agents reported about the change in progress, at the last poll."""

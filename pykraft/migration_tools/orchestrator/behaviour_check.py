@@ -37,7 +37,7 @@ from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
 CONFIRM_S: Final = 10.0
-"""How long a difference has to last. A broker that has just started may lack the latest metadata."""
+"""How long a difference must persist to be reported, since a restarted broker may briefly lack metadata."""
 CONFIRM_PAUSE_S: Final = 2.0
 UNREACHABLE_ID: Final = f"{Code.NOT_COMPARED}:unreachable"
 ReadTopicIds: TypeAlias = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
@@ -45,12 +45,12 @@ ReadTopicIds: TypeAlias = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
 
 class Occasion(Enum):
     DRY_RUN = auto()
-    """Nothing is stored."""
+    """A dry run, which stores no baseline."""
     CHANGE = auto()
     """A node is about to restart on the way to KRaft."""
     REACHED = auto()
     ROLLED_BACK = auto()
-    """Differences are only warnings."""
+    """A rollback has finished, so differences are only warnings."""
 
 
 class Nodes(NamedTuple):
@@ -61,7 +61,10 @@ class Nodes(NamedTuple):
 
 
 class BehaviourCheck:
-    """The comparisons of one orchestrator. `observe` and `read_topic_ids` may be replaced for simulated brokers."""
+    """Records the cluster's behaviour and compares it at later steps.
+
+    `observe` and `read_topic_ids` may be replaced for simulated brokers.
+    """
 
     def __init__(self, logins: Logins, acceptances: Acceptances) -> None:
         self.observe: Callable[[Target], Awaitable[Observation]] = partial(observe, logins)

@@ -19,8 +19,10 @@ from pykraft.protocol.messages.offset_for_leader_epoch_response import OffsetFor
 from pykraft.security.client import ClientSecurity
 
 PROBES: Final = 21
-"""A broker that follows a KRaft controller names a random broker as the controller in each Metadata response
-(KafkaApis.handleTopicMetadataRequest). Among two brokers, this many responses all name the same one once in a million.
+"""The number of Metadata requests used to tell whether a broker follows a KRaft controller.
+
+Such a broker names a random broker as the controller in each response (KafkaApis.handleTopicMetadataRequest). With two
+brokers, the chance that all responses name the same one is one in a million.
 """
 QUERY_TIMEOUT_S: Final = 30.0
 """The limit for the requests to a broker that has accepted the connection."""
@@ -62,7 +64,7 @@ class Brokers(Protocol):
 
 
 class ListeningBrokers:
-    """`Brokers` that are queried at the first of their `listeners` that accepts the `login`."""
+    """Queries real brokers over the network, at the first of their `listeners` that accepts the `login`."""
 
     def __init__(self, login: ClientSecurity | None, listeners: Listeners) -> None:
         self._login = login
@@ -75,13 +77,16 @@ class ListeningBrokers:
         return await self._query(broker_id, partial(_end_offsets, leader_epochs), bool)
 
     async def controller_ids(self, broker_id: int) -> set[int]:
-        """Return the one controller that a broker names, or two of those that it names at random."""
+        """Return the controller ids in a broker's Metadata responses: one if it is constant, two if it is random."""
         return await self._query(broker_id, _controller_ids, bool)
 
     async def _query(
         self, broker_id: int, query: Callable[[NodeClient], Awaitable[T]], is_complete: Callable[[T], bool]
     ) -> T:
-        """Return the first complete result, or else the first result: each listener may give other rights."""
+        """Run a query at each listener of a broker until a result is complete, since permissions may differ.
+
+        Falls back to the first incomplete result. Raises NodeRequestError if no listener responds.
+        """
         results: list[T] = []
         errors = []
         for name, listener in self._listeners.get(broker_id, {}).items():

@@ -47,9 +47,9 @@ async def missing_writes(
     *,
     forward: bool = False,
 ) -> tuple[list[ZkOperation], list[str]]:
-    """Return the differences of ZooKeeper that are not accepted, and warnings about what cannot be compared.
+    """Return the unaccepted differences between ZooKeeper and the log, and warnings about what was not compared.
 
-    An ACL that only the log can hold does not count on the way `forward`, since KRaft-mode brokers apply it.
+    With `forward`, ACLs that only the log can hold are ignored, since KRaft-mode brokers apply them.
     """
     busy = BusyZnodes(port)
 
@@ -120,7 +120,7 @@ async def controllers_release(
 ) -> Release | None:
     """Return the oldest release among the controllers that respond, from the highest metadata.version of each.
 
-    Returns None until the quorum has an `image`, and if its metadata.version leaves only the last release.
+    Returns None if there is no `image` yet, or its metadata.version is 3.9 or later.
     """
     if image is None or not has_metadata(image) or image.metadata_version >= MetadataVersion.IBP_3_9_IV0:
         return None

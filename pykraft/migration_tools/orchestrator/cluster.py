@@ -110,14 +110,17 @@ class PlannedCluster:
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
         self.read_stored: survey.ReadStored = survey.stored_metadata
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
-        """These two read all topics from ZooKeeper. They may be replaced where those cannot change."""
+        """The function that reads all partitions from ZooKeeper.
+
+        Like `read_stored`, it may be replaced if the topics cannot change.
+        """
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
         """Every later poll reports these warnings."""
         self.state: ClusterState | None = None
         """The result of the last complete poll."""
         self.changed: int | None = None
-        """The node whose change has begun since that poll."""
+        """The id of the node whose restart or stop has begun since the last complete poll, if any."""
 
     def check_files(self) -> None:
         """Raise PlanError or SettingsError unless every server.properties is readable and the quorum is configured."""
@@ -137,7 +140,7 @@ class PlannedCluster:
                     self.warnings.append(f"the copy of the file of {node} may be out of date: {error.summary}")
 
     async def fetch(self, node: ManagedNode) -> bool:
-        """Fetch a node's file as the basis of its next change, and return whether the copy was replaced."""
+        """Fetch a node's current server.properties, and return whether it replaced the local copy."""
         if not node.can_fetch:
             return False
         settings = node.settings()
@@ -194,7 +197,7 @@ class PlannedCluster:
         return msgspec.structs.replace(node, error=await self.nodes[node.node_id].last_error())
 
     def _with_shared_hosts(self, state: ClusterState) -> ClusterState:
-        """Add the findings about controllers that are still to be formatted, whatever mode the brokers are in."""
+        """Add findings about directories and ports that unformatted controllers would share with other nodes."""
         if not (new := [node.node_id for node in state.controllers if is_new(state, node)]):
             return state
         configs = {node_id: parse(settings.text) for node_id, settings in self.settings.items()}
@@ -227,7 +230,10 @@ class PlannedCluster:
         return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
 
     async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
-        """Query the brokers between the release of ZooKeeper and the first restart in ZooKeeper mode."""
+        """During a rollback, return the brokers that do not yet follow the new ZooKeeper-mode controller.
+
+        They are queried only until the first broker restarts in ZooKeeper mode.
+        """
         holder = None if state.zookeeper is None else state.zookeeper.controller
         modes = {node.node_id: node.mode for node in state.nodes if node.kind is Kind.BROKER}
         if holder is None or holder.is_kraft or set(modes.values()) != {Mode.MIGRATION}:
@@ -242,7 +248,7 @@ class PlannedCluster:
         return self.port
 
     def _with_change(self, node: NodeState) -> NodeState:
-        """Mark the node as due if ZooKeeper records an unfinished change that the node's file does not show."""
+        """Update a node's state with an unfinished change that is recorded in ZooKeeper but not in the node's file."""
         change = self.lock.state
         if change.node_id == node.node_id and not node.is_due and node.mode is not change.mode:
             return msgspec.structs.replace(node, mode=change.mode, is_due=True)
@@ -338,7 +344,7 @@ class PlannedCluster:
         return len(modes) == 1 or self.state is None or bool(self.state.missing)
 
     def _without_backup(self) -> list[int]:
-        """Return the brokers that were not in ZooKeeper mode when the plan got their files."""
+        """Return the brokers for which no ZooKeeper-mode server.properties is available."""
         files = {node_id: self.settings[node_id] for node_id in self.plan.brokers.hosts}
         return [id_ for id_, file in files.items() if mode_of(parse(file.before or file.text)) is not Mode.ZOOKEEPER]
 
@@ -419,7 +425,7 @@ class PlannedCluster:
         return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
 
     def worded(self, step: Step) -> Step:
-        """Return a step with the reasons that this cluster's user reads. They are written for an operator."""
+        """Return the step unchanged. A subclass can override this to reword the reasons for its own users."""
         return step
 
     # -- planned changes -------------------------------------------------------------------------------------------
@@ -473,7 +479,10 @@ def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:
 
 
 def _from_file(plan: Plan, directory: Path, key: str, make: Callable[[KafkaConfig], T]) -> T | None:
-    """Make something of the file that a key of the plan names, if any. Raises PlanError with the file and the key."""
+    """Read the properties file named by the plan's `key`, and return `make(config)`, or None if the key is unset.
+
+    Raises PlanError with the file and the key.
+    """
     if (name := getattr(plan, key)) is None:
         return None
     try:

@@ -1,4 +1,4 @@
-"""The files of all nodes of a plan: what each node gets from the others, and the checks of every stage. Pure."""
+"""Derives each node's server.properties for every migration stage from all nodes' files, and checks them. Pure."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ _FIRST_AGENTS_KEYS: Final = frozenset(
         "broker.id",
     }
 )
-"""The settings that an agent of revision 0 can write."""
+"""The only settings that an agent which reports `revision` 0, the oldest, can write."""
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
@@ -87,14 +87,14 @@ class ClusterFiles:
         self._nodes, self._plan, self._runs, self._live = nodes, plan, runs, live
 
     def text_for(self, node_id: int, mode: Mode) -> str:
-        """Return the file of a node in a mode."""
+        """Return the text of a node's server.properties for this mode."""
         try:
             return self._nodes[node_id].text_for(mode, self._given(node_id), self._plan.zookeeper)
         except (ConfigError, SettingsError) as error:
             raise SettingsError(f"{self._name(node_id)}: {error}") from error
 
     def published_for(self, node_id: int) -> dict[str, str]:
-        """Return the settings that a node's agent gets from the other nodes, which are no secrets."""
+        """Return the non-secret settings that a node takes from other nodes, for its agent to read in ZooKeeper."""
         try:
             return {key: value for key, value in self._given(node_id).items() if not is_secret(key, value)}
         except ConfigError as error:
@@ -144,7 +144,7 @@ class ClusterFiles:
         return [*(finding for finding in found if finding.code is not Code.CONFLUENT_SERVER), *confluent]
 
     def in_migration_mode(self) -> dict[str, KafkaConfig]:
-        """Return the settings that the nodes have at the copy, by file name, except those that cannot be written."""
+        """Return each node's migration-mode config by file name, omitting files that cannot be rewritten."""
         found = {}
         for node_id, node in self._nodes.items():
             with suppress(SettingsError):
@@ -167,7 +167,7 @@ class ClusterFiles:
         return list(check_restarts(ahead))
 
     def ignored_settings(self, image: MetadataImage, controllers_release: Release) -> list[Finding]:
-        """Return a warning for each setting that the controllers ignore after the copy, when `image` has them."""
+        """Return warnings about the settings in `image` that controllers of this release ignore."""
         running = {name: broker.running for name, broker in self._layers.items()}
         found = check_releases(in_image(image, controllers_release), running, None)
         return [msgspec.structs.replace(each, severity=Severity.WARNING) for each in blockers(found)]
@@ -231,7 +231,10 @@ class ClusterFiles:
         return missing
 
     def _login(self, broker: KafkaConfig) -> dict[str, str]:
-        """Return a broker's mechanism for the controllers, and their login if the broker's own would not work."""
+        """Return a broker's SASL settings for the controller listener.
+
+        They include the controllers' login if the broker's own would not work there.
+        """
         theirs = Connection.to_controllers(self._first_controller)
         if not theirs.protocol.has_sasl:
             return {}
@@ -251,7 +254,7 @@ class ClusterFiles:
     # -- checks that need the plan ---------------------------------------------------------------------------------
 
     def _wrong_files(self, facts: SurveyedCluster) -> Iterator[Finding]:
-        """A file without an id would give its addresses to whichever broker gets it."""
+        """Yield a blocker for each broker file that has no id and advertises another broker's addresses."""
         for node_id in self._ids(Kind.BROKER):
             config = self._originals[node_id]
             owners = brokers_advertising(config, facts) if has_generated_id(config) else []
@@ -296,7 +299,7 @@ class ClusterFiles:
             )
 
     def _files_to_format(self) -> Iterator[Finding]:
-        """`format` reads a controller's file before the migration adds to it."""
+        """Check that kafka-storage can format with each controller's file, before the migration adds settings to it."""
         for node_id in self._ids(Kind.CONTROLLER):
             name, config = self._name(node_id), self._originals[node_id]
             codes = [Code.REJECTED_BY_KAFKA]

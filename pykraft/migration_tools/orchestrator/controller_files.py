@@ -68,10 +68,11 @@ class ControllerFiles(NamedTuple):
 def controller_files(
     brokers: Mapping[str, KafkaConfig], quorum: Quorum, zookeeper_connect: str, password: str
 ) -> ControllerFiles:
-    """Return the files for brokers that are given by file name, as `to_carry_over` returns them. Raises ConfigError.
+    """Generate the controllers' properties files from the brokers' configs, keyed by file name. Raises ConfigError.
 
-    `zookeeper_connect` replaces a value of the brokers that cannot be used, and `password` is that of QUORUM_USER.
-    The controller listener has the security of the inter-broker listener, so every node keeps its principal.
+    `brokers` is a result of `to_carry_over`. `zookeeper_connect` is used if the brokers' value cannot be, and
+    `password` is that of QUORUM_USER. The controller listener has the security of the inter-broker listener, so every
+    node keeps its principal.
     """
     first, settings = next(iter(brokers.values())), BrokerSettings(brokers)
     carried, notes = _carried(settings, first, next(iter(brokers)))
@@ -130,9 +131,9 @@ def _carried(settings: BrokerSettings, first: KafkaConfig, first_name: str) -> t
 
 
 def _listener_name(brokers: Iterable[KafkaConfig], protocol: SecurityProtocol) -> str:
-    """Return a name that no broker has for a listener of its own, or with another protocol in its map.
+    """Choose a controller listener name that does not conflict with the brokers' listeners or protocol maps.
 
-    Kafka's manual calls the control plane listener CONTROLLER, too.
+    CONTROLLER may be taken, because Kafka's manual also uses it for the control plane listener.
     """
     suffixes = {PROTOCOL_MAP: "", "listeners": "", CONTROL_PLANE_LISTENER: ":"}
     texts = (broker.written.get(key, "") + suffix for broker in brokers for key, suffix in suffixes.items())

@@ -35,7 +35,7 @@ _UNREGISTERED_OR_RETRIED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGIS
 
 
 class Executor:
-    """Changes a cluster as of its last poll. The commands of the plan run on this host."""
+    """Executes migration steps, based on the cluster's last poll. The plan's commands run on this host."""
 
     def __init__(self, cluster: PlannedCluster) -> None:
         self._cluster = cluster

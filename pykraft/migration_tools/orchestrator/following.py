@@ -24,12 +24,18 @@ from pykraft.migration_tools.orchestrator.broker_views import BrokerView, Partit
 from pykraft.migration_tools.status import StatusFacts, has_claimed_zookeeper
 
 SAMPLED_TOPICS_MAX: Final = 100
-"""A broker gets its metadata in order, so the topics that have changed last show whether it lags."""
+"""The number of recently changed topics that are checked to see whether a broker's metadata lags.
+
+A sample suffices, because a broker gets its metadata in order.
+"""
 
 
 class Symptom(NamedTuple):
-    """Something that a broker lacks, and the `link` over which it should arrive. `text` completes "broker 1 …". The
-    `known` state of a partition tells a broker that stands still from one that is always a moment behind."""
+    """A sign that a broker lacks metadata, and the connection (`link`) over which that should arrive.
+
+    `text` completes "broker 1 …". `known` is the broker's view of the partition, which distinguishes a stuck broker
+    from one that is always slightly behind.
+    """
 
     link: Link
     text: str
@@ -37,7 +43,11 @@ class Symptom(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """The oldest symptom of a broker. One that `is_beyond_doubt` has lasted long enough to justify an outage."""
+    """The oldest sign that a broker's metadata lags.
+
+    `is_cut_off` means that it is not transient, and `is_beyond_doubt` that it has lasted long enough for a rollback to
+    accept an outage.
+    """
 
     symptom: Symptom
     is_cut_off: bool = False
@@ -74,7 +84,7 @@ def sampled_topics(status: StatusFacts) -> list[str]:
 
 
 def all_topics(status: StatusFacts) -> list[str]:
-    """Return all topics, with those last that have changed last: a broker may lack these for only a moment."""
+    """Return all topic names, the most recently changed last, since a broker may lack those only briefly."""
     changes = status.history.changes
     topics = sorted(status.image.topics_by_id.values(), key=lambda topic: changes.get(topic.id, -1))
     return [topic.name for topic in topics]
@@ -97,7 +107,7 @@ def hosted_topics(image: MetadataImage) -> dict[int, set[str]]:
 
 
 def symptoms(status: StatusFacts, broker_id: int, view: BrokerView | None, topics: Sequence[str]) -> Iterator[Symptom]:
-    """Yield what a running broker lacks. `view` is its view of `topics`, or None if it cannot be queried."""
+    """Yield the signs that a running broker lags behind the controller. `view` is None if it cannot be queried."""
     registration = status.image.brokers.get(broker_id)
     if registration is None or registration.fenced:
         yield FENCED

@@ -28,15 +28,18 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_QUERIES_MAX: Final = 10
 PARTITIONS_IN_FLIGHT_MAX: Final = 30_000
-"""Fewer queries run at once in a large cluster: each response takes memory, and uses up the timeouts of the others."""
+"""The approximate limit on partitions in concurrent broker queries, to bound memory and avoid timeouts."""
 SYMPTOMS_MAX: Final = 100
-"""Of one broker. The oldest are kept."""
+"""The maximum number of signs of metadata lag that are kept per broker. The oldest are kept."""
 NO_NEWS: Final = "no leader is known to have changed since this controller took over"
 
 
 class LagLimits(NamedTuple):
-    """A broker that lags is queried again for `in_flight_s`. It is cut off after `cut_off_s`, or after `starting_s` if
-    it has yet to register. A rollback causes an outage for a broker only after `beyond_doubt_s`."""
+    """The time limits for a broker whose metadata lags.
+
+    It is queried again for up to `in_flight_s`. It counts as cut off from the controller after `cut_off_s`, or
+    `starting_s` if it has yet to register. A rollback accepts an outage because of it only after `beyond_doubt_s`.
+    """
 
     in_flight_s: float = 0.5
     cut_off_s: float = 10.0
@@ -45,7 +48,7 @@ class LagLimits(NamedTuple):
 
 
 class _Report(NamedTuple):
-    """A broker's symptoms, and the part of its view that a rollback needs. `gap` says why the view is incomplete."""
+    """The result of querying one broker: its partitions and signs of lag. `gap` says why the view is incomplete."""
 
     view: BrokerView | None
     symptoms: Sequence[Symptom]
@@ -54,14 +57,14 @@ class _Report(NamedTuple):
 
 
 class _UpToDate(NamedTuple):
-    """The last offset of which an incarnation of a broker has shown that it knows all partitions."""
+    """The last metadata offset at which a broker, in this broker epoch, was seen to be up to date on all partitions."""
 
     broker_epoch: int
     offset: int
 
 
 class FollowingCheck:
-    """The check of one orchestrator. `brokers` gives access to the brokers that have these listeners."""
+    """Checks that the brokers get metadata from the active controller. `brokers` creates the client for queries."""
 
     def __init__(self, brokers: Callable[[Listeners], Brokers], limits: LagLimits | None = None) -> None:
         self._brokers = brokers
@@ -79,8 +82,11 @@ class FollowingCheck:
         *,
         forward: bool,
     ) -> ClusterState:
-        """Return the state with its `following`. For a rollback, the replicas that cannot catch up under this
-        controller no longer count as under-replicated. Raises NodeRequestError, ZnodeError, ZooKeeperError."""
+        """Query the brokers, and return `state` with the result in its field `following`.
+
+        For a rollback, replicas that cannot catch up under this controller no longer count as under-replicated. Raises
+        NodeRequestError, ZnodeError, ZooKeeperError.
+        """
         status = state.status
         repeated = [] if forward else _restarting_again(state)
         nodes = list(dict.fromkeys([*_followers(state), *repeated]))
@@ -112,7 +118,7 @@ class FollowingCheck:
         )
 
     async def at_risk_without_quorum(self, state: ClusterState, port: ZooKeeperPort, image: MetadataImage) -> list[str]:
-        """Return the partitions whose messages a rollback would lose, by an image that no controller serves.
+        """Return the partitions whose messages a rollback would lose, judging by `image` since the quorum is down.
 
         Raises NodeRequestError if a running broker does not respond and is fenced, since it may still act as a leader.
         """

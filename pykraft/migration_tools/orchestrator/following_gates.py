@@ -1,4 +1,4 @@
-"""The waits and warnings that follow from what the brokers know. Pure."""
+"""Turns lagging broker metadata and stalled dual write into warnings and reasons to wait. Pure."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
 from pykraft.migration_tools.status import has_claimed_zookeeper
 
 IDLE_RECORDS_MAX: Final = 60
-"""The NoOpRecords of 30 seconds. Since 3.5 Kafka's controller moves /migration after each, if its writes succeed."""
+"""The number of records by which /migration may trail the log without a warning: 30 seconds of NoOpRecords.
+
+Since 3.5, Kafka's controller updates /migration after each record, if its writes succeed.
+"""
 
 
 def lag_problems(state: ClusterState) -> Iterator[Reason]:
-    """Yield a reason for each link over which brokers lack metadata. The health checks report fenced brokers."""
+    """Yield a reason to wait for each kind of connection over which unfenced brokers fail to get metadata."""
     lags = {broker_id: lag for broker_id, lag in state.following.lags.items() if lag.symptom is not FENCED}
     is_unclaimed = state.status is not None and state.is_dual_write and not has_claimed_zookeeper(state.status)
     if state.status is None or not (lags or is_unclaimed):
@@ -58,7 +61,7 @@ def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
 
 
 def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[str]:
-    """Yield what is not known about the brokers when `node` is about to stop, or without one when a stage ends."""
+    """Yield warnings about broker checks that could not be made before `node` stops, or, if None, at a stage's end."""
     if state.status is None or (node is not None and node.kind is Kind.CONTROLLER):
         return
     found = state.following

@@ -1,4 +1,4 @@
-"""The plan's `format` command: the one that pykraft writes, and what any command of a plan deletes. Pure."""
+"""Generates the plan's `format` command, and detects which files the commands of a plan delete. Pure."""
 
 from __future__ import annotations
 

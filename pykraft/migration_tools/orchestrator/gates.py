@@ -27,8 +27,8 @@ def stop_problems(
 ) -> tuple[Reason, ...]:
     """Return the reasons why a node must not be stopped now for a change to `mode`.
 
-    The trouble of a node whose change is unfinished is no reason: the change is the cure. Nor is the registration of
-    brokers that are `cut_off` from the controller, which a rollback cures.
+    Problems that the change itself would fix are ignored: those of a node whose change is unfinished, and missing
+    registrations of brokers that are `cut_off` from the controller during a rollback.
     """
     excused = node.node_id if node.is_due or node.is_starting else None
     reasons = health_problems(state, excused, cut_off)
@@ -70,7 +70,7 @@ def spare_replica_problems(state: ClusterState, brokers: Collection[int]) -> tup
 
 
 def missing_problems(state: ClusterState, *, forward: bool = False) -> tuple[Reason, ...]:
-    """Return the reason why ZooKeeper cannot take the place of the metadata log."""
+    """Return a reason to wait if ZooKeeper lacks changes of the metadata log, or the log cannot be read to compare."""
     if state.is_log_unread and not state.accepts(code := Code.LOG_UNREADABLE):
         return (Wait.LOG_UNREADABLE(error=state.no_leader, id_=code),)
     if not state.missing:
@@ -84,7 +84,10 @@ def missing_problems(state: ClusterState, *, forward: bool = False) -> tuple[Rea
 
 
 def wrong_log_problems(state: ClusterState) -> tuple[Reason, ...]:
-    """Return the reason why no node may go forward with this quorum. No id accepts it."""
+    """Return a reason to stop if the quorum's log belongs to another cluster or is older than ZooKeeper.
+
+    The plan's `accept` list cannot override this.
+    """
     status = state.status
     if status is None or not (is_of_other_cluster(status) or has_older_log(status)):
         return ()
@@ -94,7 +97,7 @@ def wrong_log_problems(state: ClusterState) -> tuple[Reason, ...]:
 
 
 def missing_id(subjects: Iterable[str]) -> str:
-    """Return the id that accepts that ZooKeeper lacks the changes of these subjects."""
+    """Return the finding id with which a plan accepts that ZooKeeper lacks the changes to these subjects."""
     return finding_id(Code.ZOOKEEPER_LACKS, *subjects)
 
 

@@ -18,7 +18,10 @@ from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ZooKeeperPort
 
 NOT_LED_MAX: Final = 2_000
-"""The names that fit into the record. The broker is also elected for any further partition that prefers it."""
+"""The maximum number of stored partitions that a broker did not lead before its restart, although preferred.
+
+For any further ones, the broker is elected leader after the restart.
+"""
 
 
 async def begun_change(
@@ -42,7 +45,10 @@ async def begun_change(
 async def with_last_change(
     port: ZooKeeperPort, state: ClusterState, last: LastChange | None, partitions: Sequence[Partition]
 ) -> tuple[ClusterState, LastChange | None]:
-    """Return the state with what the last change still lacks, and the updated record. Raises ZooKeeperError."""
+    """Check whether the last node change has taken effect, and which leaderships the node has yet to regain.
+
+    Returns the updated cluster state and change record. Raises ZooKeeperError.
+    """
     node = next((each for each in state.nodes if last is not None and each.node_id == last.node_id), None)
     if last is None or node is None or node.is_due or node.mode is not last.mode:
         return state, last
@@ -70,6 +76,6 @@ def is_log_unread(state: ClusterState, shared: SharedState) -> bool:
         return False
     if not zookeeper.controller.is_kraft or not zookeeper.migration.initial_migration_complete:
         return False
-    if (last := shared.last) is None:  # pykraft 0.1.0 recorded only the time of a change.
+    if (last := shared.last) is None:  # A stored state without `last` has only the time of a change.
         return not (shared.changed_s and has_stopped_voter(state.nodes, None))
     return not any(node.node_id == last.node_id and last.is_stop(node.kind) for node in state.nodes)

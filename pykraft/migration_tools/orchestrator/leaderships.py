@@ -28,7 +28,7 @@ from pykraft.zookeeper.port import Delete, ZooKeeperPort
 
 ELECTION_ZNODE: Final = "/admin/preferred_replica_election"
 ELECTIONS_PER_REQUEST_MAX: Final = 2_000
-"""Partitions of one request. With the longest topic names, they fit into a znode."""
+"""The maximum number of partitions per election request. They fit into a znode even with the longest topic names."""
 RESTORE_TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.25
 
@@ -50,7 +50,10 @@ def led_by_others(partitions: Iterable[Partition], broker_id: int, except_for: C
 async def restore_in_kraft(
     controllers: Sequence[str], security: ClientSecurity | None, log: LeadersLog, last: LastChange
 ) -> str | None:
-    """Have the active controller elect the broker of `last`. Return the reason if partitions are left."""
+    """Restore a restarted broker's preferred leaderships with ElectLeaders.
+
+    Return the reason for a failure, or None.
+    """
 
     async def read() -> list[Partition]:
         return partitions_in_log((await log.read())[1], {})
@@ -62,9 +65,9 @@ async def restore_in_kraft(
 
 
 async def restore_in_zookeeper(port: ZooKeeperPort, read: Read, last: LastChange) -> str | None:
-    """Have ZooKeeper's controller elect the broker of `last`. Return the reason if partitions are left.
+    """Restore a restarted broker's preferred leaderships through ZooKeeper.
 
-    Raises ZooKeeperError if the connection fails.
+    Return the reason for a failure, or None. Raises ZooKeeperError if the connection fails.
     """
     try:
         problem = await _restore(read, partial(_elect_in_zookeeper, port), last)

@@ -52,7 +52,7 @@ async def _read_root(port: ZooKeeperPort) -> tuple[SharedState, int]:
 
 
 async def read_state(port: ZooKeeperPort) -> SharedState:
-    """Return the content of ROOT. Raises FormatVersionError, ZnodeError, ZooKeeperError."""
+    """Read the orchestrator's shared state from ZooKeeper. Raises FormatVersionError, ZnodeError, ZooKeeperError."""
     return (await _read_root(port))[0]
 
 
@@ -69,7 +69,10 @@ async def update_state(port: ZooKeeperPort, **changes: str) -> None:
 
 
 class MigrationLock:
-    """The lock as one process sees it. `state` is the shared state as last read. Methods raise as `read_state` does."""
+    """The ZooKeeper lock that admits one orchestrator.
+
+    `state` is the shared state as last read. Methods raise FormatVersionError, ZnodeError, ZooKeeperError.
+    """
 
     def __init__(self) -> None:
         self.state = SharedState()
@@ -124,7 +127,7 @@ class MigrationLock:
         )
 
     async def record_seen(self, port: ZooKeeperPort, last: LastChange) -> None:
-        """Record what has become of the last change since its node was seen in the new mode."""
+        """Store the updated record of the last change, once its node has been seen in the new mode."""
         await self._write(port, msgspec.structs.replace(self.state, node_id=None, is_repeat=False, last=last))
 
     async def _write(self, port: ZooKeeperPort, state: SharedState) -> None:

@@ -40,7 +40,7 @@ class CommandError(PykraftError):
 
 
 class ChangeError(PykraftError):
-    """A change was not completed for another reason than a command of this process."""
+    """A node's restart or another step failed, for a reason other than a failed local command (CommandError)."""
 
 
 class ManagedNode:

@@ -25,13 +25,13 @@ def joining_broker(state: ClusterState) -> NodeState | None:
 
 
 def removed_brokers(state: ClusterState) -> list[int]:
-    """Return the brokers that only their registration with the controllers is left of."""
+    """Return the decommissioned brokers: still registered with the controllers, but gone and without replicas."""
     status = state.status
     return [] if status is None else [each for each in _gone(state) if not replicas_of(status.image, each)]
 
 
 def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason]:
-    """Yield the changes of the cluster's nodes with which a migration cannot go on."""
+    """Yield the reasons why added or removed nodes prevent the migration from continuing."""
     if state.is_final or any(node.mode is Mode.KRAFT for node in state.controllers):
         yield from (Wait.ADDED_TOO_LATE(node=node) for node in _new_brokers(state))
     if (status := state.status) is None or state.is_final:
@@ -49,7 +49,7 @@ def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason
 
 
 def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
-    """Yield what a rollback would fail at after it has stopped the controllers, unless it has begun to stop them."""
+    """Yield the reasons why a rollback would fail after stopping the controllers; none once it has stopped one."""
     if state.has_no_controller or (state.is_claimed and has_stopped_voter(state.nodes, state.status)):
         return
     if state.without_backup:
@@ -69,7 +69,7 @@ def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
 
 
 def rollback_warnings(state: ClusterState) -> Iterator[str]:
-    """Yield what a rollback needs and could not check."""
+    """Yield a warning if the log does not show whether some brokers got a new disk in KRaft mode."""
     planned = {node.node_id for node in state.nodes}
     if state.status is not None and (unknown := sorted(planned.intersection(state.status.maybe_formatted))):
         yield (

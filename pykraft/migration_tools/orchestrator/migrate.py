@@ -51,7 +51,7 @@ from pykraft.migration_tools.tasks import background_tasks
 from pykraft.zookeeper.errors import ZooKeeperError
 
 LOOK_INTERVAL_S: Final = 15.0
-"""How often the command that waits for the agents reads the cluster itself, to say what they wait for."""
+"""The interval at which the CLI polls the cluster while agents do the work, to show what they are waiting for."""
 REFUSED_BY_AGENTS: Final = (
     "the agents have refused the goal: check their output, and restart them if you have edited the plan"
 )

@@ -111,7 +111,7 @@ def _release(brokers: Mapping[str, KafkaConfig], request: PlanRequest) -> tuple[
 
 
 def _broker(node_id: int, host: str, config: KafkaConfig | None, facts: SurveyedCluster) -> Footprint:
-    """Return a broker's footprint. Its registration has the listeners that were added with kafka-configs too."""
+    """Return the directories and ports that a broker uses, including listeners that were added with kafka-configs."""
     found = Footprint(Kind.BROKER, node_id, host) if config is None else footprint(Kind.BROKER, node_id, host, config)
     binds = list(found.binds)
     for endpoint in facts.brokers[node_id].endpoints:
@@ -132,7 +132,7 @@ def _require_unshared(request: PlanRequest, brokers: list[Footprint]) -> None:
 
 
 def _script(path: Path) -> dict[Path, bytes]:
-    """Return the script of the `format` command, unless an earlier plan has left it there."""
+    """Return {path: content} for the script that `format` runs, or an empty dict if that file exists already."""
     if path.exists() and path.read_bytes() != SCRIPT.encode():
         raise PlanError(f"{path} exists and has other content: remove it, or put the plan in another directory")
     return {} if path.exists() else {path: SCRIPT.encode()}

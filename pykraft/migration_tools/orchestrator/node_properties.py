@@ -46,7 +46,7 @@ _ID_KEYS: Final = ("broker.id", "node.id")
 _ID_GENERATION: Final = "broker.id.generation.enable"
 _LISTENER_KEYS: Final = ("listeners", "advertised.listeners")
 FILES_KEPT_MAX: Final = 4_096
-"""Each poll needs the files of all nodes, and most are as before. This many parsed or rewritten files are kept."""
+"""The cache size for parsed and rewritten properties files, which each poll needs again for all nodes."""
 
 
 class Kind(StrEnum):
@@ -105,7 +105,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
 
 @lru_cache(maxsize=FILES_KEPT_MAX)
 def parse(text: str) -> KafkaConfig:
-    """Parse the file of a node, whose config providers cannot be asked. Raises ConfigError."""
+    """Parse a node's server.properties without resolving config providers. Raises ConfigError."""
     return KafkaConfig.of_other_machine(Properties(text))
 
 
@@ -199,7 +199,10 @@ def _kept_in_mode(
 
 @lru_cache(maxsize=FILES_KEPT_MAX)
 def _split(now: str, before: str) -> tuple[str, Mapping[str, str]]:
-    """Separate the added settings from a file, unless the original file has them too."""
+    """Return (text without the block of settings that the migration added, those settings).
+
+    The text stays whole if the original file, `before`, already had such a block.
+    """
     return (now, {}) if without_added(before)[1] else without_added(now)
 
 
@@ -321,7 +324,10 @@ def _listener_name(entry: str) -> str:
 
 @lru_cache(maxsize=FILES_KEPT_MAX)
 def _reverted(kind: Kind, now: str, before: str) -> str:
-    """Return `now`, which has no block of added settings, without the changes of the migration."""
+    """Undo the migration's changes in the properties text `now`, keeping the user's edits.
+
+    The block of added settings must have been removed already.
+    """
     if now == before:
         return before
     old, file = Properties(before), Properties(now)
@@ -372,7 +378,7 @@ def _revert_protocols(file: Properties, old: Properties, added: Collection[str])
 
 
 def _set_entries(file: Properties, old: Properties, key: str, entries: list[str], earlier: Collection[str]) -> None:
-    """Set a list. If it has the `earlier` entries, it is written as before."""
+    """Set a comma-separated setting. If its entries equal `earlier`, restore the original text from `old`."""
     if set(entries) == set(earlier):
         _restore(file, old, [key])
     elif entries != list(parse_names(file[key])):

@@ -19,7 +19,7 @@ from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
 MIN_ISR: Final = "min.insync.replicas"
 UNKNOWN_MIN_ISR: Final = 2
-"""Assumed where a broker's value comes from a config provider."""
+"""The min.insync.replicas that is assumed if a broker's value comes from a config provider."""
 
 
 class Partition(NamedTuple):
@@ -96,7 +96,7 @@ def unaccepted(
 
 
 def under_replicated_id(names: Iterable[str]) -> str:
-    """Return the id that accepts these under-replicated partitions together."""
+    """Return the id for the plan's `accept` list that covers all these under-replicated partitions."""
     return finding_id(Code.UNDER_REPLICATED, *names)
 
 
@@ -112,7 +112,7 @@ def without_spare_replica(partitions: Iterable[Partition], acceptances: Acceptan
 
 
 def acceptance_id(partitions: Iterable[Partition]) -> str:
-    """Return the id that accepts the topics of these partitions together."""
+    """Return the id for the plan's `accept` list that allows these partitions' topics to have no spare replica."""
     return finding_id(Code.NO_SPARE_REPLICA, *{each.topic for each in partitions})
 
 
@@ -184,7 +184,7 @@ def _partition(
 def _broker_min_isrs(
     brokers: Mapping[int, KafkaConfig], dynamic: Mapping[int | None, Mapping[str, str]]
 ) -> dict[int, int]:
-    """Apply Kafka's precedence: a broker's dynamic config, the cluster's (under None), the broker's file."""
+    """Return each broker's min.insync.replicas, from its dynamic config, the cluster's (key None), or its file."""
     return {
         id_: topic_integer(dynamic[id_], MIN_ISR)
         or topic_integer(dynamic[None], MIN_ISR)

@@ -17,7 +17,7 @@ from typing import Final
 
 PLAIN_CHARACTERS: Final = "letters, digits and _ . , : / @ % + = -, and no - at the start"
 MESSAGE_CHARACTERS_MAX: Final = 10_000
-"""For a placeholder: Linux limits a variable to 128 KiB. Standard input has the whole message."""
+"""The length at which {message} is cut, since Linux limits a variable to 128 KiB. Standard input is not cut."""
 TEXT_PROGRAMS: Final = (
     "cat",
     "curl",
@@ -54,7 +54,7 @@ _QUOTED_VARIABLE: Final = {"bare": '"${{{}}}"', "double": "${{{}}}", "single": "
 
 
 def is_plain(value: str) -> bool:
-    """Return whether a value is one word, and no option, for any number of shells and inside any quotes."""
+    """Return whether a value is safe in a shell command without quoting, and cannot be taken for an option."""
     return _PLAIN.fullmatch(value) is not None
 
 
@@ -137,7 +137,7 @@ def reading_message(command: str) -> str:
 
 
 def _is_in_text(quoted: str) -> bool:
-    """Return whether a quoted word has the message beside other text."""
+    """Return whether a quoted shell word contains a message placeholder together with other text."""
     return _MESSAGE.search(quoted) is not None and _MESSAGE.fullmatch(quoted[1:-1]) is None
 
 

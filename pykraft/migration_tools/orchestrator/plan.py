@@ -15,7 +15,10 @@ from pykraft.migration_tools.orchestrator import placeholders
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 
 FORMAT_VERSION: Final = 1
-"""The newest top-level `format` of a plan. `first_plan` omits the key while this is 1: pykraft 0.1.0 rejects it."""
+"""The newest supported `format` of a plan.
+
+New plans omit the key while this is 1, because a reader that does not know the key rejects it.
+"""
 SETTLE_S: Final = 10.0
 REVERSIBLE_DAYS: Final = 3
 
@@ -94,7 +97,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     brokers: Nodes
 
     def of(self, kind: Kind) -> Nodes:
-        """The nodes of a kind."""
+        """Return the plan's section for brokers or for controllers."""
         return self.brokers if kind is Kind.BROKER else self.controllers
 
 

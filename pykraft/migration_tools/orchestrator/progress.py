@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 import trio
 
 SIGN_OF_LIFE_S: Final = 30.0
-"""The pause between the lines of a wait. It grows to a tenth of a longer wait."""
+"""The interval between progress lines during a wait. For long waits it grows to a tenth of the time waited."""
 
 Reporter: TypeAlias = Callable[[str], None]
 """Receives progress messages."""
@@ -28,7 +28,7 @@ class Progress:
         self._since_s = self._reported_s = trio.current_time()
 
     def report(self, text: str) -> None:
-        """Report a text of the current step."""
+        """Report a message, prefixed with the current step number and phase."""
         step = f"step {max(self.number, 1)} of {self.total}, " if self.total else ""
         self._reporter(f"{step}{self.phase}: {text}")
         self._reported_s = trio.current_time()
@@ -54,7 +54,7 @@ class Progress:
             self._reasons = former
 
     def wait(self, reasons: Sequence[str]) -> None:
-        """Continue the wait with these reasons."""
+        """Update the reasons for the current wait, and report them if more than their counts has changed."""
         is_new = _kinds(reasons) != _kinds(self._reasons)
         self._reasons = reasons
         if is_new:
@@ -75,7 +75,7 @@ class Progress:
 
 
 def as_warning(text: str) -> str:
-    """Return a warning with its label. The text of a finding has one already."""
+    """Prefix a text with `WARNING:`, unless it already starts with a severity."""
     return text if text.startswith(("WARNING", "ACCEPTED")) else f"WARNING: {text}"
 
 
@@ -86,5 +86,5 @@ def duration(seconds: float) -> str:
 
 
 def _kinds(reasons: Sequence[str]) -> list[str]:
-    """Leave out the counts and the lists of partitions, which change at every poll while a broker catches up."""
+    """Strip counts and partition lists from wait reasons, since these change at every poll during a catch-up."""
     return [re.sub(r"(?<=partitions: )(?s:.*)|\d+(?= (partitions|records|changes))", "", reason) for reason in reasons]

@@ -32,7 +32,7 @@ class _Succession(NamedTuple):
 
 
 def own_part(image: MetadataImage, broker_id: int, view: BrokerView) -> BrokerView:
-    """Return the part of a view that `unreplicated` reads: the broker's replicas, and all that it acts as leader of."""
+    """Reduce a broker's view to the partitions of which it is a replica or believes itself to be the leader."""
 
     def is_replica(name: str, number: int) -> bool:
         partition = image.topics_by_name[name].partitions.get(number)
@@ -91,7 +91,7 @@ async def _lacking(
     leader_epochs: Mapping[PartitionKey, int],
     leaders_ends: Mapping[PartitionKey, int],
 ) -> list[PartitionKey]:
-    """Return the partitions of which a successor is not known to have all that the acting leader has."""
+    """Return the partitions in which the next leader may lack messages that the current leader has."""
     own_ends = await brokers.end_offsets(successor, leader_epochs)
     lacking = []
     for key, leader_epoch in leader_epochs.items():
@@ -133,7 +133,9 @@ def outage(partitions: Iterable[Partition], broker_id: int, lagging: Collection[
 def recoverable(
     under_replicated: Mapping[str, Collection[int]], partitions: Iterable[Partition], cut_off: Collection[int]
 ) -> dict[str, Collection[int]]:
-    """Return those of the replicas outside an ISR that can rejoin it although some brokers are `cut_off`."""
+    """Return, by partition, the out-of-sync replicas that can rejoin the ISR while `cut_off`
+    brokers get no metadata.
+    """
     found: dict[str, Collection[int]] = {}
     for partition in partitions:
         leaders = partition.isr if partition.leader == NO_LEADER else [partition.leader]

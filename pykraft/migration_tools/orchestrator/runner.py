@@ -45,13 +45,13 @@ TIMEOUT_S: Final = 1800.0
 NOTIFY_AFTER_S: Final = 300.0
 """A longer wait without progress triggers the plan's `notify` command: a broker restarts in less time."""
 REMEDIES_MAX: Final = 3
-"""If this many remedies have not helped, the stall has another cause."""
+"""The maximum number of automatic attempts, such as forced elections, to get a stalled migration going."""
 NORMAL_RESTART_S: Final = 120.0
-"""How long after its command a restart may show no effect, and a wait needs no advice."""
+"""The time allowed for a normal restart. After it, the restart may be repeated, and waits are shown with advice."""
 TRIES_MAX: Final = 2
-"""How often one run makes a restart that has no effect."""
+"""The maximum number of times that one run tries a restart that has no effect."""
 REVIEW_FRESH_S: Final = 60.0
-"""After an approval that took longer, the cluster's behaviour is compared again."""
+"""How long a comparison with the baseline stays valid. It is repeated if an approval takes longer."""
 _TEXTS: Final = {
     Action.ELECT: "trigger a controller election, as the active controller does not begin the copy",
     Action.RELEASE: "delete /controller and /migration, so that a broker becomes the controller",
@@ -75,7 +75,7 @@ class ApprovalRequest(NamedTuple):
 
 
 Approver: TypeAlias = Callable[[ApprovalRequest], Awaitable[bool]]
-"""Returns whether the change may be made."""
+"""A callback that asks for approval of a change, and returns whether it was given."""
 
 
 async def approve_all(_request: ApprovalRequest) -> bool:
@@ -153,7 +153,7 @@ def _unregistering(step: Step) -> str:
 
 
 def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
-    """Return why the cluster's behaviour is compared before a step, if it is."""
+    """Return the occasion for comparing the cluster with its baseline before this step, or None for no comparison."""
     if step.action is Action.DONE:
         return Occasion.ROLLED_BACK if phases is ROLLBACK else Occasion.REACHED
     if step.no_effect is not None and step.node is not None and not step.node.runs:
@@ -171,7 +171,7 @@ def _warnings(findings: Sequence[Finding]) -> list[str]:
 
 
 class _StallClock:
-    """Measures how long a run has waited since it last got further, by a step or by a partition that caught up."""
+    """Measures the time since a run last made progress, by executing a step or by a partition catching up."""
 
     def __init__(self) -> None:
         self.seconds = 0.0
@@ -202,9 +202,11 @@ class Runner:
         may_stand_by: bool = False,
         is_settled: bool = False,
     ) -> None:
-        """The `cluster` must be opened. It has `timeout_s` to become ready for each step. For a runner that
-        `may_stand_by`, as an agent's does, it is normal that another orchestrator holds the lock. A cluster that
-        `is_settled` has been ready for the plan's `settle_s`, and no node has stopped or started since."""
+        """Prepare a run on an opened `cluster`, which gets `timeout_s` to become ready for each step.
+
+        With `may_stand_by`, as for agents, waiting for another orchestrator's lock is normal. `is_settled` means that
+        the cluster has been ready for the plan's `settle_s`, and no node has stopped or started since.
+        """
         self._is_settled = is_settled
         self._last_poll_s = 0.0
         self._may_stand_by = may_stand_by
@@ -279,7 +281,9 @@ class Runner:
                 progress_s, ready_s, is_fetched = trio.current_time(), None, False
 
     def _begins_anew(self, step: Step) -> bool:
-        """Restart the clocks if the lock has just been taken or the rollback window has closed, and say so."""
+        """Reset the wait timers and return True if the lock was just acquired or the rollback
+        window has just closed.
+        """
         is_held_back = step.is_locked_out or step.wait_s > 0
         begins = self._was_held_back and not is_held_back
         self._was_held_back = is_held_back
@@ -289,9 +293,9 @@ class Runner:
         return begins
 
     async def _pause(self, begun_s: float) -> None:
-        """Sleep after a poll that began at `begun_s`, so that the polls of a large cluster take half of the time.
+        """Sleep between polls, for about as long as a poll takes, and at least for the poll interval.
 
-        A single slow poll has probably waited for a silent node, and that wait is not doubled.
+        The shorter of the last two polls counts, since a single slow one has probably waited for an unresponsive node.
         """
         previous_s, self._last_poll_s = self._last_poll_s, trio.current_time() - begun_s
         await trio.sleep(max(self._poll_interval_s, min(previous_s, self._last_poll_s)))
@@ -336,8 +340,10 @@ class Runner:
         return None
 
     def _or_patience(self, step: Step) -> Step:
-        """Return the step, or a WAIT if it repeats a change of this run that may only be slow, or that a repetition
-        will not repair. A node that is not running may be recovering its logs, so only the next run restarts it."""
+        """Replace a repeated restart with a WAIT if the last try may only be slow, or no tries are left.
+
+        A node that is not running may be recovering its logs, so only the next run restarts it.
+        """
         if step.no_effect is None or step.node is None:
             return step
         tries = self._tries[step.node.node_id, step.mode]
@@ -375,7 +381,7 @@ class Runner:
         return True
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:
-        """Return the step, or its remedy once the step has waited for STALLED_S."""
+        """Replace a wait that has lasted STALLED_S with its corrective action, if it has one."""
         if step.remedy is None or self._remedies == REMEDIES_MAX:
             self._stalled_since_s = math.inf
             return step

@@ -42,7 +42,7 @@ class Footprint(NamedTuple):
 
 
 def footprint(kind: Kind, node_id: int, host: str, config: KafkaConfig) -> Footprint:
-    """Return the footprint of a node with these settings, without the values that only the node knows."""
+    """Return the directories and addresses that a node's config uses, omitting values from config providers."""
     directories: list[str] = []
     binds: list[HostPort] = []
     with suppress(ConfigError):
@@ -112,7 +112,7 @@ def _path(text: str) -> PurePosixPath:
 
 
 def _collide(one: HostPort, other: HostPort) -> bool:
-    """Two listeners can have the same port on different addresses of a host."""
+    """Return whether two listeners on one host conflict: the same port, unless on two different specific IPs."""
     hosts = {one.host, other.host}
     are_apart = len(hosts) == 2 and all(_address(each) is not None and not _is_wildcard(each) for each in hosts)
     return one.port == other.port != 0 and not are_apart
@@ -124,7 +124,7 @@ def _is_same_host(one: Footprint, other: Footprint) -> bool:
 
 
 def _name(host: str) -> str:
-    """Return a host without the user for ssh, in the spelling in which equal names are equal texts."""
+    """Normalize a host for comparison: strip ssh's `user@`, use lower case, and map loopback to `localhost`."""
     name = host.rpartition("@")[2].strip("[]").rstrip(".").lower()
     address = _address(name)
     return name if address is None else _LOCALHOST if address.is_loopback else str(address)

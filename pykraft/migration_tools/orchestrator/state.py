@@ -37,26 +37,31 @@ class NodeState(msgspec.Struct, frozen=True):
 
     @property
     def logged(self) -> str:
-        """The end of a sentence about a node that does not run."""
+        """A message suffix that quotes the last error in the node's log, or an empty string."""
         return f". The last error in its log: {self.error}" if self.error else ""
 
 
 class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
-    """The input of `next_step`. If another process holds the lock, only `nodes` and `lock_owner` are set.
+    """The result of one poll of the cluster, from which `next_step` decides.
 
-    `status` is None while the quorum has no leader or `is_rejected` pykraft, for the reason in `no_leader`. `zookeeper`
-    is None once the migration is finalized. `under_replicated` maps partitions to their replicas outside the ISR, plus
-    NO_LEADER for an offline partition. `without_spare` are the partitions that cannot lose a replica and that the plan
-    has not accepted. `displaced` are the partitions that the last restarted broker has not got back yet. `behind` are
-    the brokers that do not follow the ZooKeeper-mode controller of a rollback yet. `missing` names what
-    ZooKeeper lacks in dual-write mode. `blockers` prevent every change, and `warnings` do not. `reversible_until` is
-    the time before which the migration is not finalized, as text, `reversible_s` the time left. `without_backup` are
-    the brokers whose ZooKeeper-mode settings are not known, and `isr_leaders` the leaders of the under-replicated
-    partitions. `accepts` tells whether the plan accepts an id; partitions and writes that it accepts are left out.
+    If another process holds the lock, only `nodes` and `lock_owner` are set.
 
-    `needed_brokers` are those without which a partition falls below its minimum ISR. `missing_values` shows the first
-    of `missing` as ZooKeeper and the log have them. `is_log_unread` says that a rollback has yet to compare the log
-    with ZooKeeper, and cannot read the log. `closed_addresses` are those of running controllers that do not listen.
+    - `status` is None while the quorum has no leader or rejects pykraft (`is_rejected`); `no_leader` says why.
+    - `zookeeper` is None once the migration is finalized.
+    - `under_replicated` maps partitions to their replicas outside the ISR, plus NO_LEADER if they are offline.
+      `isr_leaders` are their leaders.
+    - `without_spare` are the partitions that cannot lose a replica. `needed_brokers` are the brokers without which a
+      partition falls below its minimum ISR.
+    - `displaced` are the partitions whose leadership the last restarted broker has not regained yet.
+    - `behind` are the brokers that do not yet follow the ZooKeeper-mode controller after a rollback.
+    - `missing` names what ZooKeeper lacks during dual write. `missing_values` shows the first of these as ZooKeeper and
+      the log have them.
+    - `blockers` prevent every change, and `warnings` do not.
+    - `reversible_until` is the earliest time for finalizing, as text, and `reversible_s` the time left.
+    - `without_backup` are the brokers whose ZooKeeper-mode settings are not known.
+    - `closed_addresses` are the addresses of running controllers that do not listen.
+    - `is_log_unread` means that a rollback has yet to compare the log with ZooKeeper, and cannot read the log.
+    - `accepts` tells whether the plan accepts an id. Accepted partitions and writes are left out above.
     """
 
     nodes: Sequence[NodeState]
@@ -105,7 +110,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def leaders(self) -> frozenset[int]:
-        """The nodes whose restart costs an election."""
+        """The ids of the quorum leader and of the node in /controller, whose restarts cause an election."""
         holder = None if self.zookeeper is None else self.zookeeper.controller
         found = {None if self.status is None else self.status.leader_id, None if holder is None else holder.broker_id}
         return frozenset(node_id for node_id in found if node_id is not None)
@@ -189,7 +194,7 @@ def is_seen(state: ClusterState, node: NodeState) -> bool:
 
 
 def without_effect(state: ClusterState, node: NodeState) -> Reason | None:
-    """Return the evidence that the restart of a node has had no effect, if any. A slow restart shows the same."""
+    """Return a reason if a node's restart seems to have had no effect. A restart that is only slow looks the same."""
     if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
         return Wait.NOT_STOPPED(node=node) if node.runs else None
     if is_down(state, node):
@@ -200,7 +205,7 @@ def without_effect(state: ClusterState, node: NodeState) -> Reason | None:
 
 
 def died(node: NodeState) -> Reason:
-    """Return the reason for a node that does not run after its restart."""
+    """Return the wait reason that says a node is not running after its restart."""
     return Wait.DIED(node=node, mode=node.mode.label, error=node.logged)
 
 
@@ -242,7 +247,10 @@ def not_registered(state: ClusterState, node: NodeState) -> Reason | None:
 
 
 def _old_registration(state: ClusterState, node: NodeState) -> Reason | None:
-    """Controllers register at each start, from metadata.version 3.7 on."""
+    """Return a reason to wait if a controller's registration still shows its previous mode.
+
+    Controllers register at each start, from metadata.version 3.7 on.
+    """
     found = None if state.status is None else state.status.image.controllers.get(node.node_id)
     if found is None or found.zk_migration_ready is (node.mode is Mode.MIGRATION):
         return None

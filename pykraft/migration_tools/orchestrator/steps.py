@@ -71,7 +71,10 @@ GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name
 """The phases that lead to each goal. Agents store the keys in ZooKeeper."""
 
 STALLED_S: Final = 75.0
-"""Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java)."""
+"""How long to wait for the metadata copy to begin before forcing an election.
+
+Kafka's active controller checks at least once a minute whether the copy can begin (KRaftMigrationDriver.java).
+"""
 
 
 class Action(StrEnum):
@@ -122,7 +125,7 @@ class Step(msgspec.Struct, frozen=True):
 
     @property
     def all_reasons(self) -> list[str]:
-        """The reasons of a wait that has lasted, each with its way out."""
+        """All reasons for this wait, each with its remedy, as shown once the wait has lasted unusually long."""
         found = dict.fromkeys((*self.reasons, *self.advice) if self.reasons else ())
         return [f"{each}\n    {each.advice}" if each.advice else each for each in found]
 
@@ -193,7 +196,7 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
 
 
 def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | None:
-    """Return the step that nodes which were added, replaced or removed call for, if any."""
+    """Return the step needed because nodes were added, replaced or removed during the migration, if any."""
     is_rollback = phases is ROLLBACK
     if is_rollback:
         # A node that does not start with its new settings gets the former ones first.
@@ -235,7 +238,10 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
 
 
 def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
-    """Return the change of a node, or the wait for it. Every CHANGE of a node that may be running comes from here."""
+    """Return a CHANGE step for a node if stopping it is safe, otherwise a WAIT step with the reasons.
+
+    Every CHANGE of a node that may be running comes from here.
+    """
     change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=is_new(state, node))
     if phase is ROLLBACK[2] and (reasons := missing_problems(state)):
         return Step(Action.WAIT, phase.name, reasons=reasons)
@@ -275,7 +281,7 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
 
 
 def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
-    """Complete a change: at once if the node is down, otherwise behind the gates of the first try."""
+    """Return the step that resumes an unfinished change: at once if the node is down, else after the usual checks."""
     no_effect = None if node.is_due else without_effect(state, node)
     if is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):  # It is formatted.
         step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
@@ -297,7 +303,7 @@ def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple
 
 
 def _during_restart(state: ClusterState, step: Step) -> Step:
-    """Describe a wait as the normal course of a restart if it is one. The plain reasons become the advice."""
+    """If a normal restart explains a wait, show that as its reason, and move the detailed reasons to `advice`."""
     starting = next((node for node in state.nodes if node.is_starting), None)
     lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
     if state.is_rejected or state.blockers or step.wait_s or not all(_others_run(state, starting)):

@@ -1,4 +1,4 @@
-"""Every reason for which a migration waits or is refused, with its way out. Pure."""
+"""The message texts of all reasons why a migration waits or is refused, each with its remedy. Pure."""
 
 from __future__ import annotations
 
@@ -31,17 +31,23 @@ ROLLBACK_OF_OLDER_LOG: Final = (
     ", unless it reports `older-log`: ZooKeeper is then newer than the log, so accept this finding to keep ZooKeeper's"
     " values"
 )
-"""Only a rollback keeps them. On the way forward the brokers would get the older log."""
+"""Advice for when ZooKeeper is newer than the metadata log.
+
+It is shown only in a rollback, since going forward would give the brokers the older log.
+"""
 
 
 def listed(node_ids: Iterable[int]) -> str:
-    """Return the first of these node ids, in order, for a message."""
+    """Format node ids for a message: sorted, and shortened if there are many."""
     return some(sorted(node_ids))
 
 
 class _Row(NamedTuple):
-    """A reason's `text` and its `remedy`, both with placeholders. A wait that `passes` by itself shows its remedy only
-    once it has lasted. `code` begins the ids with which an operator can judge the reason harmless."""
+    """The message templates of one wait reason.
+
+    If the wait normally `passes` by itself, the `remedy` is shown only after a while. `code` is the prefix of the ids
+    with which an operator can accept the risk.
+    """
 
     text: str
     remedy: str = ""
@@ -50,8 +56,11 @@ class _Row(NamedTuple):
 
 
 class Reason(str):
-    """The text of one reason, with its `kind` and the `advice` that matters once the wait has lasted. `id` accepts the
-    reason, and `values` are those of its placeholders."""
+    """A message that says why a migration waits or is refused.
+
+    `advice` is shown once the wait has lasted. `id` is what the plan's `accept` list takes to skip the check, and
+    `values` are the values of the template's placeholders.
+    """
 
     __slots__ = ("advice", "id", "kind", "values")
 
@@ -70,7 +79,7 @@ class Reason(str):
 
 
 class Wait(Enum):
-    """The kinds of reasons. Calling one with the values of its placeholders gives a `Reason`."""
+    """The reasons why a migration waits or is refused. Call a member with its template values to get a `Reason`."""
 
     # -- the normal course of a run --------------------------------------------------------------------------------
 
@@ -90,7 +99,7 @@ class Wait(Enum):
         passes=True,
     )
     LINK = _Row("{sign}", "if that lasts, {check}", passes=True)
-    """The connection whose failure would explain another reason."""
+    """A hint that names the connection between nodes whose failure would explain the wait."""
     NO_ZOOKEEPER_CONTROLLER = _Row(
         "/controller does not exist: no broker has been elected controller yet",
         "if no broker becomes the controller, check the brokers' logs for errors of ZooKeeper. Restart none: without a"
@@ -157,7 +166,11 @@ class Wait(Enum):
         " 'alter-partition-channel-manager]: Error due to', nor after a rejected AlterPartition until the partition"
         " changes",
     )
-    """The first was seen with Kafka 3.9.1 when the controller changed. The second is in Partition.scala."""
+    """A leader does not add running replicas to the ISR.
+
+    The channel manager's error was seen with Kafka 3.9.1 after a controller change. For the rejected AlterPartition,
+    see Partition.scala.
+    """
     NEEDED_LEADER = _Row(
         "the brokers of these replicas run, but are not in the ISR yet",
         "keep broker {leaders} running: other replicas may not be able to take over its partitions. kafka-log-dirs"
@@ -301,13 +314,13 @@ class Wait(Enum):
     )
 
     def __call__(self, *, id_: str = "", **values: object) -> Reason:
-        """Return the reason with these values. A kind with a `code` needs the `id_` that accepts this reason."""
+        """Build the message from these template values. A reason that a plan can accept needs its finding id, `id_`."""
         row = self.value
         assert id_.partition(":")[0] == row.code
         return self.worded(row.text, row.remedy, 'write accept = ["{}"] at the top of the plan', id_, values)
 
     def worded(self, text: str, remedy: str, how_to_accept: str, id_: str, values: Mapping[str, object]) -> Reason:
-        """Return the reason in these words. `how_to_accept` has one placeholder, for the id."""
+        """Build a Reason of this kind from custom templates. `how_to_accept` has one placeholder, for the id."""
         way_out = [remedy.format(**values)] if remedy else []
         if id_:
             way_out.append(f"to skip this check and take the risk, {how_to_accept.format(id_)}")

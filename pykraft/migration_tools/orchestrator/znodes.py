@@ -18,7 +18,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 FORMAT_VERSION: Final = 1
 REVISION: Final = 1
-"""The abilities of this release's agents. Agents of revision 0 do not repeat a restart."""
+"""The capability level that this release's agents report. Agents of revision 0 cannot repeat a restart."""
 ROOT: Final = "/pykraft-migration"
 LOCK: Final = f"{ROOT}/conductor"
 REPORTS: Final = f"{ROOT}/nodes"
@@ -29,11 +29,11 @@ _FIELDS: Final = msgspec.json.Decoder(dict[str, object])
 
 
 class LastChange(msgspec.Struct, frozen=True):
-    """The last change of a node to `mode`, which counts once the node `is_seen` in that mode.
+    """The most recent node change. It is complete only once the node `is_seen` running in `mode`.
 
-    For a broker, `czxid` identifies its znode in /brokers/ids before the restart, and `not_led` names the partitions
-    that preferred the broker and had another leader; it is None once the broker has got the others back. For the stop
-    of a controller, `raised_versions` says that the state znodes have been brought up to the log's partition epochs.
+    For a broker, `czxid` identifies its znode in /brokers/ids before the restart. `not_led` names the partitions that
+    preferred the broker but had another leader; it becomes None once the broker has regained its other leaderships. For
+    the stop of a controller, `raised_versions` means that the state znodes' versions have reached the partition epochs.
     """
 
     node_id: int
@@ -44,11 +44,11 @@ class LastChange(msgspec.Struct, frozen=True):
     raised_versions: bool = False
 
     def is_stop(self, kind: Kind) -> bool:
-        """Return whether the change stops its node, which is of this kind."""
+        """Return whether this change stops a node of this kind: a controller does not run in ZooKeeper mode."""
         return kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
 
     def completed(self) -> LastChange:
-        """Return the record of this change when nothing is left to do for it."""
+        """Return a copy of this record that marks the change as complete."""
         return LastChange(self.node_id, self.mode, is_seen=True, raised_versions=self.raised_versions)
 
 

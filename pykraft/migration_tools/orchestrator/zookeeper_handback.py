@@ -40,17 +40,17 @@ UNKNOWN_EPOCHS: Final = (
 
 
 class Release:
-    """Carries the partition epochs from the controllers' log to ZooKeeper.
+    """Hands ZooKeeper back to the brokers, after raising the state znodes' versions to the log's partition epochs.
 
-    The log is out of reach once the controllers have stopped, and another process may release ZooKeeper. So the
-    versions are raised before each stop, and once more at the release for what this process has read since.
+    The log cannot be read once the controllers have stopped, and another process may do the handback. So the versions
+    are raised before each stop, and again at the handback for what this process has read since.
     """
 
     def __init__(self) -> None:
         self._image: MetadataImage | None = None
 
     async def prepare(self, port: ZooKeeperPort, log: LeadersLog, report: Reporter) -> bool:
-        """Raise the versions before a controller stops, and return whether the log could be read."""
+        """Raise the state znodes' versions before a controller stops. Return False if the log cannot be read."""
         try:
             # A write that is still in flight would take the version past the epoch.
             read = partial(status_facts, log, port)
@@ -69,7 +69,10 @@ class Release:
             await trio.sleep(FOLLOW_INTERVAL_S)
 
     async def release(self, port: ZooKeeperPort, report: Reporter, *, is_prepared: bool) -> list[str]:
-        """Release ZooKeeper, and return warnings. `is_prepared` says that some process has raised the versions."""
+        """Delete the KRaft controllers' znodes so that a broker becomes the controller, and return warnings.
+
+        `is_prepared` means that some process has already raised the state znodes' versions.
+        """
         image = self._image if is_prepared else None
         if image is not None:
             await raise_state_versions(port, image, report)
@@ -121,7 +124,11 @@ async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, range]
 
 
 async def _raise(port: ZooKeeperPort, behind: dict[str, range], on_written: Callable[[int], None]) -> None:
-    """Build one multi at a time: a recovery by pykraft 0.3.0 has added 100,000 to every partition epoch."""
+    """Rewrite each znode unchanged until it has reached its target version.
+
+    The multi requests are built one at a time, because a recovered log may have partition epochs that are 100,000
+    ahead.
+    """
     results = zip(behind, await get_data_many(port, list(behind)), strict=True)
     held = {path: found for path, found in results if isinstance(found, DataResult)}
     ops = (
