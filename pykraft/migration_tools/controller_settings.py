@@ -65,17 +65,17 @@ def for_controller(broker: KafkaConfig) -> dict[str, str]:
     The protocol map has only the inter-broker listener. TLS and SASL settings get the prefix of that listener, so that
     they do not change the controller's own listener.
     """
-    found = _decisions(broker)
+    settings = _decisions(broker)
     with suppress(ConfigError):  # The checks of the broker's file report it.
-        found |= _inter_broker(Connection.to_brokers(broker))
+        settings |= _inter_broker(Connection.to_brokers(broker))
     with suppress(ConfigError):
         if ZOOKEEPER_SESSION_TIMEOUT in broker:
             heartbeat_ms = broker.integer(HEARTBEAT_INTERVAL, int(BROKER_CONFIGS[HEARTBEAT_INTERVAL].default or 0))
             timeout_ms = max(broker.integer(ZOOKEEPER_SESSION_TIMEOUT, 0), HEARTBEATS_PER_SESSION_MIN * heartbeat_ms)
-            found[BROKER_SESSION_TIMEOUT] = str(timeout_ms)
-    if set(plugin_keys(broker)) & {*found, *map(without_listener, found)}:
-        found |= plugin_settings(broker)
-    return found | providers_for(found, broker)
+            settings[BROKER_SESSION_TIMEOUT] = str(timeout_ms)
+    if set(plugin_keys(broker)) & {*settings, *map(without_listener, settings)}:
+        settings |= plugin_settings(broker)
+    return settings | providers_for(settings, broker)
 
 
 def plugin_settings(broker: KafkaConfig) -> dict[str, str]:
@@ -154,8 +154,8 @@ class BrokerSettings:
         """Yield a finding for each setting with which these controllers would not behave as the brokers did."""
         if not self._of_broker:
             return
-        own = {name: _decisions(config) for name, config in controllers.items()}
-        extra = [key for settings in own.values() for key in settings if carry_of(key) is Carry.EQUAL]
+        by_controller = {name: _decisions(config) for name, config in controllers.items()}
+        extra = [key for settings in by_controller.values() for key in settings if carry_of(key) is Carry.EQUAL]
         for key in dict.fromkeys([*self.first, *extra]):
             lacking = [name for name, config in controllers.items() if not _has(config, key)]
             if key in _CHECKED_ELSEWHERE or (key == SECRET and (key in self.differing or not lacking)):
@@ -167,9 +167,9 @@ class BrokerSettings:
             if lacking and meaning(key, wanted) != meaning(key, None):
                 yield _missing(key, wanted or "", lacking)
             values = {
-                name: own[name].get(key, config.written.get(key))
+                name: by_controller[name].get(key, config.written.get(key))
                 for name, config in controllers.items()
-                if name not in lacking and (key in own[name] or key in config)
+                if name not in lacking and (key in by_controller[name] or key in config)
             }
             if carry_of(key) is not Carry.ANY or key == PROVIDERS or is_plugin_setting(key):
                 yield from _other_values(key, wanted, values)

@@ -100,7 +100,7 @@ class Connection(NamedTuple):
         tls = ["ssl."] if self.protocol.has_tls else []
         sasl = ["sasl."] if self.protocol.has_sasl else []
         wanted = ("security.", *tls, *sasl)
-        found = {}
+        applicable = {}
         if self.protocol is not SecurityProtocol.PLAINTEXT:
             for scope in ("", self.prefix):
                 for key, value in self.config.written.items():
@@ -108,8 +108,8 @@ class Connection(NamedTuple):
                     plain = name.removeprefix(f"{self.mechanism.lower()}.") if scope else name
                     is_read = key.startswith(scope) and (plain != JAAS or key == self.jaas_key)
                     if is_read and plain.startswith(wanted) and group_of(plain) in (CONNECTING, *groups):
-                        found[name] = trim(value)
-        return found
+                        applicable[name] = trim(value)
+        return applicable
 
     def has_store(self, store: tuple[str, ...]) -> bool:
         """Whether the connection has any setting of `store`, which is KEY_STORE or TRUST_STORE."""

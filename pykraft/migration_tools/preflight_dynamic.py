@@ -80,7 +80,7 @@ def check_restarts(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Finding]:
         problem = f"is a dynamic config that cannot be compared with the value in {some(names)}"
         yield warning(Code.DYNAMIC_AT_START, key, problem, "make them equal: a KRaft broker starts with the file's")
     yield from _hidden_protocols(brokers)
-    if late := [name for name, broker in brokers.items() if not _has_meaning(broker, _RECOVERY_THREADS)]:
+    if late := [name for name, broker in brokers.items() if not _matches_file(broker, _RECOVERY_THREADS)]:
         problem = f"is a dynamic config with another value than in {some(late)}, with which KRaft brokers recover logs"
         yield warning(Code.DYNAMIC_DIFFERS, _RECOVERY_THREADS, problem, _INTO_FILE)
 
@@ -207,6 +207,6 @@ def _is_same(broker: EffectiveConfig, key: str) -> bool | None:
     return False
 
 
-def _has_meaning(broker: EffectiveConfig, key: str) -> bool:
+def _matches_file(broker: EffectiveConfig, key: str) -> bool:
     """Whether the effective value of a broker's setting equals the value in its properties file."""
     return meaning(key, broker.running.written.get(key)) == meaning(key, broker.file.written.get(key))

@@ -87,18 +87,18 @@ def check_properties(
         name: EffectiveConfig(configs[name], ids.get(name), facts.live) for name in roles if roles[name] != "controller"
     }
     configs |= {name: with_controller_protocols(broker) for name, broker in layers.items() if not roles[name]}
-    found: list[Finding] = []
+    findings: list[Finding] = []
     for name, properties in files.items():
         if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
-            found.append(
+            findings.append(
                 warning(Code.ENCODING, name, problem, "save the node's file as UTF-8 without a byte-order mark")
             )
-        found += _check_file(_File(name, configs[name], facts, connect))
-    found += _together(configs, layers, facts, client)
-    found += check_confluent_server([*configs.items()], has_begun=facts.is_migrated)
+        findings += _check_file(_File(name, configs[name], facts, connect))
+    findings += _check_across_files(configs, layers, facts, client)
+    findings += check_confluent_server([*configs.items()], has_begun=facts.is_migrated)
     return [
         msgspec.structs.replace(each, severity=Severity.WARNING) if _is_harmless(each, configs, facts) else each
-        for each in found
+        for each in findings
     ]
 
 
@@ -600,7 +600,7 @@ def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | No
     return found
 
 
-def _unused_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
+def _unenforced_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
     """Yield a blocker for each controller that has no authorizer to enforce the ACLs in ZooKeeper.
 
     Yields nothing if no broker has an authorizer, since the ACLs are then leftovers.
@@ -613,7 +613,7 @@ def _unused_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, K
             yield blocker(Code.AUTHORIZER, name, problem, f"use {STANDARD_AUTHORIZER}")
 
 
-def _together(
+def _check_across_files(
     files: Mapping[str, KafkaConfig],
     layers: Mapping[str, EffectiveConfig],
     facts: SurveyedCluster,
@@ -626,7 +626,7 @@ def _together(
     min_isrs = _each(brokers, lambda config: config.integer(MIN_ISR, 1))
     yield from stalled_topics(facts, max(min_isrs.values(), default=1))
     if facts.has_acls:
-        yield from _unused_acls(brokers, controllers)
+        yield from _unenforced_acls(brokers, controllers)
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
     yield from _carried_over(in_zookeeper_mode, controllers, facts)
     yield from check_plugins(controllers)

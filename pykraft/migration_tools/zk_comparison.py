@@ -52,16 +52,16 @@ async def missing_operations(
         contents = ZkContents()
         await read_again(port, passwords, contents, [paths.topic(name) for name in topics])
     comparison = _Comparison(contents, passwords, topics)
-    found = await read(comparison.differences)
+    operations = await read(comparison.differences)
     deadline_s, pause_s = trio.current_time() + settle_s, FIRST_PAUSE_S
-    while any(operation.ops for operation in found):
+    while any(operation.ops for operation in operations):
         await trio.sleep(pause_s)
         await read_again(port, passwords, comparison.contents, comparison.differing or ())
-        found = await read(comparison.differences)
+        operations = await read(comparison.differences)
         if trio.current_time() >= deadline_s:
             break
         pause_s = min(2 * pause_s, PAUSE_S_MAX)
-    return found
+    return operations
 
 
 class UnknownSecrets:

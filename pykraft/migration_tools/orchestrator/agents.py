@@ -62,9 +62,9 @@ class Agent:
     async def _serve_once(self, port: ZooKeeperPort) -> None:
         settings, runs = self._node.settings(), await self._node.runs()
         path = report_path(self._node.node_id)
-        state, found = await read_state(port), await get_data(port, path)
-        if found is not None:
-            znodes.decode(path, found.data, AgentReport)  # Rejects a newer format before anything is changed.
+        state, znode = await read_state(port), await get_data(port, path)
+        if znode is not None:
+            znodes.decode(path, znode.data, AgentReport)  # Rejects a newer format before anything is changed.
         is_requested = state.node_id == self._node.node_id and state.changed_s != self._tried_s
         was_away, self._connections = (
             self._connections != port.session.status.connections,
@@ -73,14 +73,14 @@ class Agent:
         if is_requested and (settings.is_due or state.is_repeat or settings.mode(runs=runs) is not state.mode):
             self._tried_s = state.changed_s
             self._failure = STALE_REQUEST if was_away and runs else await self._change(settings, state)
-            settings, runs, found = self._node.settings(), await self._node.runs(), await get_data(port, path)
+            settings, runs, znode = self._node.settings(), await self._node.runs(), await get_data(port, path)
         report = AgentReport(settings.without_secrets(), runs, self._failure, self._tried_s, REVISION)
         content = znodes.encode(report)
-        if self._has_reported and found is not None and found.data == content:
+        if self._has_reported and znode is not None and znode.data == content:
             return
         # Recreated, not updated: the existing znode may belong to the session of a killed agent and expire with it.
         await ensure_paths(port, [REPORTS])
-        ops: list[Op] = [] if found is None else [Delete(path, ANY_VERSION)]
+        ops: list[Op] = [] if znode is None else [Delete(path, ANY_VERSION)]
         ops.append(Create(path, content, ephemeral=True))
         require_applied("reporting", ops, await port.multi(ops))
         self._has_reported = True

@@ -117,11 +117,11 @@ class BehaviourCheck:
         if can_stop and not (is_begun and has_baseline):
             now = await self.observe(target)
             baseline = Baseline(observation=now, recorded_s=real_time.time(), is_late=is_begun)
-            found = review.policy_findings(now)
+            findings = review.policy_findings(now)
         else:
             assert baseline is not None
             now, changed = await self._compare(baseline, target._replace(baseline=baseline.observation))
-            found = review.difference_findings(changed, baseline, can_stop=can_stop)
+            findings = review.difference_findings(changed, baseline, can_stop=can_stop)
             offsets = latest_offsets(baseline.observation, now)
             baseline = msgspec.structs.replace(
                 baseline,
@@ -133,12 +133,12 @@ class BehaviourCheck:
                 await write_baseline(port, baseline)
             self._baseline = baseline
         if can_stop:
-            found += review.wrong_id_findings(now)
+            findings += review.wrong_id_findings(now)
         if baseline.is_late and now.listener:
-            found.append(review.late_finding())
+            findings.append(review.late_finding())
             inherited = review.unaccepted(set_before(baseline.observation, now), self._acceptances)
-            found += review.difference_findings(inherited, baseline, can_stop=False)
-        return found + review.gap_findings(now)
+            findings += review.difference_findings(inherited, baseline, can_stop=False)
+        return findings + review.gap_findings(now)
 
     async def _compare(self, baseline: Baseline, target: Target) -> tuple[Observation, list[Difference]]:
         """Return an observation and its unaccepted differences: those that last, and every end offset that fell."""

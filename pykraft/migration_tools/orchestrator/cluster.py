@@ -202,7 +202,7 @@ class PlannedCluster:
             return state
         configs = {node_id: parse(settings.text) for node_id, settings in self.settings.items()}
         configs |= {id_: EffectiveConfig(configs[id_], id_, self._live).running for id_ in self.plan.brokers.hosts}
-        blockers, warnings = self._sorted_out(shared_hosts.plan_findings(self.plan, configs, new))
+        blockers, warnings = self._split_by_severity(shared_hosts.plan_findings(self.plan, configs, new))
         return msgspec.structs.replace(
             state, blockers=[*blockers, *state.blockers], warnings=[*state.warnings, *warnings]
         )
@@ -388,7 +388,7 @@ class PlannedCluster:
         facts.granted_ms = self._live.granted_ms
         facts.certificates = await checks.controllers_certificates(self.files, self.security)
         facts.controllers_release = await self._controllers_release(status)
-        blockers, warnings = self._sorted_out(findings + self.files.findings(facts, self._client))
+        blockers, warnings = self._split_by_severity(findings + self.files.findings(facts, self._client))
         return blockers + checks.version_mismatch(image, self.brokers.values()), warnings
 
     async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
@@ -397,9 +397,9 @@ class PlannedCluster:
         findings = files.restart_findings()
         if status is not None and (release := await self._controllers_release(status)) is not None:
             findings += files.ignored_settings(status.image, release)
-        return self._sorted_out(findings)
+        return self._split_by_severity(findings)
 
-    def _sorted_out(self, findings: list[Finding]) -> tuple[list[str], list[str]]:
+    def _split_by_severity(self, findings: list[Finding]) -> tuple[list[str], list[str]]:
         findings = self.acceptances.apply(findings)
         blockers = [str(each) for each in findings if each.severity is Severity.BLOCKER]
         return blockers, [str(each) for each in findings if each.severity is not Severity.BLOCKER]

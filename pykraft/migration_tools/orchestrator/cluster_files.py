@@ -121,27 +121,27 @@ class ClusterFiles:
         return ClusterFiles(self._nodes, self._plan, self._runs, facts.live)._findings(facts, client)  # noqa: SLF001 - same class
 
     def _findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
-        found, texts = [], {}
+        findings, texts = [], {}
         for node_id in self._nodes:
             try:
                 texts[node_id] = {mode: self.text_for(node_id, mode) for mode in Mode}
             except SettingsError as error:
                 name, problem = self._name(node_id), f"cannot be rewritten ({error.__cause__})"
-                found.append(blocker(Code.NOT_REWRITABLE, name, problem, "write the value itself into the file"))
-        if found:
-            return found
+                findings.append(blocker(Code.NOT_REWRITABLE, name, problem, "write the value itself into the file"))
+        if findings:
+            return findings
         migrating = self.in_migration_mode()
-        found += check_properties(migrating, facts, self._plan.zookeeper, client or KafkaConfig.of({}))
+        findings += check_properties(migrating, facts, self._plan.zookeeper, client or KafkaConfig.of({}))
         controllers = {name: migrating[name] for name in map(self._name, self._ids(Kind.CONTROLLER))}
         in_kraft = {self._name(node_id): parse(texts[node_id][Mode.KRAFT]) for node_id in self._ids(Kind.BROKER)}
         later = check_properties({**in_kraft, **controllers}, msgspec.structs.replace(facts, is_migrated=True))
         later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
-        seen = {(finding.code, finding.problem) for finding in found}
-        found += [finding for finding in later if (finding.code, finding.problem) not in seen]
+        seen = {(finding.code, finding.problem) for finding in findings}
+        findings += [finding for finding in later if (finding.code, finding.problem) not in seen]
         # Confluent Server gets one finding for the files of all stages.
         has_begun = facts.is_migrated or any(self._has_left_zookeeper_mode(node_id) for node_id in self._nodes)
         confluent = check_confluent_server([*migrating.items(), *in_kraft.items()], has_begun=has_begun)
-        return [*(finding for finding in found if finding.code is not Code.CONFLUENT_SERVER), *confluent]
+        return [*(finding for finding in findings if finding.code is not Code.CONFLUENT_SERVER), *confluent]
 
     def in_migration_mode(self) -> dict[str, KafkaConfig]:
         """Return each node's migration-mode config by file name, omitting files that cannot be rewritten."""

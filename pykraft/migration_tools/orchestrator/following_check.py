@@ -153,9 +153,9 @@ class FollowingCheck:
             changed = changed_since(self._first_unchecked_offset(status, broker_id))
             return every_topic if len(changed) == len(every_topic) else sorted(own | changed)
 
-        asked = {broker_id: doubtful_topics(broker_id) for broker_id, report in sampled.items() if _follows(report)}
-        reports = await self._reports(brokers, status, asked)
-        had_all = {broker_id for broker_id, topics in asked.items() if len(topics) == len(every_topic)}
+        queried = {broker_id: doubtful_topics(broker_id) for broker_id, report in sampled.items() if _follows(report)}
+        reports = await self._reports(brokers, status, queried)
+        had_all = {broker_id for broker_id, topics in queried.items() if len(topics) == len(every_topic)}
         reports = {id_: report for id_, report in reports.items() if _follows(report) or id_ in had_all}
         reports |= await self._reports(brokers, status, dict.fromkeys(sampled.keys() - reports.keys(), every_topic))
         self._up_to_date = {

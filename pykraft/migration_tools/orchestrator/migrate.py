@@ -107,12 +107,12 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
     while trio.current_time() - since_s < timeout_s:
         state = await read_state(port)
         if state.reached == goal:
-            found = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
-            step = next_step(found, phases)
-            if step.action is Action.REFUSE or changes_left(found, phases):  # The agents record a refusal as reached.
+            polled = await cluster.poll(forward=goal != ROLLBACK_GOAL, acquire_lock=False)
+            step = next_step(polled, phases)
+            if step.action is Action.REFUSE or changes_left(polled, phases):  # The agents record a refusal as reached.
                 progress.report("\n".join(step.reasons) or REFUSED_BY_AGENTS)
                 return Outcome.REFUSED
-            progress.warn(warnings(found, phases))
+            progress.warn(warnings(polled, phases))
             return Outcome.REACHED
         is_news = state.changed_s != changed_s
         if is_news:

@@ -89,7 +89,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the file for another mode, as `in_mode` does. Raises SettingsError."""
         before = self.text if self.before is None else self.before
-        return _kept_in_mode(mode, self.kind, self.text, before, tuple(given.items()), zookeeper)
+        return _cached_in_mode(mode, self.kind, self.text, before, tuple(given.items()), zookeeper)
 
     def original(self) -> str:
         """Return the file from before the migration, with the edits that the user has made since."""
@@ -191,7 +191,7 @@ def in_mode(mode: Mode, kind: Kind, now: str, before: str, given: Mapping[str, s
 
 
 @lru_cache(maxsize=FILES_KEPT_MAX)
-def _kept_in_mode(
+def _cached_in_mode(
     mode: Mode, kind: Kind, now: str, before: str, given: tuple[tuple[str, str], ...], zookeeper: str
 ) -> str:
     return in_mode(mode, kind, now, before, dict(given), zookeeper)

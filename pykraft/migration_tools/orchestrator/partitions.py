@@ -123,24 +123,24 @@ def partitions_in_log(image: MetadataImage, brokers: Mapping[int, KafkaConfig]) 
         for id_ in (None, *brokers)
     }
     defaults = _broker_min_isrs(brokers, dynamic)
-    found = []
+    partitions = []
     for topic in image.topics_by_name.values():
-        own = topic_integer(image.topic_configs(topic.name), MIN_ISR) or 0
-        found += [
+        topic_min_isr = topic_integer(image.topic_configs(topic.name), MIN_ISR) or 0
+        partitions += [
             _partition(
                 topic.name,
                 number,
                 each.leader,
                 each.replicas,
                 each.isr,
-                own,
+                topic_min_isr,
                 defaults,
                 each.adding_replicas,
                 each.removing_replicas,
             )
             for number, each in topic.partitions.items()
         ]
-    return found
+    return partitions
 
 
 async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, KafkaConfig]) -> list[Partition]:
@@ -152,18 +152,18 @@ async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, Kaf
     }
     defaults = _broker_min_isrs(brokers, dynamic)
     names, deleted = await topic_names(port)
-    found = []
+    partitions = []
     async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
         for name, topic in topics.items():
-            own = topic_integer(topic.configs or {}, MIN_ISR) or 0
+            topic_min_isr = topic_integer(topic.configs or {}, MIN_ISR) or 0
             if (assignment := topic.assignment) is None:
                 continue
             for number, replicas in assignment.partitions.items():
                 moves = assignment.adding_replicas.get(number, ()), assignment.removing_replicas.get(number, ())
                 state = topic.partitions.get(number)
                 leader, isr = (NO_LEADER, []) if state is None else (state.leader, state.isr)
-                found.append(_partition(name, number, leader, replicas, isr, own, defaults, *moves))
-    return found
+                partitions.append(_partition(name, number, leader, replicas, isr, topic_min_isr, defaults, *moves))
+    return partitions
 
 
 def _partition(

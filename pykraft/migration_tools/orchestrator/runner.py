@@ -242,7 +242,7 @@ class Runner:
         ready_s = -math.inf if self._is_settled else None
         while True:
             begun_s = trio.current_time()
-            step, now_s = self._or_remedy(self._or_patience(await self._next()), begun_s), trio.current_time()
+            step, now_s = self._or_remedy(self._defer_repeat(await self._next()), begun_s), trio.current_time()
             totals = self._totals.get(step.phase, totals)
             totals.seconds += now_s - counted_s
             if self._begins_anew(step):
@@ -339,7 +339,7 @@ class Runner:
         self._is_reviewed = True
         return None
 
-    def _or_patience(self, step: Step) -> Step:
+    def _defer_repeat(self, step: Step) -> Step:
         """Replace a repeated restart with a WAIT if the last try may only be slow, or no tries are left.
 
         A node that is not running may be recovering its logs, so only the next run restarts it.

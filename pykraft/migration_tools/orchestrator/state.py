@@ -216,9 +216,9 @@ def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
             return None
         return Mode.MIGRATION if node.mode is Mode.KRAFT else Mode.KRAFT
     zookeeper, id_ = state.zookeeper, node.node_id
-    found = None if state.status is None else state.status.image.brokers.get(id_)
-    if found is not None and not found.fenced and node.mode is not Mode.ZOOKEEPER:
-        mode = Mode.MIGRATION if found.is_migrating_zk_broker else Mode.KRAFT
+    registration = None if state.status is None else state.status.image.brokers.get(id_)
+    if registration is not None and not registration.fenced and node.mode is not Mode.ZOOKEEPER:
+        mode = Mode.MIGRATION if registration.is_migrating_zk_broker else Mode.KRAFT
         return None if mode is node.mode else mode
     if zookeeper is None or id_ not in zookeeper.brokers:
         return None
@@ -240,8 +240,8 @@ def not_registered(state: ClusterState, node: NodeState) -> Reason | None:
         return _still_migrating(state, node)
     if state.status is None:
         return state.no_leader_reason if node.mode is Mode.KRAFT else None
-    found = state.status.image.brokers.get(id_)
-    if found is None or found.fenced or found.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
+    registration = state.status.image.brokers.get(id_)
+    if registration is None or registration.fenced or registration.is_migrating_zk_broker is (node.mode is Mode.KRAFT):
         return Wait.NOT_WITH_CONTROLLERS(node=node, mode=node.mode.label)
     return None
 
