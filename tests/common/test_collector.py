@@ -14,8 +14,10 @@ from pykraft.common import collector
 def freeze(monkeypatch):
     monkeypatch.setattr(collector, "_owns_process", True)
     monkeypatch.setattr(collector, "_frozen_blocks", 1_000_000)
+    callbacks, gc.callbacks[:] = gc.callbacks.copy(), []  # A command of an earlier test may have installed pykraft's.
     with patch.object(gc, "freeze") as patched:
         yield patched
+    gc.callbacks[:] = callbacks
 
 
 @pytest.mark.parametrize(
