@@ -135,7 +135,10 @@ def set_scram_passwords(passwords: Mapping[str, str]) -> list[Message]:
 
 
 async def execute(node: Node, request: Message) -> None:
-    """Handle a request as a super user's, past the gate. Raises ApiError for any error in the response, FaultError."""
+    """Handle a request as a super user, bypassing fault rules and the journal.
+
+    Raises ApiError for any error in the response, and FaultError if the request cannot be encoded.
+    """
     key = ApiKey(request.API_KEY)
     version = node.services.apis[key][1]
     try:
@@ -166,7 +169,7 @@ def raise_errors(part: Any) -> None:
 
 
 def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:
-    """Write the values as Kafka's configuration does."""
+    """Convert config values to strings in Kafka's notation. Raises FaultError unless `configs` is a mapping."""
     if not isinstance(configs, Mapping):
         raise FaultError(f"configs={configs!r}: give a dict, such as {{'retention.ms': 60000}}")
     return setting_texts(configs)

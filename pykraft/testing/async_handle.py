@@ -1,4 +1,4 @@
-"""The handles for asyncio and trio: fronts that call the blocking handles in a thread."""
+"""The handles for asyncio and trio: wrappers that call the blocking handles in a thread."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ async def in_thread(function: Callable[[], T]) -> T:
 
 
 class Calls:
-    """Makes the coroutines of a handle, and remembers those that nobody has awaited: such a wait would test nothing."""
+    """Creates a handle's coroutines and tracks those not yet awaited, to detect a forgotten `await`."""
 
     def __init__(self) -> None:
         self._unawaited: dict[Coroutine[Any, Any, Any], str] = {}
@@ -89,7 +89,7 @@ class Calls:
 
 
 class Front:
-    """The base of asynchronous fronts. `sync` is the blocking object."""
+    """The base of the asynchronous wrappers around blocking objects. `sync` is the wrapped object."""
 
     sync: Any
     _calls: Calls
@@ -102,12 +102,12 @@ class Front:
             raise missing_member(self, name)
 
     def _front_of(self, result: Any) -> Any:
-        """Return the asynchronous front of a result that has blocking methods."""
+        """Wrap a result in an `AsyncRule` if it is a rule; return any other result unchanged."""
         return AsyncRule(result, self._calls) if isinstance(result, Rule) else result
 
 
 def awaitable(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
-    """Return the awaitable form of a blocking method, for the class of a front."""
+    """Return a method for a `Front` subclass that runs the blocking `method` in a thread when awaited."""
 
     @wraps(method)
     def call(self: Front, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
@@ -118,7 +118,7 @@ def awaitable(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[
 
 
 def immediate(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """Return a method that does not block as it is, for the class of a front."""
+    """Return a method for a `Front` subclass that calls the non-blocking `method` directly, without `await`."""
 
     @wraps(method)
     def call(self: Front, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -133,7 +133,7 @@ def _adding(method: Callable[Concatenate[Any, P], Rule[Any]]) -> Callable[Concat
 
 
 class Attribute(Generic[T]):
-    """An attribute of a front that is read from the blocking object each time."""
+    """A descriptor that reads the attribute of the same name from the wrapped blocking object."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
@@ -297,7 +297,7 @@ class AsyncController(AsyncHandle):
 
     @property
     def controllers(self) -> Mapping[int, AsyncController]:
-        """This controller by its node id."""
+        """A mapping from the node id to this controller, so that a test can treat it like a quorum."""
         return {self.node_id: self}
 
 
@@ -336,7 +336,7 @@ class AsyncQuorum(AsyncHandle):
 
 
 class _Later(Generic[T]):
-    """An awaitable that begins only when it is awaited, so that a debugger may look at the property that has it."""
+    """An awaitable that starts only when awaited, so a debugger can safely read a property that returns one."""
 
     def __init__(self, begin: Callable[[], Awaitable[T]]) -> None:
         self._begin = begin
@@ -348,7 +348,7 @@ class _Later(Generic[T]):
 def asynchronous(
     start: Callable[P, AbstractContextManager[T]], wrap: Callable[[T], U]
 ) -> Callable[P, AbstractAsyncContextManager[U]]:
-    """Return the asynchronous form of a context manager, whose block gets the value in `wrap`."""
+    """Turn a function that returns a context manager into one for `async with`, which yields `wrap(value)`."""
 
     @asynccontextmanager
     async def run(*args: P.args, **kwargs: P.kwargs) -> AsyncIterator[U]:

@@ -1,4 +1,7 @@
-"""Collects the problems of Kafka's controller that tests were spared, for pytest's summary. Imports nothing heavy."""
+"""Collects `kafka_problem_avoided` events for pytest's summary.
+
+They mark where Kafka's controller would have had a problem that pykraft avoids. This module imports nothing heavy.
+"""
 
 from __future__ import annotations
 

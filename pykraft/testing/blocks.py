@@ -1,4 +1,4 @@
-"""The context managers that start nodes. They explain a wrong argument, and a `with` that is wrong or missing."""
+"""Wraps the context managers that start nodes, to give clear errors for a wrong argument or a missing `with`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Any, NoReturn, Self, cast
 from pykraft.faults.mistakes import ArgumentError, FunctionT, explain, explained
 
 unentered: dict[str, str] = {}
-"""The advice for each function whose latest block has not begun, for pytest's summary."""
+"""Advice for pytest's summary, by the name of each function whose latest context manager was never entered."""
 
 
 class _NotEntered:
-    """A context manager that `start` has made. `_statement` is the one that enters it."""
+    """Wraps the context manager that `start` returns. `_statement` is `with` or `async with`, for error messages."""
 
     _statement: str
 
@@ -24,7 +24,7 @@ class _NotEntered:
         unentered[self._name] = self._advice()
 
     def _recreate_cm(self) -> Self:
-        """contextlib calls this for each call of a decorated function."""
+        """Return a fresh context manager. contextlib needs one for each call of a decorated function."""
         return type(self)(*self._call)
 
     def _advice(self) -> str:
@@ -76,10 +76,10 @@ class _AsyncBlock(_NotEntered, AsyncContextDecorator):
 
 
 def explained_block(start: FunctionT) -> FunctionT:
-    """Decorate a function that returns a context manager."""
+    """Decorate a function that returns a context manager, so that misuse raises an error with advice."""
     return cast("FunctionT", wraps(start)(lambda *args, **kwargs: _Block(start, args, kwargs)))
 
 
 def explained_async_block(start: FunctionT) -> FunctionT:
-    """Decorate a function that returns an asynchronous context manager."""
+    """Decorate a function that returns an async context manager, so that misuse raises an error with advice."""
     return cast("FunctionT", wraps(start)(lambda *args, **kwargs: _AsyncBlock(start, args, kwargs)))

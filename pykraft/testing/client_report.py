@@ -1,4 +1,4 @@
-"""What a failed test's report says of a cluster's clients: their errors, their groups and their last requests."""
+"""Describes a cluster's clients in the report of a failed test: their errors, groups and last requests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from pykraft.journal.text import one_line
 from pykraft.protocol.errors import ProtocolError, error_name
 
 LINES_SHOWN_MAX: Final = 30
-"""Of errors, of groups and of requests."""
+"""The maximum number of lines in each section of the report: errors, groups and requests."""
 LINE_LENGTH_MAX: Final = 500
 
 _OF_BROKERS: Final = re.compile(r"broker-\d+-(fetcher-\d+|txn-marker-sender|txn-verifier)")
@@ -38,7 +38,7 @@ _RETRIED: Final = frozenset(
         "UNSUPPORTED_VERSION",
     }
 )
-"""Clients get these from a healthy cluster too. They share one line if the client's last such request has succeeded."""
+"""Errors that clients also get from a healthy cluster. The report sums them up in one line if a retry succeeded."""
 _NAMING_FIELDS: Final = ("name", "topic", "topic_name", "group_id", "key", "transactional_id", "resource_name")
 
 
@@ -51,7 +51,10 @@ class _Error(NamedTuple):
 
 
 def client_report(requests: Iterable[Request], groups: Sequence[str], *, is_complete: bool) -> str:
-    """Return the report on the requests of a journal, which may have dropped some, and on described groups."""
+    """Return a report of the clients' errors, groups and last requests.
+
+    `groups` has a sentence for each group. `is_complete` is false if the journal has dropped requests.
+    """
     own = [each for each in requests if is_at_broker(each) and not _is_of_broker(each)]
     lines = some_lines(_errors(own), LINES_SHOWN_MAX) or [
         "No client got an error." if own else "No client has sent a request."
@@ -83,7 +86,7 @@ def _is_of_broker(request: Request) -> bool:
 
 
 def _late_starts(requests: Iterable[Request]) -> Iterator[str]:
-    """Yield a line for each partition that a group began behind a record."""
+    """Yield a line for each partition whose records a group skipped by starting at the end offset."""
     starts = Starts()
     for request in requests:
         if not request.is_readable or request.answer is None:

@@ -1,4 +1,4 @@
-"""The settings with which each kind of Kafka client connects to a listener, in that client's own words."""
+"""The connection settings for each Kafka client library, under that library's option names."""
 
 from __future__ import annotations
 

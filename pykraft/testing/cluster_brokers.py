@@ -1,4 +1,4 @@
-"""The brokers of a cluster as its faults and its verdict need them: their thread, their parts and their replicas."""
+"""Access to the thread, metadata, replicas and groups of a cluster's brokers, for faults, waits and checks."""
 
 from __future__ import annotations
 
@@ -33,17 +33,20 @@ POLL_S_MAX: Final = 0.02
 
 
 class NotYetError(Exception):
-    """What a wait looks for is not there. The message says what is there instead."""
+    """The condition of a wait is not met yet. The message describes the current state."""
 
 
 class ClusterBrokers:
-    """`by_id` is replaced, never changed, so any thread may read it. `build` makes a broker of a release."""
+    """The simulated brokers of a cluster, which share one thread.
+
+    `by_id` is replaced, never mutated, so any thread may read it. `build` creates a broker of a Kafka release.
+    """
 
     def __init__(self, build: Callable[[BrokerPlace, str], SimulatedBroker], places: list[BrokerPlace], release: str):
         self.release = release
         self.by_id = {each.broker_id: build(each, release) for each in places}
         self.last_groups: list[str] = []
-        """The groups as they were last described."""
+        """The latest description of each consumer group, kept for a report after the cluster has stopped."""
         self.removed_groups: list[str] = []
         """A sentence on each group that had members at the last `reset(data=True)`."""
         self._build = build
@@ -53,7 +56,7 @@ class ClusterBrokers:
         return iter(self.by_id.values())
 
     def __getitem__(self, broker_id: int) -> SimulatedBroker:
-        """Raises FaultError."""
+        """Return the broker with this id. Raises FaultError if there is none."""
         if isinstance(broker_id, bool) or broker_id not in self.by_id:
             raise FaultError(f"{broker_id!r} is not a broker of this cluster: it has {list(self.by_id)}")
         return self.by_id[broker_id]
@@ -104,7 +107,10 @@ class ClusterBrokers:
         self.by_id = {key: each for key, each in self.by_id.items() if key != broker_id}
 
     def observe(self, observer: Observer | None) -> None:
-        """Pass each request that ends at a broker to `observer`, in the brokers' thread. Raises FaultError."""
+        """Pass each completed request to `observer`, in the brokers' thread.
+
+        Raises FaultError if one is set already.
+        """
         if observer is not None and self._observer is not None:
             raise FaultError("the cluster is in a chaos run already: end that first")
         self._observer = observer
@@ -122,7 +128,7 @@ class ClusterBrokers:
         return max((server_of(each).state.metadata_log.image for each in self), key=lambda each: each.offset)
 
     def topic(self, name: str) -> TopicImage | None:
-        """Return a topic of that metadata."""
+        """Return a topic from the latest metadata that any broker has, or None if it does not exist."""
         return self.image().topics_by_name.get(name)
 
     def is_frozen(self, broker_id: int) -> bool:
@@ -141,7 +147,7 @@ class ClusterBrokers:
         return leaders
 
     def require_settled(self, name: str) -> None:
-        """Raise NotYetError while a topic may have acknowledged records that consumers are about to get."""
+        """Raise NotYetError while a topic has unreplicated records, or lacks the marker of an ended transaction."""
         for leader in self.leaders_of(name):
             if leader.log.high_watermark < leader.log.end_offset:
                 raise NotYetError(f"the last records of {leader} are not replicated")
@@ -161,7 +167,7 @@ class ClusterBrokers:
         return {key: leader.log.start_offset for key, leader in leaders.items()}
 
     def require_deleted(self, start_offsets: Mapping[TopicPartition, int]) -> None:
-        """Raise NotYetError while a follower has deleted records, which it would serve again as a leader."""
+        """Raise NotYetError while a replica still has records below `start_offsets`, which it could serve as leader."""
         for broker in self:
             for key, replica in _replicas(broker).items():
                 if replica.log.start_offset < start_offsets.get(key, 0):

@@ -1,4 +1,4 @@
-"""Compaction and retention on a test's request. The caller's thread takes them step by step in that of the brokers."""
+"""Runs log compaction and retention on demand. The caller drives the steps, which run in the brokers' thread."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ def compact(brokers: ClusterBrokers, keys: list[TopicPartition], after_ms: int) 
 
 
 def apply_retention(brokers: ClusterBrokers, keys: list[TopicPartition], after_ms: int) -> int:
-    """Delete from partitions what would be expired `after_ms` later; otherwise like `compact`."""
+    """Delete the records that would be past retention `after_ms` from now, and return their number.
+
+    Raises FaultError.
+    """
 
     def steps(partition: _Partition, now_ms: int) -> Iterator[None]:
         leader, time_ms = partition.leader, now_ms + after_ms
@@ -128,7 +131,7 @@ def _find(brokers: ClusterBrokers, keys: list[TopicPartition]) -> list[_Partitio
 
 
 def _share_high_watermark(leader: SimulatedPartition, follower: SimulatedPartition) -> None:
-    """Tell a follower whose log matches what is committed: its waiting Fetch would do so only when that ends."""
+    """Copy the leader's high watermark to a follower that has not diverged, without waiting for its pending Fetch."""
     try:
         if leader.is_leader and follower is not leader and leader.divergence(follower.next_fetch(0)) is None:
             follower.log.high_watermark = max(

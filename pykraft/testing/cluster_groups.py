@@ -19,12 +19,12 @@ from pykraft.testing.cluster_brokers import ClusterBrokers, NotYetError
 Commits: TypeAlias = Mapping[PartitionName, OffsetCommitValue]
 
 SHOWN_MAX: Final = 10
-"""Of the partitions, topics or groups in a sentence."""
+"""The maximum number of partitions, topics or groups that one message lists."""
 _VERSION_BYTES: Final = 2
 
 
 def stable_assignment(brokers: ClusterBrokers, group_id: str) -> dict[str, list[PartitionName]]:
-    """Return the partitions by member id. Raises NotYetError unless the group is stable and has any."""
+    """Return a group's partitions by member id. Raises NotYetError unless the group is stable and has partitions."""
     group, commits = _find(brokers, group_id)
     assignment = assignment_of(brokers, group)
     if group.state_name != STABLE or not any(assignment.values()):

@@ -83,7 +83,10 @@ METADATA_TIMEOUT_S: Final = 30.0
 CLIENTS_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
 PEER_CONNECTIONS: Final = 3
-"""From each broker to each: for replication, for markers and to verify transactions. Both ends are in this process."""
+"""The number of connections from one broker to another: for replication, markers and transaction verification.
+
+Both ends are in this process.
+"""
 CLIENT_CONNECTIONS: Final = 2000
 ALWAYS: Final = Frequency(times=None)
 
@@ -573,7 +576,7 @@ class Cluster(Quorum):
                 raise ControllerError(each.failure)
 
     def _load(self, shape: Shape) -> None:
-        """Give the empty cluster a recorded shape. Its brokers are up first, since a registration changes ISRs."""
+        """Load a recorded cluster's metadata. The brokers must already be up, since a registration changes ISRs."""
         from pykraft.testing.from_log.load import load_shape
 
         for each in shape.fenced:
@@ -615,7 +618,9 @@ class Cluster(Quorum):
                 )
 
     def _is_held(self, broker_id: int) -> bool:
-        """Return whether a controller's rule keeps the metadata log from a broker until the test ends that."""
+        """Return whether a fault rule blocks a broker's metadata fetches until the test releases or
+        removes the rule.
+        """
         for rule in (rule for each in self.controllers.values() for rule in each.rules):
             if isinstance(rule, RequestRule) and rule.match.api is ApiKey.FETCH and rule.met:
                 action, latest = rule.action, rule.requests[-2 * len(self.brokers) :]
@@ -734,7 +739,7 @@ def cluster(
 
         if brokers not in (None, BROKERS) or racks:
             raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
-        if brokers is not None:  # 0.3.0 accepted this number.
+        if brokers is not None:  # The default number is accepted, for callers that pass it explicitly.
             log.warning("brokers=%s has no effect: the cluster has the brokers of the log", brokers)
         image, assumed = recorded_state(from_log, until)
         shape = Shape(image, release, authorizer=authorizer, assumed=assumed)

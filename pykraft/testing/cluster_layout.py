@@ -32,7 +32,7 @@ _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 SESSION_TIMEOUT_MS: Final = 3000
 HEARTBEATS_IN_SESSION: Final = 3
-"""Heartbeats are nearly all the work of an idle cluster."""
+"""The number of broker heartbeats per session timeout. It is low, as they are nearly all an idle cluster's work."""
 DEFAULTS: Final = {
     "replica.lag.time.max.ms": "3000",
     "group.initial.rebalance.delay.ms": "0",
@@ -41,7 +41,7 @@ DEFAULTS: Final = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
     "metadata.max.idle.interval.ms": "0",
 }
-"""Unlike Kafka's defaults, these let a test see a fault's effect soon, and an idle cluster rest."""
+"""Settings that differ from Kafka's defaults, so that faults take effect soon and an idle cluster uses little CPU."""
 _TIMING: Final = (
     "broker.session.timeout.ms",
     "broker.heartbeat.interval.ms",
@@ -51,7 +51,7 @@ _TIMING: Final = (
     *CLEANING_INTERVALS,
     *(key for key in DEFAULTS if key.endswith(".ms")),
 )
-"""The timeouts, delays and intervals that a cluster does not take from Kafka unless they are set."""
+"""The keys of the timeouts, delays and intervals whose defaults in a test cluster differ from Kafka's."""
 AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
 
 _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -141,7 +141,7 @@ def _distinct(what: str, given: Iterable[int], highest: int) -> list[int]:
 
 
 def _is_text(value: object) -> bool:
-    """A number in quotes must not pass for a list of its digits."""
+    """Return whether a value is a string, so that a quoted number is not mistaken for a sequence of digits."""
     return isinstance(value, str)
 
 
@@ -220,7 +220,7 @@ def check_needed_protocols(settings: Iterable[str], protocols: Collection[Securi
 
 
 def kafkas_timing(needed: Mapping[str, str]) -> dict[str, str]:
-    """Return Kafka's own timeouts, delays and log cleaning, unless a large recorded cluster has `needed` more time."""
+    """Return Kafka's defaults for timeouts, delays and cleaning intervals, or the value in `needed` if it is higher."""
     return {key: str(max(int(BROKER_CONFIGS[key].default or 0), int(needed.get(key, 0)))) for key in _TIMING}
 
 

@@ -67,7 +67,7 @@ class ClusterListeners:
             self.shared["super.users"] = ";".join(filter(None, [config.get("super.users"), NODE_PRINCIPAL]))
 
     def settings_of(self, place: BrokerPlace) -> dict[str, str]:
-        """Return one broker's listeners. A broker that is added later has only the port of its place, and free ones."""
+        """Return a broker's listener settings. A broker that is added later gets `place.port` and free ports."""
         settings = dict(self._own)
         for key, addresses in zip(("listeners", "advertised.listeners"), self._addresses(place), strict=True):
             if self._own:
@@ -76,7 +76,7 @@ class ClusterListeners:
         return settings
 
     def _addresses(self, place: BrokerPlace) -> tuple[dict[str, HostPort], dict[str, HostPort]]:
-        """Return a broker's bound and advertised addresses. Port 0 stands for the place's, or for a free one."""
+        """Return a broker's bound and advertised addresses. Port 0 means the port in `place`, or else a free one."""
         first, distance, advertised_distance = self._places[0], None, None
         if place in self._places:
             distance = place.port - first.port if place.port and first.port else self._places.index(place)

@@ -1,4 +1,4 @@
-"""Writes and reads a cluster's records for a test, directly at the leaders, so past the rules and the journal."""
+"""Writes and reads a cluster's records directly at the leaders, bypassing fault rules and the journal."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ def _decoded(topic: str, index: int, batch: bytes) -> Iterator[Record]:
 
 
 def no_such_topic(brokers: ClusterBrokers, topic: str) -> str:
-    """Return the sentence that a topic does not exist, with those that do."""
+    """Return the error message for an unknown topic, with a similar name or a list of the existing topics."""
     names = sorted(brokers.image().topics_by_name.keys() - INTERNAL_TOPICS)
     hint = f"did you mean {meant!r}?" if (meant := nearest(str(topic), names)) else f"it has {names[:TOPICS_SHOWN_MAX]}"
     return f"the cluster has no topic {topic!r}: {hint}"

@@ -1,4 +1,4 @@
-"""Puts a cluster's topics back to those of its start. Groups and transactions go with the internal topics."""
+"""Resets a cluster to its initial topics. Deleting the internal topics also removes groups and transactions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class StartTopic(NamedTuple):
     assignments: Sequence[Sequence[int]] | None = None
 
     def on(self, broker_ids: Collection[int]) -> StartTopic:
-        """Return the topic, with numbers in the place of assignments that the controller would reject."""
+        """Adapt the topic to these brokers: invalid assignments become a partition count and a replication factor."""
         if self.assignments is None:
             return self
         sizes = {*map(len, self.assignments)}

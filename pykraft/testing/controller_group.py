@@ -38,7 +38,7 @@ _ALREADY_DONE: Final = frozenset(
         ErrorCode.ELECTION_NOT_NEEDED,
     }
 )
-"""The errors of set-up operations that are repeated after they took effect."""
+"""The errors that a retried admin request gets if its first attempt has already taken effect."""
 
 T = TypeVar("T")
 
@@ -67,7 +67,10 @@ class ControllerGroup:
                 raise ControllerError(f"the controller at {address} {self.state.why_not_running}")
 
     def available(self) -> ControllerThread | None:
-        """Like `serving`, but raises ControllerError if there will be none."""
+        """Return the serving controller, or None during a failover.
+
+        Raises ControllerError if none runs or one failed.
+        """
         self._require_running()
         return self.serving()
 
@@ -108,7 +111,7 @@ class ControllerGroup:
         return None
 
     def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
-        """Whether another leader can repeat a call that this one has failed in `epoch`."""
+        """Return whether the controller that failed a call in `epoch` is being replaced, so the call can be retried."""
         if len(self.threads) == 1:
             return self.serving() is not thread and self.state.is_restarting
         # A controller that crashes fails its calls before it has ended.
@@ -136,7 +139,7 @@ class ControllerGroup:
         return "UNINITIALIZED" if thread is None else thread.migration_state
 
     def set_up(self, subject: str, request: Message) -> None:
-        """Execute an admin request past the rules and the journal. Raises RejectedError."""
+        """Execute an admin request, bypassing fault rules and the journal. Raises RejectedError."""
         require_host()
         was_written = False
 

@@ -32,7 +32,7 @@ from pykraft.testing.state import HandleState, QuorumState
 START_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 30.0
 VOTER_SLEEP_S_MAX: Final = 0.1
-"""A voter of a quorum sleeps in steps, or a pause of the process would last until its fetch timeout."""
+"""The longest single sleep of a voter. Without this limit, a pause of the process could use up its fetch timeout."""
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class _Run:
         self.led_epoch = -1
         self.migration_state = "UNINITIALIZED"
         self.awaited: str | None = None
-        """What keeps the controller from starting."""
+        """A description of what the starting controller is waiting for, if anything."""
 
 
 class ControllerThread:
@@ -77,7 +77,7 @@ class ControllerThread:
         self.state = state
         self.quorum = quorum
         self.broker_stalls: Stalls | None = None
-        """Of the thread of the cluster's own brokers, which cannot send heartbeats while it is stalled."""
+        """The stalls of the thread that runs the cluster's brokers, during which they cannot send heartbeats."""
         self.address = ""
         self.cluster_id = ""
         shared = None if quorum is None else quorum.rules
@@ -110,7 +110,7 @@ class ControllerThread:
 
     @property
     def is_active(self) -> bool:
-        """Whether the controller leads and has reported that: a mark taken now comes after the event `leader`."""
+        """Whether the controller is the leader and has already emitted the `leader` event of this epoch."""
         return self.is_ready and not self._runner.is_standby() and self._run.led_epoch == self.leader_epoch
 
     @property
@@ -131,7 +131,7 @@ class ControllerThread:
         return self._run.migration_state
 
     def check(self, *, only_unwanted: bool = False) -> None:
-        """Raise ControllerError if the controller has failed; with `only_unwanted`, not by `kill` or a rule."""
+        """Raise ControllerError if the controller has failed. `only_unwanted` ignores an end by `kill` or a rule."""
         run = self._run
         if run.error is not None and not (only_unwanted and run.is_end_wanted):
             causes = "; ".join(str(cause) or type(cause).__name__ for cause in root_causes(run.error))
@@ -143,7 +143,7 @@ class ControllerThread:
         self._runner.reconfigure(config, replace(settings, on_wait=self._on_wait))
 
     def launch(self) -> None:
-        """Begin a run, unless the controller is running."""
+        """Start the controller's thread unless it is running, without waiting until the controller is ready."""
         with self._lifecycle:
             if self.is_running:
                 return
@@ -153,7 +153,7 @@ class ControllerThread:
             run.has_begun.wait()
 
     def wait_ready(self, timeout_s: float) -> None:
-        """Wait until the run is ready. Raises ControllerError."""
+        """Wait until the controller is ready. Raises ControllerError."""
         run = self._run
         if not self._changes.wait_for(lambda: run.is_ready or run.has_ended, timeout_s):
             raise ControllerError(f"the controller was not ready within {timeout_s} s: it waits for {self._awaited()}")
@@ -172,7 +172,7 @@ class ControllerThread:
 
     @property
     def slow_disk_advice(self) -> str:
-        """The end of an error about a missing leader. It is empty if no election waits for the disk."""
+        """Advice about slow disks, to append to an error about a missing leader. Empty if elections need no fsync."""
         if (len(self.config.voter_ids) < 2 and not self.config.has_dynamic_quorum) or not is_synced(
             self.data_directory
         ):

@@ -557,7 +557,7 @@ class Handle(SetUpCalls):
         self._after_change()
 
     def _after_change(self) -> None:
-        """Finish a set-up operation, which is committed now."""
+        """Run after a set-up operation is committed. `Cluster` overrides this hook to wait for its brokers."""
 
     # -- brokers and the page ----------------------------------------------------------------------------------------
 
@@ -599,7 +599,7 @@ class Handle(SetUpCalls):
         return place.link
 
     def _page_of_clients(self) -> Callable[[], ClientsView | None] | None:
-        """Return the source of the clients' page, which only a cluster with its own brokers has."""
+        """Return the function that supplies the web UI's clients page, or None if this handle has no brokers."""
         return None
 
     # -- lifecycle ---------------------------------------------------------------------------------------------------

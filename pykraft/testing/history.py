@@ -1,4 +1,4 @@
-"""The order in which things happen in a cluster: marks, and the events and commits that a handle sees."""
+"""Keeps the order of a cluster's requests, events and commits, so that a test can search them since a `Mark`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class History:
         self._id = os.urandom(4).hex()
 
     def mark(self) -> Mark:
-        """Return the present moment."""
+        """Return a mark with the numbers of the latest request and event."""
         with self.lock:
             return Mark(self._id, self.journal.last_number, self.last_event)
 
@@ -122,7 +122,7 @@ class Timeline:
 
 
 class QuorumFeed:
-    """Fills a quorum's timeline from its controllers: each change of the log once, whoever replays it first."""
+    """Merges the controllers' events into the quorum's timeline. A change in the log is reported only once."""
 
     def __init__(self, history: History, timeline: Timeline) -> None:
         self._history = history
@@ -131,12 +131,15 @@ class QuorumFeed:
         self._brokers: dict[int, BrokerRegistration] | None = None
 
     def add(self, node_id: int, event: str, fields: dict[str, object]) -> None:
-        """Take an event of a controller."""
+        """Add a controller's event to the timeline, unless it stems from a log record, which `commit` reports."""
         if event not in FROM_THE_LOG:
             self._timeline.add(event, **{"node_id": node_id, **fields})
 
     def commit(self, image: MetadataImage, changed: dict[int, BrokerRegistration | None], *, is_active: bool) -> None:
-        """Take a committed image of a controller, with the previous registration of each `changed` broker."""
+        """Report the broker changes in a committed image, unless another controller has already reached its offset.
+
+        `changed` has the previous registration of each broker that this commit has changed.
+        """
         with self._history.lock:
             if image.offset <= self._offset or (self._brokers is None and not is_active):
                 return  # A standby begins by replaying what an earlier run has written.

@@ -27,7 +27,7 @@ class MigrationControl(Explained):
         state: Callable[[], str],
         wait_for: Callable[[Callable[[], str | None], float], str | None],
     ) -> None:
-        """`state` returns the state of the driver that works; `wait_for` polls a function until a timeout."""
+        """`state` returns the state of the active migration driver; `wait_for` polls a function until a timeout."""
         self._threads = threads
         self._state = state
         self._wait_for = wait_for

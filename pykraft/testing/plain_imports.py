@@ -18,7 +18,7 @@ class PlainImports:
     """A finder that has Python import `pykraft.*` in its usual way, and leaves every other module to pytest."""
 
     def install(self) -> None:
-        """Take the place ahead of pytest's import hook."""
+        """Put this finder first in `sys.meta_path`, ahead of pytest's import hook."""
         sys.meta_path.insert(0, self)
 
     def uninstall(self) -> None:

@@ -70,7 +70,7 @@ _REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster")
 
 
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """This hook runs before the user's conftest.py, which may import pykraft."""
+    """Turn off assertion rewriting for pykraft's modules, before the user's conftest.py can import them."""
     finder = PlainImports()
     finder.install()
     early_config.add_cleanup(finder.uninstall)
@@ -191,7 +191,10 @@ def simulated_brokers(request: pytest.FixtureRequest) -> Generator[StartBrokers,
 
 
 def _fail_unless(require: Callable[[], None]) -> None:
-    """Fail the test, without a traceback, where pykraft cannot run. There the fixtures' imports may fail too."""
+    """Call the host check `require`, and fail the test without a traceback if pykraft cannot run here.
+
+    Call this before a fixture's imports, which may fail on such a host too.
+    """
     try:
         require()
     except UnsupportedHostError as error:
@@ -223,7 +226,7 @@ def _shared_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedKa
 
 
 def _own_directory(tmp_path_factory: pytest.TempPathFactory, name: str) -> AbstractContextManager[Path]:
-    """Take a new directory from pytest for a fixture's nodes, which do not sync it during the block."""
+    """Return a context manager with a new temporary directory, in which pykraft skips fsync during the block."""
     from pykraft.log.files import without_sync
 
     return without_sync(tmp_path_factory.mktemp(name))
@@ -374,7 +377,7 @@ def _named(request: pytest.FixtureRequest) -> list[str]:
 
 
 def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the options for one of `_CLUSTERS`. Fails a test that gives its options to an unused one instead."""
+    """Return the options in the mark of a cluster fixture. Fails a test that marks an unused fixture instead."""
     # A parametrized test can use the other fixture in another of its runs.
     is_exempt = hasattr(request.node, "callspec") or request.node.get_closest_marker(name) is not None
     if not is_exempt:
@@ -444,9 +447,9 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None
 
 @pytest.hookimpl(trylast=True, specname="pytest_runtest_setup")
 def pytest_runtest_setup_finished() -> None:
-    """Fail a test with a cluster of its own at once if a later fixture, such as that of pyfakefs, stops its nodes.
+    """Fail a test after its set-up if a fixture, such as that of pyfakefs, keeps the test's own cluster from running.
 
-    A test may never use a shared cluster, so that gives the same error only when it is used or has failed.
+    A shared cluster gives the same error only when it is used or has failed, since the test may not need it.
     """
     if (watching := _loaded()) and watching.has_own_cluster():
         _fail_unless(require_host)

@@ -37,7 +37,7 @@ from pykraft.testing.state import QuorumState
 
 HOST: Final = "127.0.0.1"
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
-"""Shorter than Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
+"""Election and fetch timeouts below Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
 _SHARED: Final = frozenset({"_group", "_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
 """The attributes of `Handle` that a quorum of separately started controllers lacks."""
 

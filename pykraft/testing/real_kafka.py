@@ -228,7 +228,7 @@ def _broker_of_replay(lab: Lab, place: BrokerPlace, voters: str, extra: dict[str
 
 
 def _needs_default_listeners(extra: dict[str, object]) -> bool:
-    """Return whether a caller's settings build on the listeners that brokers have with any other controller."""
+    """Return whether the settings in `extra` rely on the default PLAINTEXT or SASL_PLAINTEXT listener."""
     values = [extra[key] or DEFAULT_LISTENER for key in _LISTENER_KEYS if key in extra]
     values.append(extra.get("advertised.listeners") or "")
     names = {each.partition(":")[0].strip().upper() for value in values for each in str(value).split(",")}

@@ -17,7 +17,10 @@ DEFAULT_LISTENER: Final = "PLAINTEXT"
 
 
 class BrokerPlace(NamedTuple):
-    """A broker's place in a replay. An observer, whose id the log does not have, has no `directory_ids`."""
+    """The ids and the listener of a broker in a replay.
+
+    `directory_ids` is empty if the log does not have the broker.
+    """
 
     cluster_id: str
     node_id: int

@@ -1,4 +1,4 @@
-"""A record as a test gives and gets it, and the partition of its key."""
+"""The record type of the test API, conversions of keys, values and headers, and Java's default partitioner."""
 
 from __future__ import annotations
 

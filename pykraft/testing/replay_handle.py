@@ -47,7 +47,7 @@ from pykraft.testing.start import directory_or_temporary, node_of, running
 
 WAIT_TIMEOUT_S: Final = 30.0
 HEARTBEAT_INTERVAL_MS: Final = 100
-"""A heartbeat tells what the broker has applied, so a step waits for one."""
+"""The heartbeat interval of a replay's brokers. It is short, as each step waits for a heartbeat's applied offset."""
 LISTED_CHANGES_MAX: Final = 10
 NO_ZOOKEEPER_MODE: Final = (
     "a ZooKeeper-mode broker does not fetch the metadata log, and a replay sends it no metadata: use a KRaft broker"
@@ -189,7 +189,9 @@ class Replay(Controller):
         return changes
 
     def _timeouts_of(self, broker_id: int, offset: int) -> str:
-        """Return a remark if the requests that a broker needs to pass an offset are timing out, and else nothing."""
+        """Return text to append to an error if a broker's fetches or heartbeats are timing out,
+        else an empty string.
+        """
         has_fetched = self._server.followers.has_fetched(broker_id, offset)
         apis = ("BrokerRegistration", "BrokerHeartbeat") if has_fetched else ("Fetch", "FetchSnapshot")
         requests = [
@@ -242,12 +244,15 @@ class Replay(Controller):
 
 
 def broker_place(handle: Replay, node_id: int) -> BrokerPlace:
-    """Return a real broker's place in a replay, by its current or else its next registration. Frees its port."""
+    """Return the listener and directory ids for a real broker in a replay, and free its port.
+
+    They come from the broker's current registration in the log, or else from its next one.
+    """
     return handle._place_of(node_id)  # noqa: SLF001 - hidden from users, not from this module
 
 
 def last_image(handle: Replay) -> MetadataImage:
-    """Return the cluster at the end of a replay, however much of it is released."""
+    """Return the metadata image at the end of a replay, regardless of the replay's current offset."""
     return handle._server.last  # noqa: SLF001 - hidden from users, not from this module
 
 

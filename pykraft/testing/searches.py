@@ -45,7 +45,7 @@ class RequestSearch:
         self._error = None if error is None else ANY_ERROR if error == ANY_ERROR else error_named(error).name
         self._found: list[Request] = []
         self._decided = self._after
-        """The matches up to this number are in `_found`."""
+        """The number of the last request that needs no further check. All matches up to it are in `_found`."""
 
     def so_far(self) -> list[Request]:
         """Return all matches. Raises ControllerError if some since the mark may have been dropped."""
@@ -60,7 +60,7 @@ class RequestSearch:
         return found if len(found) == count else []
 
     def timeout(self, count: int, timeout_s: float) -> WaitTimeoutError:
-        """Return the error that says what came instead."""
+        """Return the error for an expired wait, with a summary of the requests that arrived instead."""
         match = self._match
         wanted = {"broker": match.broker, "version": match.version, "client_id": match.client_id, "error": self._error}
         words = [f"{name}={value!r}" for name, value in {**wanted, **match.fields}.items() if value is not None]
@@ -132,7 +132,7 @@ class EventSearch:
         return found[:count] if len(found) >= count else []
 
     def timeout(self, count: int, timeout_s: float) -> WaitTimeoutError:
-        """Return the error that says what came instead, and why brokers were refused."""
+        """Return the error for an expired wait, with the events that occurred and the reasons for refused brokers."""
         events = self._timeline.after(self._after)
         words = [self._name or "", *(f"{name}={value!r}" for name, value in self._fields.items())]
         seen = (
@@ -156,7 +156,10 @@ class EventSearch:
 
 
 def _event_fields(event: str | None, given: Mapping[str, object], voters: frozenset[int]) -> dict[str, object]:
-    """Return the wanted fields by their names in events; a quorum's events name one of its `voters`."""
+    """Validate the filters of an event search, and return them under the events' field names. Raises FaultError.
+
+    `voters` has the node ids of a quorum, whose events can also be filtered by `node_id`.
+    """
     if event is not None and event not in [*EVENTS]:
         raise unknown("event", event, EVENTS)
     known = [name for each in (EVENTS if event is None else [event]) for name in EVENTS[each].fields]
@@ -220,7 +223,7 @@ class ImageCondition(Generic[T]):
         return bool(self._results) or self._error is not None
 
     def evaluate(self, image: MetadataImage) -> None:
-        """Call the condition, unless the wait is decided."""
+        """Call the condition with an image, unless it has already been true or has raised an error."""
         with self._lock:
             if self.is_decided:
                 return

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
-"""Hundreds of brokers take some seconds, and much longer on a loaded machine."""
+"""The time added to the start timeout for each broker. Hundreds take seconds, and much longer on a loaded machine."""
 HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
 """The heartbeat interval grows with the group: small tests never wait, and large ones do not flood the controller."""
 HEARTBEATS_IN_SESSION_MIN: Final = 4
@@ -136,7 +136,10 @@ def _check_settings(settings: Iterable[str]) -> None:
 
 
 def _checked_ids(ids: list[int], history: History, *, fetches: bool) -> list[int]:
-    """Raises FaultError. A broker that does not fetch may have a controller's id, as a combined node has in Kafka."""
+    """Validate broker ids, and return them. Raises FaultError.
+
+    A broker that does not fetch may have a controller's id, as a combined node has in Kafka.
+    """
     for each, times in Counter(ids).items():
         check_broker_id(each)
         if fetches and each in history.controller_ids:

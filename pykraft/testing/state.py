@@ -1,4 +1,4 @@
-"""The state behind a handle, which outlasts the runs of its controllers."""
+"""The rules, requests and events behind a test's handle, which survive restarts of its controllers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class HandleState:
         self.timeline = Timeline(history, emit)
         self.fenced = FencedBrokers(rules)
         self.is_restarting = False
-        """Whether waits in other threads go on although no controller runs."""
+        """Whether a restart is in progress. Waits in other threads then continue although no controller runs."""
         self.why_not_running = STOPPED
         self._restart = threading.Lock()
         self._brokers: Path | None = None
@@ -37,7 +37,7 @@ class HandleState:
 
     @contextmanager
     def restarting(self) -> Iterator[None]:
-        """Mark a restart. A second one waits for the end of the first."""
+        """Set `is_restarting` during the block. A concurrent restart waits until the block has ended."""
         with self._restart:
             self.is_restarting = True
             try:
@@ -47,7 +47,7 @@ class HandleState:
                 self.history.changes.notify()
 
     def drop_rules(self) -> None:
-        """Remove all rules, and leave them for the pytest plugin to check: the test has not withdrawn them."""
+        """Remove all rules, but remember them, so that the pytest plugin still checks that they have fired."""
         self.rules.cleared.update(self.rules)
         self.rules.clear()
 

@@ -17,9 +17,10 @@ _OF_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster", "kafka_migration")
 def notes_on(
     item: pytest.Item, read: Collection[str], marks: Collection[str], fixtures: Collection[str]
 ) -> Iterator[str]:
-    """Yield a sentence for each of a test's marks without effect.
+    """Yield a sentence for each of a test's marks that has no effect.
 
-    `fixtures` are the plugin's. Of these, `marks` take options from a mark, and `read` have looked for the test's.
+    `fixtures` names all of the plugin's fixtures, `marks` those that take options from a mark, and `read` those that
+    have read this test's marks.
     """
     used = {*getattr(item, "fixturenames", ()), *read}
     own = [mark for mark in item.own_markers if mark.name in fixtures and (mark.args or mark.kwargs)]
@@ -36,7 +37,10 @@ def notes_on(
 
 
 def _notes_on_words(mark: pytest.Mark, subject: str) -> Iterator[str]:
-    """Real brokers take any setting, since they may have plugins. But the name of a setting has several words."""
+    """Yield a note for each one-word keyword of a mark that is neither an option nor a Kafka setting.
+
+    Longer keywords pass, since real brokers may have plugins with settings of their own.
+    """
     from pykraft.controller.known_keys import KNOWN
     from pykraft.testing import kafka_cluster, kafka_migration
 
@@ -56,7 +60,7 @@ def _remedy(name: str, used: list[str], marks: Collection[str]) -> str:
 
 
 def summary(notes_by_run: Iterable[tuple[str, list[str]]]) -> list[str]:
-    """Return the notes that all runs of a test have: with other parameters it may use another fixture."""
+    """Return a line for each note that all parametrized runs of a test share, since runs may use different fixtures."""
     common: dict[str, set[str]] = {}
     for node_id, notes in notes_by_run:
         common.setdefault(node_id.partition("[")[0], set(notes)).intersection_update(notes)

@@ -108,7 +108,7 @@ def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
 
 
 def clusters_with_clients(handles: Iterable[object]) -> list[Any]:
-    """Return those of some handles that are a `Cluster`, without importing that; the test's own come first."""
+    """Return the handles that are a `Cluster`, this test's first, without importing the module of `Cluster`."""
     module = sys.modules.get(_CLUSTER_MODULE)
     return sorted(
         (each for each in handles if module and isinstance(each, module.Cluster)),

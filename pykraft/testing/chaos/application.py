@@ -15,7 +15,7 @@ from pykraft.faults.errors import FaultError
 
 INSTANCE_VARIABLE: Final = "PYKRAFT_INSTANCE"
 KILL_TIMEOUT_S: Final = 2.0
-"""Killed children that nobody reaps would keep their process group alive for good."""
+"""The limit of the wait for a killed process group, which unreaped children would keep alive forever."""
 
 
 class Instance:
@@ -31,7 +31,7 @@ class Instance:
         self._signalled_s = 0.0
 
     def start(self) -> None:
-        """Raises FaultError."""
+        """Start the process. Raises FaultError if the command cannot be run."""
         try:
             self._process = subprocess.Popen(
                 self._command, env=self._environment, start_new_session=True, stdout=self._stdout
@@ -58,7 +58,7 @@ class Instance:
             signal_group(process.pid, signal.SIGCONT)
 
     def wait_ended(self, grace_period_s: float) -> bool:
-        """Kill an instance that has not ended this long after its signal, and return whether that was needed."""
+        """Wait for the process to exit, and kill it `grace_period_s` after its signal. Return whether it was killed."""
         if (process := self._process) is None:
             return False
 
@@ -75,7 +75,10 @@ class Instance:
 
 
 class Application:
-    """The instances of a command, which gets each of `values` as `{name}` in its words and as $KAFKA_NAME."""
+    """The instances of the command under test.
+
+    Each of `values` replaces `{name}` in the arguments, and is also set as the environment variable KAFKA_NAME.
+    """
 
     def __init__(self, words: Sequence[str], values: Mapping[str, str], stdout: int | None, instances: int = 1) -> None:
         environment = dict(os.environ)
@@ -93,7 +96,7 @@ class Application:
         ]
 
     def start(self) -> None:
-        """Raises FaultError."""
+        """Start all instances. Raises FaultError if the command cannot be run."""
         for instance in self.instances:
             instance.start()
 

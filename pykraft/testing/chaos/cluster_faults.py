@@ -32,13 +32,13 @@ SEEDS_DRAWN: Final = 1_000_000
 
 
 class ClusterFaults:
-    """Has a fault injector between each `open` and `close`, and remembers the latest chaos run for the page."""
+    """Owns a cluster's fault injector between `open` and `close`, and keeps the latest chaos run for the web UI."""
 
     def __init__(
         self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
     ) -> None:
         self.started_s = real_time.time()
-        """The time at which the clients' page begins if there was no chaos run."""
+        """The start of the timeline on the web UI's clients page, if there was no chaos run."""
         self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
         self._wait_for_metadata = wait_for_metadata
         self._injector: FaultInjector | None = None
@@ -47,7 +47,7 @@ class ClusterFaults:
         self._lock = threading.Lock()
 
     def open(self) -> None:
-        """Accept faults, because the brokers start."""
+        """Start accepting faults. The cluster calls this when its brokers start."""
         self._is_open = True
 
     def close(self) -> None:
@@ -77,7 +77,7 @@ class ClusterFaults:
             self._injector.end_all()
 
     def chaos_driver(self, options: ChaosOptions, application: Application | None = None) -> ChaosDriver:
-        """Prepare a run. Raises FaultError."""
+        """Choose the schedule of a chaos run, and return the run's driver without starting it. Raises FaultError."""
         from pykraft.testing.chaos.run import ChaosDriver, chosen_schedule
 
         seed, source = options.seed, options.schedule
@@ -100,7 +100,7 @@ class ClusterFaults:
         return self._latest_run
 
     def clients_view(self) -> ClientsView | None:
-        """Return what the clients' page shows; None while the brokers' thread does not run."""
+        """Return the data for the web UI's clients page, or None while the brokers' thread does not run."""
         from pykraft.testing.chaos.cluster_view import clients_view
 
         with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):

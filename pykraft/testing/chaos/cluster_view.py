@@ -1,4 +1,4 @@
-"""Collects what the clients' page shows of a cluster."""
+"""Collects a cluster's faults, groups and partitions for the clients page of the web UI."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, Pa
 from pykraft.ui.record_text import SHOWN_BYTES_MAX
 
 ROWS_MAX: Final = 200
-"""Of partitions, groups and faults."""
+"""The maximum number of rows shown for each of partitions, groups and faults."""
 LATEST_RECORDS_MAX: Final = 30
-"""The fullest partitions show their latest record, for which a whole batch is read."""
+"""The number of partitions, fullest first, that show their latest record. Each costs the read of a whole batch."""
 _LANES: Final = {
     "on": ["requests"],
     "restart_application": ["application"],

@@ -12,7 +12,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 
 
 class CommitTrap:
-    """Waits for one commit of a transactional id, or of any. `victim` is the broker that it has killed."""
+    """Kills the coordinator during the next commit of a transactional id (None: any). `victim` is that broker."""
 
     def __init__(self, brokers: ClusterBrokers, transactional_id: str | None) -> None:
         self.victim: SimulatedBroker | None = None
@@ -21,18 +21,18 @@ class CommitTrap:
         self._hooks = [(each, partial(self._spring, each)) for each in brokers]
 
     def arm(self) -> None:
-        """Begin to wait; in the brokers' thread."""
+        """Install the hook that kills a coordinator before it writes markers. Runs in the brokers' thread."""
         for broker, hook in self._hooks:
             server_of(broker).state.before_markers.append(hook)
 
     def disarm(self) -> None:
-        """Stop waiting; in the brokers' thread."""
+        """Remove the hook from all brokers. Runs in the brokers' thread."""
         for broker, hook in self._hooks:
             server_of(broker).state.before_markers.remove(hook)
 
     @property
     def has_stopped(self) -> bool:
-        """Whether the victim has ended, even if it runs again."""
+        """Whether the killed broker has stopped, even if it has been restarted since."""
         victim = self.victim
         return victim is not None and (not victim.running or clients_of(victim).services is not self._incarnation)
 

@@ -33,7 +33,7 @@ class BrokerConditions:
             self._change([each for each in self._active if each not in impaired])
 
     def remove_after(self, delay_s: float, impaired: Impaired) -> None:
-        """Undo `add` after a time, or at `end_timers`."""
+        """Remove impairments after `delay_s`, or earlier if `end_timers` is called."""
         timer = threading.Timer(delay_s, self.remove, [impaired])
         timer.daemon = True
         with self._lock:
@@ -41,7 +41,7 @@ class BrokerConditions:
             self._timers = [*(each for each in self._timers if each.is_alive()), timer]
 
     def end_timers(self) -> None:
-        """Do now what `remove_after` has put off."""
+        """Remove at once all impairments whose removal `remove_after` has scheduled."""
         for each in self._timers:
             each.cancel()
             self.remove(*each.args)
@@ -64,7 +64,10 @@ class BrokerConditions:
 
 
 def _apply(broker: SimulatedBroker, old: Sequence[Impairment], new: Sequence[Impairment]) -> None:
-    """Change a broker in its thread. A test's own `cut_off()` or `pause_replication()` outlasts unrelated faults."""
+    """Replace a broker's `old` impairments with the `new` ones, in the brokers' thread.
+
+    A test's own `cut_off()` or `pause_replication()` outlasts unrelated faults.
+    """
     clients = clients_of(broker)
     conditions = reduce(or_, (impairment.listener for impairment in new), HEALTHY)
     if conditions.session_s < clients.listener.faults.current.session_s:

@@ -39,14 +39,14 @@ from pykraft.testing.handle import group_of
 from pykraft.testing.quorum_handle import Quorum
 
 WAIT_S: Final = 60.0
-"""For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""
+"""The timeout for a broker to serve, replicas to catch up or a reassignment to end. The session timeout is added."""
 REBALANCE_S: Final = 15.0
-"""For members to learn of a rebalance: three of their heartbeats."""
+"""The time that group members get to learn of a rebalance: three heartbeat intervals."""
 NO_APPLICATION: Final = "{} is a step for `pykraft chaos`, which starts the application itself"
 
 
 class Effect(NamedTuple):
-    """A fault that is aimed and checked. `begin` and `end` may return a note for the report.
+    """A validated fault with its targets chosen. `begin` and `end` carry it out, and may return a note for the report.
 
     `subject` names the brokers or partitions. With `waits_for_controller`, `end` returns only once brokers register.
     """
@@ -115,7 +115,10 @@ class FaultEffects:
         self._wait_serving(list(self._brokers))
 
     def _has_leaders(self) -> bool:
-        """Elect leaders for offline partitions, as Kafka's periodic rebalance would, and return whether none was."""
+        """Return whether all partitions have a leader.
+
+        For those without one, request an election, as Kafka's periodic leader rebalance would.
+        """
         offline = [each for each in self._handle.read(all_partitions) if each.state.leader < 0]
         for each in offline:
             with suppress(RejectedError):
@@ -123,11 +126,11 @@ class FaultEffects:
         return not offline
 
     def end_aftermath(self) -> None:
-        """End what outlasts a fault: the loading of coordinators."""
+        """End the simulated loading of coordinators, which continues after a `move_coordinator` fault."""
         self._conditions.end_timers()
 
     def _wait(self, condition: Callable[[], object], what: str) -> None:
-        """Raises WaitTimeoutError, and ControllerError if the cluster stops."""
+        """Wait until `condition` is true. Raises WaitTimeoutError, and ControllerError if the cluster stops."""
         if not poll(lambda: self._closed.is_set() or condition(), self._wait_s, interval_s=0.02):
             raise WaitTimeoutError(f"timed out after {self._wait_s:g} s waiting until {what}")
         if self._closed.is_set():
@@ -135,7 +138,7 @@ class FaultEffects:
 
     @singledispatchmethod
     def plan(self, fault: f.Fault) -> Effect:
-        """Aim a fault and check it, without any effect yet. Raises FaultError."""
+        """Validate a fault and choose its targets, without changing the cluster yet. Raises FaultError."""
         raise TypeError(f"{fault.name} has no effect")
 
     @plan.register
@@ -162,7 +165,10 @@ class FaultEffects:
         return self._watched(fault, Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end))
 
     def _watched(self, fault: f.OfBroker, effect: Effect) -> Effect:
-        """Return the effect with the fault's note `without_effect`, unless a broker disproves it now or at the end."""
+        """Wrap an effect so that its `end` returns the note `fault.without_effect` if it had nothing to act on.
+
+        The brokers are checked now and when the fault ends.
+        """
         brokers = [self._brokers[broker_id] for broker_id in effect.brokers]
 
         def is_seen() -> bool:
@@ -277,7 +283,7 @@ class FaultEffects:
         return note
 
     def _only_in_sync_on(self, broker_id: int) -> Found | None:
-        """Wait until a stopped broker is fenced. Returns a partition that still counts on its replica there."""
+        """Wait until a stopped broker is fenced, then return a partition whose ISR or ELR still has it, if any."""
         self._wait(
             lambda: self._handle.read(lambda image: image.brokers[broker_id].fenced), f"broker {broker_id} is fenced"
         )

@@ -1,4 +1,4 @@
-"""What the input records of a chaos run look like, and how many there are in a second."""
+"""The template for the input records of a chaos run, and the rate at which they are written."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ RECORD_BYTES_MAX: Final = 400_000
 
 
 class InputTemplate(NamedTuple):
-    """A record with placeholders for its token."""
+    """An input record with a placeholder for the unique token by which it is found in the output."""
 
     key: bytes | None = None
     value: bytes = AS_NUMBER
@@ -28,7 +28,7 @@ class InputTemplate(NamedTuple):
 
     @property
     def parts(self) -> list[bytes]:
-        """The parts that can have a placeholder."""
+        """The value, key and header values that are not empty. Each may contain a placeholder."""
         return [part for part in (self.value, self.key, *(value for _, value in self.headers)) if part]
 
     @property

@@ -28,15 +28,18 @@ FIRST_RECORD_S: Final = 0.1
 THREADS_MAX: Final = 150
 PENDING_S: Final = 0.3
 PENDING_MIN: Final = 3
-"""A partition leaves its turn to the others while this many records, or those of that time, are unacknowledged."""
+"""A partition is skipped while it has this many unacknowledged records, or `PENDING_S` worth if that is more."""
 WRITE_S: Final = 15.0
 """A record that is not acknowledged within this time is not expected in the output."""
 POSITIONING_S: Final = 10.0
-"""For this long only fetched partitions get records, since a consumer may still look for the others' ends."""
+"""For this long after the first Fetch, only fetched partitions get records.
+
+A consumer may still be looking up the end offsets of the others.
+"""
 
 
 def new_input(brokers: ClusterBrokers, topic: str, template: InputTemplate) -> WrittenInput:
-    """Return the empty input of a run, with tokens of its own. Raises FaultError."""
+    """Return an empty `WrittenInput` with a random token prefix. Raises FaultError if the topic does not exist."""
     if topic in INTERNAL_TOPICS or (found := brokers.call(brokers.topic, topic)) is None:
         reason = brokers.call(cluster_records.no_such_topic, brokers, topic)
         raise FaultError(f"create the input topic before the run; {reason}")
@@ -45,7 +48,7 @@ def new_input(brokers: ClusterBrokers, topic: str, template: InputTemplate) -> W
 
 
 class InputWriter:
-    """Writes records with tokens: to the partition of their key as Java's producer does, or else to each in turn."""
+    """Writes input records with unique tokens. They are partitioned by key as in Java, or else round-robin."""
 
     def __init__(self, brokers: ClusterBrokers, recorder: Recorder, written: WrittenInput, template: InputTemplate):
         self._brokers = brokers
@@ -58,7 +61,7 @@ class InputWriter:
 
     @contextmanager
     def writing(self, *, is_further: bool = False) -> Iterator[None]:
-        """Write while the block runs. A partition that hangs holds up no other."""
+        """Write input records in the background while the block runs. A partition that hangs delays no other."""
         self._stopping.clear()
         with ThreadPoolExecutor(1, "pykraft input") as thread:
             result = thread.submit(self._run, self._written.further if is_further else self._written.acknowledged)

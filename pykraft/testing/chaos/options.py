@@ -90,5 +90,5 @@ class ChaosOptions:
 
     @property
     def has_output(self) -> bool:
-        """Whether the run looks for the input's tokens."""
+        """Whether an output topic, command or function was given, to compare with the input."""
         return (self.output_topic, self.output_command, self.output) != (None, None, None)

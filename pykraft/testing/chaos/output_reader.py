@@ -51,7 +51,7 @@ class OutputReader:
             self.output.failure = f"the output could not be read: {error}"
 
     def read_last(self) -> None:
-        """Read the output, and find out which of the absent inputs the input topic has lost."""
+        """Read the output a last time, and note which of the missing records are gone from the input topic too."""
         self.read()
         if absent := {record.number for record in self.output.absent}:
             with suppress(PykraftError):
@@ -67,7 +67,7 @@ class OutputReader:
 
 
 def _returned(function: OutputFunction) -> Iterator[bytes]:
-    """Yield the lines of a function's text, or its items. Raises OutputError."""
+    """Call the output function, and yield the lines or items that it returns. Raises OutputError."""
     try:
         result = function()
         for each in result.splitlines() if isinstance(result, str | bytes) else result:

@@ -1,4 +1,4 @@
-"""Takes partitions from the living members of a group, with the requests that a client or an admin could send."""
+"""Forces a consumer group to rebalance, using only requests that a client or an admin could send."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ _VERSIONS: Final = {
     ApiKey.CONSUMER_GROUP_HEARTBEAT: 1,
 }
 _STICKY_ASSIGNORS: Final = ("sticky", "cooperative-sticky")
-"""Their user data is the previous assignment, which a new member lacks."""
+"""The assignors whose user data is only the previous assignment, so that a new member can leave it empty."""
 _VERSION_BYTES: Final = 2
 _SUBSCRIPTION_VERSION_MAX: Final = 3
 _GONE: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
 
 
 class _AllowedContext(ClientContext):
-    """A request that no ACL keeps out."""
+    """A request context that passes every authorization check."""
 
     def authorize(self, *_operation_on_resource: object) -> bool:
         return True
@@ -172,7 +172,7 @@ class Rebalancer:
 
 
 def _join_like(group: AnyGroup, member_id: str) -> JoinGroupRequestData | ConsumerGroupHeartbeatRequestData | None:
-    """Return the first request of a new member that is configured like this one, unless that cannot be told."""
+    """Return the join request of a new member configured like `member_id`, or None if it cannot be imitated."""
     if not isinstance(group, Group):
         return ConsumerGroupHeartbeatRequestData(
             group.id,

@@ -21,7 +21,7 @@ NAMES_SHOWN_MAX: Final = 3
 
 
 def listed(targets: Targets, partitions: Mapping[str, Sequence[int]]) -> list[Found]:
-    """Return the partitions with these numbers by topic. Raises FaultError if one does not exist."""
+    """Look up partitions, given as partition numbers by topic name. Raises FaultError if one does not exist."""
     known = {(each.topic, each.key.partition): each for each in targets.everything()}
     names = [(topic, number) for topic, numbers in partitions.items() for number in numbers]
     if not names:
@@ -32,13 +32,15 @@ def listed(targets: Targets, partitions: Mapping[str, Sequence[int]]) -> list[Fo
 
 
 def named(found: Sequence[Found]) -> str:
-    """Name a few partitions, or count them."""
+    """Return the names of the partitions as text, or only their number if there are many."""
     return ", ".join(map(str, found)) if len(found) <= NAMES_SHOWN_MAX else f"{len(found)} partitions"
 
 
 def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[TopicPartition]) -> bool:
-    """Make leaders forget the position of a follower that no longer fetches, so that they drop it from their ISRs
-    without waiting for a record that it lacks. Returns whether all have that can. Call this in the brokers' thread."""
+    """Make leaders drop a follower that no longer fetches from their ISRs, without waiting for it to lag.
+
+    Returns whether all running, connected leaders have done so. Call this in the brokers' thread.
+    """
     is_done = True
     for broker in (each for each in brokers if each.running and not each.is_cut_off):
         replicas = clients_of(broker).replicas

@@ -31,13 +31,19 @@ from pykraft.testing.chaos.signals import POLL_INTERVAL_S, Signaller
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 SURVIVAL_S: Final = 3.0
-"""A client that sends a request this long after SIGKILL has survived. Until then its successor may still end it."""
+"""A client that sends a request this long after SIGKILL counts as having survived the kill.
+
+Before that, the restarted instance may still end it.
+"""
 TAKEOVER_S: Final = 2.0
 """How long an instance stays paused while the others work on its partitions."""
 
 
 class Restarter:
-    """Carries out the steps `restart_application` and `pause_application` of one run. `turn` varies the moments."""
+    """Carries out the steps `restart_application` and `pause_application` of a chaos run.
+
+    `turn` varies the point in the application's work at which it gets the signal.
+    """
 
     def __init__(
         self,
@@ -61,12 +67,15 @@ class Restarter:
         self._starting = threading.Lock()
         self._usual_members = 0
         self._counts_connections = len(application.instances) > 1
-        """Without a group, only connections show that all instances work. After one wait in vain, they do not."""
+        """Whether to count connections to see that all instances work, if there is no group. False after a timeout."""
         self._left_s: float | None = None
         """The time of the last restart or pause, until the application is back from it."""
         self._peers: AbstractSet[str] = frozenset()
         self._members: AbstractSet[str] = frozenset()
-        """These two are the connections and the members at the last signal."""
+        """The ids of the group members when the last signal was sent.
+
+        `_peers` has the open connections at that time.
+        """
 
     def have_all_joined(self) -> bool:
         """Return whether the groups are stable, with a member for each instance; in the brokers' thread."""
@@ -93,7 +102,10 @@ class Restarter:
                 self._left_s = None
 
     def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault:
-        """Wait for the moment, and return when the instance runs again or the step is skipped. Raises FaultError."""
+        """Restart or pause an instance while it has work in progress.
+
+        Returns when the instance runs again or the step is skipped. Raises FaultError.
+        """
         self.wait_until_back(interrupted)
         if self._counts_connections and not self._recorder.session_s:
             self._counts_connections = self._wait(self._are_all_connected, self._options.start_timeout_s, interrupted)
@@ -149,7 +161,10 @@ class Restarter:
                 interrupted.set()
 
     def _has_survived(self, since_s: float) -> bool:
-        """Return whether all members from before a kill are still heard, or without a group, an old connection is."""
+        """Return whether all group members from before the kill have sent a request after `since_s`.
+
+        Without a group, a request on any old connection counts.
+        """
         heard = {sender for sender in self._members or self._peers if self._recorder.heard_s.get(sender, 0) > since_s}
         return heard == self._members if self._members else bool(heard)
 
@@ -206,5 +221,5 @@ class Restarter:
 
 
 def return_timeout_s(recorder: Recorder, options: ChaosOptions) -> float:
-    """Return the time that a restarted application has to start, and to outwait its old session and transaction."""
+    """Return the time allowed for the application to restart, and for its old session and transaction to expire."""
     return options.start_timeout_s + recorder.session_s + recorder.transaction_s

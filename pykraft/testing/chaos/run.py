@@ -121,7 +121,7 @@ class ChaosDriver:
         options: ChaosOptions,
         application: Application | None,
     ) -> None:
-        """Raises FaultError."""
+        """Prepare the run without starting it. Raises FaultError if the input topic or the schedule is invalid."""
         self.report: ChaosReport | None = None
         self._injector = injector
         self._brokers = brokers
@@ -264,7 +264,7 @@ class ChaosDriver:
                 self.runner.interrupted.set()
 
     def _follow_direct_writes(self) -> None:
-        """Show the ledger the partitions that have grown without a request, as by `Cluster.produce`."""
+        """Record the partitions that have grown without a Produce request, such as through `Cluster.produce`."""
         for name, topic in self._brokers.image().topics_by_name.items():
             for partition in () if name in INTERNAL_TOPICS else topic.partitions:
                 self.recorder.follow_if_grown(name, TopicPartition(topic.id, partition))
@@ -273,7 +273,10 @@ class ChaosDriver:
         return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
 
     def _first_fault_s(self) -> float:
-        """Return the time since which a consumer that was polling at the first fault has had a response."""
+        """Return the time of the first scheduled fault, less `POLL_S_MAX`.
+
+        A consumer that was polling when the fault began has had a response since then.
+        """
         steps = self.runner.schedule.steps
         return self.history.begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
 
@@ -313,7 +316,7 @@ class ChaosDriver:
         history.catch_up = clients
 
     def _is_decided(self, clients: CatchUp) -> bool:
-        """Look at the clients; in the brokers' thread."""
+        """Update the clients' progress, and return whether each has caught up or stalled; in the brokers' thread."""
         recorder = self.recorder
         stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
         recorder.follow_bounds(self._topic_ids())
@@ -417,7 +420,7 @@ class ChaosDriver:
         return self.history
 
     def _save_schedule(self, directory: Path | None, notes: list[str]) -> str | None:
-        """Write the schedule to a file whose name is free, or has the same schedule."""
+        """Save the schedule as TOML without overwriting a different file. Return the path, or None on failure."""
         text = self.runner.schedule.to_toml()
         stem = "pykraft-chaos-" + re.sub(r"[^\w-]+", "-", Path(self.runner.schedule.name).stem)
         try:
@@ -433,7 +436,10 @@ class ChaosDriver:
 
 @contextmanager
 def around_block(run: ChaosDriver) -> Iterator[ChaosRun]:
-    """Make a test's block the application of a run. Raises ChaosError for a finding, or without a verdict."""
+    """Perform a chaos run around a `with` block, whose code is the application under test.
+
+    Raises ChaosError if the run has a finding or no verdict.
+    """
     run.begin()
     try:
         yield ChaosRun(run)

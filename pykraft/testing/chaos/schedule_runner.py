@@ -23,7 +23,7 @@ _IN_ORDER = (
     f.AddBroker,
     f.On,
 )
-"""Later steps build on these, and they take no time to speak of."""
+"""The faults that must take effect before the next step begins. Later steps depend on them, and they are quick."""
 
 
 class ApplicationSteps(Protocol):
@@ -49,7 +49,7 @@ class ScheduleRunner:
         aim: Callable[[f.Fault], f.Fault | None] = lambda fault: fault,
         application: ApplicationSteps | None = None,
     ) -> None:
-        """Raises FaultError if the schedule names a broker that the cluster will never have, or needs SASL in vain."""
+        """Validate the schedule. Raises FaultError if it needs a missing broker, SASL listener or application."""
         self.schedule = schedule
         self.interrupted = threading.Event()
         self._injector, self._aim, self._application = injector, aim, application
@@ -69,7 +69,7 @@ class ScheduleRunner:
         return sorted(self._faults, key=lambda each: each.number)
 
     def run(self) -> None:
-        """Return at the end of the schedule's duration. Faults may still last then."""
+        """Begin each step at its time, and return when the schedule's duration is over. Faults may still be active."""
         begun_s = real_time.monotonic()
         restarting: threading.Thread | None = None
         for index, step in enumerate(self.schedule.steps):

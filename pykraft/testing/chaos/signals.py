@@ -1,4 +1,4 @@
-"""Sends an instance of a chaos run's application its signal, at the moment that a `Trap` chooses."""
+"""Signals an instance of a chaos run's application at a chosen point in its work, such as during a commit."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 IN_FAULT_S: Final = 0.3
-"""How long a SIGTERM during a fault waits for work, which that fault may hold up."""
+"""How long a SIGTERM during a fault is put off for the application to do some work, which the fault may prevent."""
 POLL_INTERVAL_S: Final = 0.05
 
 
 class Signaller:
-    """Watches the application's work. All but `wait_fired` and its waits runs in the brokers' thread."""
+    """Watches the application's requests to time a signal.
+
+    Except for `wait_fired` and its wait conditions, all methods run in the brokers' thread.
+    """
 
     def __init__(
         self, injector: FaultInjector, brokers: ClusterBrokers, recorder: Recorder, options: ChaosOptions, turn: int
@@ -45,7 +48,10 @@ class Signaller:
     def wait_fired(
         self, number: signal.Signals, fire: Callable[[], None], interrupted: threading.Event
     ) -> Moment | None:
-        """Call `fire` in the brokers' thread, and return the moment; None if the application does no work."""
+        """Wait for a suitable point in the application's work, call `fire` there, and return that point.
+
+        `fire` runs in the brokers' thread. Returns None if the application does no work.
+        """
         if self._is_idle:
             return None
         is_kill = number is signal.SIGKILL
@@ -70,13 +76,19 @@ class Signaller:
         return trap.fired_at
 
     def _may_commits_fail(self) -> bool:
-        """Return whether a fault lasts that will end by itself, and that the trap's rules cannot override."""
+        """Return whether a timed fault is active that could fail commits.
+
+        Request rules can be overridden, so they do not count.
+        """
         lasting = (fault for fault in self._injector.faults if fault.ended_ms is None)
         return any(fault.name != On.name and fault.options.get("for_s") for fault in lasting)
 
     def _set_trap(self, trap: Trap) -> list[Rule[Any]]:
-        """Add the rules of a trap. No rule of the schedule may deliver a write that the trap holds, or fail the commit
-        at which the application gets its signal."""
+        """Add and return the rules that intercept Produce and OffsetCommit requests for `trap`.
+
+        They come first, so that no rule of the schedule delivers a held write, or fails the commit at which the
+        application gets its signal.
+        """
         self._trap = trap
         cluster_rules = self._injector.effects.rules
         add = partial(ON.add, cluster_rules, times=None, optional=True)
@@ -115,7 +127,7 @@ class Signaller:
         return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)
 
     def _on_writing(self, request: Request) -> bool:
-        """A producer with acks=0 would not wait for a write that is held."""
+        """Return whether to hold back a Produce request. One with acks=0 passes, since its producer would not wait."""
         can_be_held = request.message.acks != 0
         is_result = can_be_held and any(concerns(request, topic, None) for topic in self._result_topics)
         return is_result and self._on_moment(Moment.WRITING)

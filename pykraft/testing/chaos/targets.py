@@ -37,7 +37,7 @@ def all_partitions(image: MetadataImage) -> list[Found]:
 
 
 class Targets:
-    """Reads the newest metadata that a broker has, so that it also works while no controller is active."""
+    """Finds the targets of faults in the brokers' newest metadata, so it also works without an active controller."""
 
     def __init__(self, brokers: ClusterBrokers) -> None:
         self._brokers = brokers

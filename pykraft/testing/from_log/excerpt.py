@@ -1,4 +1,4 @@
-"""Completes the image of an excerpt for a cluster, so that a missing record does not become a fault; no IO."""
+"""Fills the gaps in the image of a partial log dump, so that missing records do not look like outages; no IO."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 
 PARTITIONS_ASSUMED_MAX: Final = 10_000
-"""The highest number of a partition that is added."""
+"""The highest partition index up to which missing partitions are filled in."""
 
 
 class RecordedState(NamedTuple):
@@ -31,7 +31,10 @@ class RecordedState(NamedTuple):
 
 
 def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
-    """Return the state for the image of a log. Only an excerpt has a `coverage`."""
+    """Return the image with brokers unfenced and partitions added where a partial log dump may lack their records.
+
+    `coverage` is None for a complete log, whose image stays as it is.
+    """
     if coverage is None or not coverage.may_lack_changes(0, image.offset):
         return RecordedState(image)
     assumed = [

@@ -1,4 +1,4 @@
-"""Writes a shape into the metadata log of a cluster that has just started, in bulk."""
+"""Writes a recorded cluster's metadata in bulk into the log of a cluster that has just started."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def _bootstrap_undone(image: MetadataImage, wanted: MetadataImage) -> Iterator[A
 
 
 def _adapted(state: PartitionRegistration, wanted: MetadataImage) -> PartitionRegistration:
-    """Return a recorded partition as the cluster's features can hold it."""
+    """Return a recorded partition without the fields that the new cluster's feature levels do not support."""
     if (state.elr or state.last_known_elr) and not wanted.is_elr_enabled:
         # Without the feature, the last replicas that had all committed records stay in the ISR.
         state = replace(state, isr=state.isr or state.elr or state.last_known_elr, elr=(), last_known_elr=())

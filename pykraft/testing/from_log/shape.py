@@ -36,9 +36,9 @@ log = logging.getLogger(__name__)
 REPLICAS_PER_MS: Final = 3
 """The brokers share one thread, which loads at least this many replicas in a millisecond, also on a busy machine."""
 LOAD_PATIENCE: Final = 20
-"""A start fails only if the loading takes this many times as long."""
+"""The timeout for loading the metadata, as a multiple of the estimated loading time."""
 IMAGE_BYTES_PER_RECORD: Final = 500
-"""Each broker keeps its own image, as Kafka's do."""
+"""The estimated memory for each metadata record in an image. As in Kafka, each broker keeps its own image."""
 MEMORY_WARNING_BYTES: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = (
     "listeners",
@@ -63,9 +63,9 @@ class Shape:
     def __init__(
         self, image: MetadataImage, release: str | None = None, *, authorizer: bool = False, assumed: Sequence[str] = ()
     ) -> None:
-        """With a `release` the cluster has that one's features instead of the recorded ones.
+        """Select what to take over from `image`. With a `release`, its features replace the recorded ones.
 
-        `assumed` is that of an excerpt's `RecordedState`. Raises ConfigError.
+        `assumed` lists the assumptions that were made to complete a partial log dump. Raises ConfigError.
         """
         if not image.brokers and assumed:
             raise ConfigError(f"the excerpt names no broker up to offset {image.offset}: give the whole dump")
@@ -77,7 +77,7 @@ class Shape:
         self.left_out = list(assumed)
         self._settings: dict[str, str] = {}
         self.features: Mapping[str, int] | None = None
-        """The levels besides metadata.version; None for the defaults of the release."""
+        """The feature levels other than metadata.version; None for the defaults of the release."""
         self.release = release or self._recorded_release()
         self.configs = self._configs(release_named(self.release))
         self.acls = dict(image.acls)
@@ -171,7 +171,7 @@ class Shape:
         return dict(kept)
 
     def _let_brokers_in(self) -> None:
-        """Keep ClusterAction for the brokers, which are User:ANONYMOUS here, whoever they were in the log."""
+        """Adjust the ACLs to allow ClusterAction to the brokers, whose principal here is always User:ANONYMOUS."""
         denying = [key for key, acl in self.acls.items() if _denies_brokers(acl)]
         for key in denying:
             del self.acls[key]
@@ -205,7 +205,7 @@ class Shape:
 
 
 def _release_of(broker: BrokerRegistration) -> Release | None:
-    """Return the release whose highest metadata.version a broker has registered; in ZooKeeper mode it tells none."""
+    """Infer a broker's release from its highest supported metadata.version; None if unknown or in ZooKeeper mode."""
     highest = next((each.max_version for each in broker.features if each.name == FEATURE_NAME), None)
     fitting = (each for each in RELEASES if each.metadata_versions[-1] == highest)
     return None if broker.is_migrating_zk_broker else next(fitting, None)

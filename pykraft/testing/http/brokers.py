@@ -1,4 +1,4 @@
-"""The routes of `pykraft cluster` for its brokers, their records, and its faults by name."""
+"""The HTTP routes of `pykraft cluster` that control brokers, clean their logs and inject named faults."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def apply_retention(cluster: Cluster, arguments: Cleaning) -> Cleaned:
 
 
 class FaultState(TypedDict):
-    """A fault by name, and what became of it."""
+    """An injected fault and its outcome."""
 
     fault: Annotated[int, about("its number", 1)]
     name: Annotated[str, about("its name", "freeze")]
@@ -163,7 +163,7 @@ _EXAMPLES: Final[dict[str, object]] = {
     "count": 4,
     "partitions": {"orders": [0]},
 }
-"""For the required options of faults."""
+"""Example values for the required options of faults, for the OpenAPI document."""
 
 
 def _add_fault(kind: type[Fault]) -> None:
@@ -181,13 +181,13 @@ for _kind in FAULTS.values():
 
 @BROKERS.add("GET /faults")
 def list_faults(cluster: Cluster, arguments: Arguments) -> list[FaultState]:
-    """List the faults by name so far, oldest first."""
+    """List the faults injected so far, oldest first."""
     return [_fault_state(each) for each in cluster.faults]
 
 
 @BROKERS.add("DELETE /faults/{fault}", example={"fault": 1})
 def end_fault(cluster: Cluster, arguments: OneFault) -> FaultState:
-    """End a fault by name."""
+    """End the injected fault with this number."""
     for each in cluster.faults:
         if each.number == arguments.fault:
             each.end()
@@ -197,7 +197,7 @@ def end_fault(cluster: Cluster, arguments: OneFault) -> FaultState:
 
 @BROKERS.add("DELETE /faults")
 def end_faults(cluster: Cluster, arguments: Arguments) -> None:
-    """End all faults by name."""
+    """End all injected faults."""
     cluster.end_faults()
 
 

@@ -24,7 +24,7 @@ Item = TypeVar("Item", bound=Mapping[str, Any])
 
 
 class Waiting(Arguments):
-    """The arguments with which a list waits for items."""
+    """The query parameters that make a list route wait until enough items match."""
 
     wait_s: Annotated[Seconds | None, about("wait this long for `count` matches")] = None
     count: Annotated[Annotated[int, Meta(ge=1)] | None, about("the least number of matches (default: 1)")] = None

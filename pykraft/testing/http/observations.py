@@ -29,7 +29,7 @@ from pykraft.testing.http.rules import ERRORS
 
 REQUESTS_SHOWN_MAX: Final = 1_000
 SHOWN_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The latest requests that match, up to this number, and with this size at most one more."""
+"""The size limit of a `GET /requests` response. The request that crosses the limit is still included."""
 
 OBSERVATIONS: Final = Routes("Requests, events and metadata")
 
@@ -79,7 +79,7 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
 
 
 def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
-    """Encode the latest requests. Each can have thousands of partitions."""
+    """Encode the latest requests as JSON, up to the limits on count and size. One can have thousands of partitions."""
     found: list[msgspec.Raw] = []
     size = 0
     for request in reversed(requests[-REQUESTS_SHOWN_MAX:]):
@@ -98,7 +98,7 @@ def list_events(handle: Handle, arguments: EventFilters, given: Given) -> list[r
     """
     fields: Json = {name: value_from_text(given[name]) for name in given if name not in Since.__struct_fields__}
     fields |= {"event": arguments.event, "since": arguments.since}
-    found = handle.find_events(**fields)  # Checks the words.
+    found = handle.find_events(**fields)  # Validates the names of the event and its fields.
     if len(found) < arguments.needed:
         with suppress(WaitTimeoutError):
             handle.wait_events(count=arguments.needed, timeout_s=arguments.wait_s or 0, **fields)
@@ -130,7 +130,7 @@ def list_topics(handle: Handle, arguments: Waiting, given: Given) -> list[respon
 
 
 def topic_json(image: MetadataImage, name: str) -> responses.Topic:
-    """Return a topic of the image."""
+    """Return a topic's partitions and configs as JSON, with secrets hidden."""
     configs = dict(sorted(image.configs.get(ConfigResource(ResourceType.TOPIC, name), {}).items()))
     shown = json_without_secrets(("configs", f"TOPIC/{name}"), configs)
     return cast("responses.Topic", {"name": name, **topic_to_json(image.topics_by_name[name]), "configs": shown})

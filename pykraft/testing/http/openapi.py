@@ -26,7 +26,7 @@ _ERRORS: Final = {
 
 
 def document(tables: Sequence[Routes]) -> Json:
-    """Return the document."""
+    """Return the OpenAPI document for all routes in `tables`."""
     routes = [(table.title, route) for table in tables for route in table]
     types = [Error, *(each for _, route in routes for each in (route.arguments, _response_type(route)))]
     (error, *schemas), components = msgspec.json.schema_components(types, ref_template=_COMPONENT + "{name}")
@@ -104,7 +104,7 @@ def _input(route: Route, arguments: Json) -> Json:
 
 
 def _without_null(schema: Json) -> Json:
-    """A URL has no null: an optional parameter is left out."""
+    """Remove null from the schema of a URL parameter, where an optional value is omitted instead."""
     others = [each for each in schema.get("anyOf", ()) if each != {"type": "null"}]
     plain = {key: value for key, value in schema.items() if value is not None}
     if len(others) == 1:

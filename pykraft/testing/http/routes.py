@@ -49,7 +49,7 @@ class Arguments(msgspec.Struct):
 
 
 def about(description: str, *examples: object, words: Iterable[str] = ()) -> Meta:
-    """Describe a field. `words` are its values; the route checks them, and can suggest the nearest."""
+    """Return a field's OpenAPI description and examples. `words` are its allowed values, which the route validates."""
     extra = {"enum": choices} if (choices := list(words)) else None
     return Meta(description=description, examples=list(examples) or None, extra_json_schema=extra)
 
@@ -79,7 +79,7 @@ class Route:
 
     @cached_property
     def is_open(self) -> bool:
-        """Whether the function takes `Given`."""
+        """Whether the route accepts undeclared arguments, which its function gets in a third parameter."""
         return len(inspect.signature(self.function).parameters) == 3
 
     @cached_property
@@ -95,7 +95,7 @@ class Route:
         return f"{{{name}}}" in self.path
 
     def match(self, parts: tuple[str, ...]) -> dict[str, str] | None:
-        """Return the values in a request's path, or None for another path."""
+        """Return the path parameters by name if a request's path matches this route, and otherwise None."""
         own = [part for part in self.path.split("/") if part]
         if len(own) != len(parts) or any(a != b for a, b in zip(own, parts, strict=True) if not a.startswith("{")):
             return None
@@ -104,7 +104,7 @@ class Route:
     def read(self, request: HttpRequest, in_path: Mapping[str, str]) -> tuple[Arguments, Given]:
         """Return the checked arguments of a request, and its query or body. Raises FaultError."""
         if self.method == "GET" and not self.fields and not self.is_open:
-            return self.arguments(), {}  # Released programs send `wait_s` to such routes, where it cannot matter.
+            return self.arguments(), {}  # Clients may send `wait_s` to such routes, where it has no effect.
         body = {} if request.body is None else request.body
         if not isinstance(body, Mapping):
             raise FaultError("the body must be an object")

@@ -158,7 +158,7 @@ def _require_no_failure(rules: Iterable[Rule[Any]]) -> None:
 
 
 def rule_to_json(rule: Rule[Any]) -> responses.Rule:
-    """Return a rule with what became of it."""
+    """Return a fault rule's description, counters and failure as JSON."""
     return {
         "rule": rule.number,
         "description": rule.description,

@@ -59,7 +59,10 @@ def all_tables(*more: Routes) -> list[Routes]:
 
 
 class ControlInterface:
-    """A control interface that is bound. `reported` has the fields for the event `ready`."""
+    """The HTTP control interface with its bound sockets.
+
+    `reported` has the fields that it adds to the `ready` event.
+    """
 
     def __init__(self, settings: ControlSettings, listeners: list[trio.SocketListener]) -> None:
         self.reported = {"control": str(HostPort(settings.host, listeners[0].socket.getsockname()[1]))}

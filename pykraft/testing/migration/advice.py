@@ -1,4 +1,7 @@
-"""Words the orchestrator's reasons to wait for a test, which has no plan, no shell commands and no firewall. Pure."""
+"""Rephrases the migration orchestrator's reasons to wait for the author of a test; no IO.
+
+The original messages address an operator, who has a plan file, shell commands and firewalls.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _TEXTS: Final = {
     Wait.UNSEEN_CONTROLLER: "{sign}, although this migration has stopped its controllers",
     Wait.LOG_UNREADABLE: "the quorum does not serve its log, and a rollback may lose data: {error}",
 }
-"""The texts that replace an operator's."""
+"""The messages that a test gets instead of those for an operator, by reason to wait."""
 
 _REMEDIES: Final = {
     Wait.NOT_RUNNING: _START_NODE,
@@ -42,17 +45,17 @@ _REMEDIES: Final = {
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
     Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
 }
-"""What a test can do. The other kinds have only their text."""
+"""The advice for a test's author, by reason to wait. Reasons that are not listed get no advice."""
 
 
 def step_for_test(step: Step) -> Step:
-    """Return a step with reasons for a test, and without the guesses about an operator's network."""
+    """Return a migration step with its reasons rephrased for a test, and without advice about network links."""
     advice = (reason for reason in step.advice if reason.kind is not Wait.LINK)
     return replace(step, reasons=tuple(map(reason_for_test, step.reasons)), advice=tuple(map(reason_for_test, advice)))
 
 
 def reason_for_test(reason: Reason) -> Reason:
-    """Return a reason with the remedy for a test."""
+    """Return a reason to wait with its message and advice rephrased for the author of a test."""
     kind = reason.kind
     values = {
         name: reason_for_test(value) if isinstance(value, Reason) else value for name, value in reason.values.items()

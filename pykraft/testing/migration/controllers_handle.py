@@ -125,7 +125,7 @@ class MigratingControllers(Explained):
             self._group.kill(node_id)
 
     def _mode(self, node_id: int) -> Mode:
-        """A controller that has not been started, or was rolled back, begins with its migration settings."""
+        """Return a controller's configured mode; migration mode if it has not been started or was rolled back."""
         file = NodeFile(self._nodes.path(node_id), Kind.CONTROLLER).read()
         return max(file.mode(runs=False), Mode.MIGRATION)
 

@@ -154,7 +154,11 @@ def _checked_change(
 
 
 def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeout_s: float) -> None:
-    """A disk that is formatted for KRaft prevents a rollback, so until the end a broker begins in migration mode."""
+    """Start a broker with empty disks in `mode`.
+
+    A disk formatted for KRaft prevents a rollback, so until the migration is finalized, a KRaft broker first starts in
+    migration mode.
+    """
     nodes = stages.nodes
     if mode == "kraft" and any(nodes.mode(each) is Mode.MIGRATION for each in nodes.groups[Kind.CONTROLLER]):
         broker.restart("migration", timeout_s=timeout_s)
@@ -177,7 +181,7 @@ class KafkaMigration(Explained):
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
         self._settled_nodes: list[object] | None = None
-        """The nodes that ran when the last stage or rollback was reached, which ends with a pause."""
+        """The nodes that ran when the last stage or rollback ended. If they are unchanged, the next need not pause."""
         self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
         """The real server, whose `address` is its connect string, or the in-memory one. Both have `get`,
@@ -290,7 +294,7 @@ class KafkaMigration(Explained):
         self._stop()
 
     def _wait_usable(self, timeout_s: float, *, awaits_starts: bool = False) -> None:
-        """Wait until real brokers give clients the cluster's metadata, with the first topics that still exist."""
+        """Wait until real brokers serve metadata to clients, including the initial topics that still exist."""
         brokers = self._stages.nodes.groups[Kind.BROKER]
         if not isinstance(brokers, Processes):
             return
@@ -325,7 +329,7 @@ class KafkaMigration(Explained):
         self._settled_nodes = self._running_nodes()
 
     def _running_nodes(self) -> list[object]:
-        """Return a value that changes whenever a node of a real cluster stops or starts. No other cluster pauses."""
+        """Return a value that changes whenever a real cluster's node stops or starts; empty for a simulated cluster."""
         if self._lab is None:
             return []
         running: list[object] = [node.process.pid for node in self._lab.nodes.values() if node.is_running]

@@ -1,4 +1,4 @@
-"""Tells the trouble that a test has caused with its own rules from trouble that should stop a migration."""
+"""Keeps the migration's health checks from blocking on problems that a test's own fault rules have caused."""
 
 from __future__ import annotations
 
@@ -44,8 +44,10 @@ class InjectedFaults:
         return any(isinstance(rule, RequestRule) and rule.match.api in _OF_QUORUM for rule in self._lasting_rules())
 
     def excuse_status(self, state: ClusterState) -> ClusterState:
-        """Return a state in which no stage is blocked by a test's own voter without the migration settings, or by a
-        standstill of dual write that a rule causes."""
+        """Return the state without two blockers that a test causes on purpose.
+
+        These are a voter without the migration settings, and dual write that a rule or a hold has stalled.
+        """
         if state.status is None:
             return state
         stands_still = state.status.stands_still and not self._blocks_zookeeper()
@@ -80,7 +82,7 @@ class InjectedFaults:
         return is_paused or any(isinstance(rule, ZooKeeperRule) for rule in self._lasting_rules())
 
     def _disturbed_links(self) -> set[tuple[int | None, Link]]:
-        """Return each broker with the connections on which a rule has fired, even one that is removed by now."""
+        """Return the pairs of broker id and link direction on which a rule has fired, even one since removed."""
         rules = self._ever_fired.union(self.fired_rules())  # A test may have replaced `rules.on_change`.
         of_rules = (rule.requests for rule in rules if isinstance(rule, RequestRule))
         return {(request.broker, _link(request)) for request in chain(*of_rules)}

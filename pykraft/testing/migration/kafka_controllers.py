@@ -39,7 +39,10 @@ T = TypeVar("T")
 
 
 class KafkaControllers(SetUpCalls):
-    """The members of a `Quorum` that work without being inside the controller. The others raise FaultError."""
+    """Controls Apache Kafka's controllers through a subset of the `Quorum` interface.
+
+    The members that need pykraft's controller raise FaultError.
+    """
 
     def __init__(self, processes: Processes, security: ClientSecurity | None) -> None:
         self._processes, self._security = processes, security

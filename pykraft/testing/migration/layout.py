@@ -83,9 +83,10 @@ class Layout:
 def kafka_settings(
     given: Mapping[str, object], *, is_checked: bool, options: Sequence[str] = ()
 ) -> dict[str, str | None]:
-    """Return settings as Kafka spells them. Real nodes may have plugins, so their keys are not checked.
+    """Convert keyword arguments to Kafka's dotted settings. Raises ConfigError, FaultError.
 
-    `options` are other words that an unknown key may mean. Raises ConfigError, FaultError.
+    Unknown keys are refused only with `is_checked`, since real nodes may have plugins. `options` are further names to
+    suggest for an unknown key.
     """
     if is_checked:
         check_keys(given, others=options, separator="_")
@@ -118,7 +119,10 @@ class Origin(NamedTuple):
 
 
 def small_cluster(brokers: int, topics: Mapping[str, int], *, has_configs: bool) -> Origin:
-    """Return a cluster whose topics, if it `has_configs`, have a retention.ms. Raises FaultError, ValueError."""
+    """Build the znodes of a cluster with these brokers and topics. Raises FaultError, ValueError.
+
+    With `has_configs`, each topic has a retention.ms.
+    """
     check_count(brokers, "brokers")
     check_topics(topics)
     zookeeper = small_zookeeper(ids := range(1, brokers + 1), topics)

@@ -1,4 +1,4 @@
-"""The orchestrator's view of local nodes: as an operator has it, and with what only a test's fixture knows."""
+"""Presents local nodes to the migration orchestrator, with variants that allow for a test's injected faults."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _OWN_THREADS: Final = ("pykraft controller", "simulated-brokers", "zookeeper-con
 
 
 class LocalCluster(PlannedCluster):
-    """A cluster without a preflight, which would validate only the settings that make it local."""
+    """Local nodes as the orchestrator sees them. The preflight is skipped: it would only check the local settings."""
 
     is_compared = False
 
@@ -61,7 +61,7 @@ class LocalCluster(PlannedCluster):
 
 
 class FixtureCluster(LocalCluster):
-    """The cluster of a test, which a check for real clusters must not stop if it injects a fault on purpose."""
+    """A test's cluster, whose migration is not blocked by the faults that the test injects on purpose."""
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
         faults = InjectedFaults(self._local_nodes.groups[Kind.CONTROLLER])

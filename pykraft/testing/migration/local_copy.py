@@ -80,7 +80,7 @@ _REMOVED: Final = {
     ),
     Reason.MEMORY: _CLEANER_BUFFER,
 }
-"""The settings that no file or znode of a rehearsal takes over, as patterns."""
+"""Patterns of the settings that are not copied into a rehearsal's files and znodes, by reason."""
 _NOT_COPIED: Final = (f"{paths.CONTROLLER}/", f"{paths.BROKER_IDS}/")
 
 
@@ -90,7 +90,7 @@ def _reason(key: str) -> Reason | None:
 
 
 def is_replaced(key: str) -> bool:
-    """Return whether a copy never takes a setting over."""
+    """Return whether a setting is always removed or replaced in the local copy of a cluster."""
     return _reason(key) is not None
 
 
@@ -119,7 +119,7 @@ class LocalCopy:
     """The files of a rehearsal, from the ZooKeeper-mode `texts` of the real nodes by id. Methods raise ConfigError."""
 
     def __init__(self, texts: Mapping[int, str], controllers: Iterable[int], *, are_real: bool = False) -> None:
-        """`are_real` is False for `default_files`, whose replaced settings are of no interest."""
+        """Parse the nodes' files. Replaced settings are recorded only with `are_real`, so not for `default_files`."""
         self._replaced: defaultdict[Reason, set[str]] = defaultdict(set)
         self._are_real = are_real
         self.controllers = list(controllers)

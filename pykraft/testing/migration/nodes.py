@@ -1,4 +1,4 @@
-"""The nodes of a migration on this machine, and their plan, whose commands a function executes instead of a shell."""
+"""The nodes of a migration on this machine. The commands of their migration plan run as functions, without a shell."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class LocalNodes(ABC):
 
     @abstractmethod
     def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:
-        """Give a stopped broker another Kafka version, or other settings, of which None removes one."""
+        """Change the Kafka version or the settings of a stopped broker. A setting whose value is None is removed."""
 
     @abstractmethod
     def erase_broker(self, node_id: int) -> None:

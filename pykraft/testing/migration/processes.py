@@ -98,7 +98,10 @@ class Processes(dict[int, Node]):
             self._lab.format(node, self.cluster_id, self._release, version=self._versions[node_id])
 
     def _wait_session_end(self, node_id: int) -> None:
-        """A broker that was killed, or stopped while it started, leaves a znode at which its next start would fail."""
+        """Wait until the broker's old registration znode has expired, since it would make the next start fail.
+
+        A broker leaves that znode behind if it is killed, or stopped while it starts.
+        """
         path = paths.broker_id(node_id)
         with suppress(LabError):  # The broker reports an unreachable ZooKeeper.
             poll(lambda: path not in self._read(path), SESSION_END_TIMEOUT_S, interval_s=SESSION_END_INTERVAL_S)

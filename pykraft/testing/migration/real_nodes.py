@@ -157,7 +157,7 @@ class RealNodes(LocalNodes):
         return node
 
     def _start_copied_brokers(self) -> None:
-        """A broker whose file has no broker.id finds its id in meta.properties."""
+        """Write each broker's meta.properties, for files that have no broker.id, and start the brokers."""
         cluster_id = self.cluster_id
         for node_id in self.brokers:
             for directory in map(Path, self.config(node_id).log_directories):

@@ -27,7 +27,7 @@ from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperCon
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0
-"""How long a start waits for a broker that joins no further ISR. A fault may keep it out of sync for good."""
+"""How long a broker's start waits for it to join another ISR. A fault may keep it out of sync forever."""
 LAG_MS_MAX: Final = 30_000
 """Kafka's default of replica.lag.time.max.ms."""
 FULL_REQUESTS_SINCE: Final = "3.6.1"
@@ -46,17 +46,17 @@ class Replication(Protocol):
         """Erase the replicas of a stopped broker."""
 
     def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
-        """Do the work of ZooKeeper's controller, which has this `config`."""
+        """Update leaders and ISRs in ZooKeeper, as a ZooKeeper-mode controller with this `config` would."""
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         """Let an unfenced broker rejoin its ISRs."""
 
     def following_check(self) -> FollowingCheck | None:
-        """Return an orchestrator's check of what the brokers know, unless they keep no metadata."""
+        """Return the check that brokers have the controller's metadata, or None if these brokers keep no metadata."""
 
 
 class ByRequests:
-    """Brokers act on the requests that they receive, as Kafka's do."""
+    """Simulates replication from the metadata that each broker has really received, as in Kafka."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
@@ -124,10 +124,10 @@ class FromImage:
         self._catching_up.add(node_id)
 
     def format(self, node_id: int) -> None:
-        """The brokers have no replicas."""
+        """Do nothing, since these brokers store no replicas."""
 
     def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
-        """The partitions stay as the rehearsed cluster has them."""
+        """Do nothing, so that the partitions keep the state of the rehearsed cluster."""
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         if node_id not in self._catching_up or (controller := self._leader()) is None:
@@ -145,7 +145,7 @@ class FromImage:
             self._catching_up.discard(node_id)
 
     def following_check(self) -> None:
-        """The brokers keep no metadata."""
+        """Return None, since these brokers keep no metadata that could be checked."""
 
 
 def _count_behind(node_id: int, leaders: Collection[int] | None, image: MetadataImage) -> int:

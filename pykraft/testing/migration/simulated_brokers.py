@@ -27,7 +27,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, fai
 RACK: Final = "broker.rack"
 WATCH_INTERVAL_S: Final = 0.02
 SHUTDOWN_TIMEOUT_S: Final = 120.0
-"""A controller has much to write when a broker of a large cluster leaves."""
+"""The timeout of a controlled shutdown. In a large cluster, the controller has many leader changes to write."""
 
 
 class SimulatedBrokers:
@@ -49,7 +49,7 @@ class SimulatedBrokers:
         self._replication = replication
         self._brokers: dict[int, SimulatedBroker] = {}
         self._first: SimulatedBroker | None = None
-        """All brokers run in the thread of this one: a hundred threads would spend their time competing for the GIL."""
+        """The first started broker, whose thread all others share. A hundred threads would compete for the GIL."""
         self._stopped: set[int] = set()
         self._controlled: object = None
         self._stack = ExitStack()
@@ -124,7 +124,7 @@ class SimulatedBrokers:
         self.kill(node_id)
 
     def kill(self, node_id: int) -> None:
-        """The broker's ZooKeeper session ends at once."""
+        """Kill a broker, and delete its ephemeral znodes at once, without a ZooKeeper session timeout."""
         self._stopped.add(node_id)
         if (broker := self._brokers.get(node_id)) is not None and broker.running:
             broker.kill()
@@ -135,7 +135,11 @@ class SimulatedBrokers:
         self._control()
 
     def runs(self, node_id: int) -> bool:
-        """Also elects a controller and lets a restarted broker catch up, as real brokers do by themselves."""
+        """Return whether a broker runs.
+
+        As a side effect, elect a ZooKeeper-mode controller and let the broker catch up, as real brokers do by
+        themselves.
+        """
         self._control()
         broker = self._brokers.get(node_id)
         if broker is not None and broker.running and not broker.fenced:
@@ -148,7 +152,7 @@ class SimulatedBrokers:
             server_of(broker).raise_failure()
 
     def format(self, node_id: int) -> None:
-        """The broker comes back with another directory id, and without replicas."""
+        """Erase a broker's replicas, and give it a new directory id for its next start."""
         self._replication.format(node_id)
         self.change_options(node_id, seed=self._options[node_id].get("seed", 0) + 1)
 
@@ -183,7 +187,7 @@ class SimulatedBrokers:
             self._write([Create(each, acls=WORLD_ALL) for each in _acl_paths() if not self._has(each)])
 
     def _control(self) -> None:
-        """Elect a ZooKeeper-mode broker unless /controller exists, and do its work if anything has changed."""
+        """Elect a ZooKeeper-mode controller if there is none, and update the partitions if anything has changed."""
         with self._zookeeper.lock, suppress(znodes.ZnodeError):  # A test may have damaged /controller_epoch.
             registered = [node_id for node_id in self._paths if self._has(paths.broker_id(node_id))]
             if registered and not self._has(paths.CONTROLLER):

@@ -1,4 +1,4 @@
-"""Shows the orchestrator what simulated brokers know. They have no listener for its requests, and no messages."""
+"""Gives the orchestrator the metadata of simulated brokers, which have no client listener and store no records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LIMITS: Final = LagLimits(in_flight_s=0, cut_off_s=1, starting_s=3, beyond_doubt
 
 
 class SimulatedViews:
-    """`Brokers` for the `replicas` of each broker, and for the brokers that are `in_kraft_mode`."""
+    """Implements the orchestrator's `Brokers` interface by reading the simulated brokers' state directly."""
 
     def __init__(self, replicas: Mapping[int, SimulatedReplicas], in_kraft_mode: Mapping[int, SimulatedBroker]) -> None:
         self._replicas = replicas

@@ -35,10 +35,10 @@ WATCH_INTERVAL_S: Final = 0.1
 
 
 class Stages:
-    """The changes of mode of `nodes`, for any thread that runs no trio. `accept` is that of a plan.
+    """Runs migration stages and restarts on `nodes`. The methods block, so call them outside trio.
 
-    The cluster's behaviour is compared between the restarts only if it `is_compared`. `adapt` gets each new view of
-    the cluster, and may replace its readers.
+    `accept` has the ids of findings to ignore, as in a plan. With `is_compared`, the cluster's behaviour is compared
+    between restarts. `adapt` gets each new `PlannedCluster`, and may replace its readers.
     """
 
     def __init__(
@@ -65,9 +65,11 @@ class Stages:
         *,
         is_settled: bool = False,
     ) -> RunResult:
-        """Bring the cluster to a key of GOALS, each step within `timeout_s`, with further ids to `accept`. Raises the
-        error of a node that fails after its restart. The default `cluster_class` has the checks of the command.
-        `is_settled` is that of `Runner`."""
+        """Run the orchestrator until the cluster reaches `goal`, a key of GOALS, with `timeout_s` for each step.
+
+        `accept` has further ids of findings to ignore. The default `cluster_class` has the checks of `pykraft migration
+        run`. `is_settled` is passed to `Runner`. Raises the error of a node that fails after its restart.
+        """
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(

@@ -75,7 +75,7 @@ class ThreadControllers:
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
             self._thread(node_id).address = f"{settings.host}:{settings.port}"
         self.rules_ever_fired: set[Rule[Any]] = set()
-        """Includes removed rules, since a broker still lacks what they have kept from it."""
+        """All fault rules that have fired. Removed ones count, since a broker still lacks what they blocked."""
         for handle in (self.handle, *self.handle.controllers.values()):
             handle.rules.on_change = partial(self._remember_fired, handle.rules)
             group_of(handle).state.why_not_running = _NOT_STARTED
@@ -91,7 +91,7 @@ class ThreadControllers:
         return self.handle.controllers[thread.config.node_id] if thread is not None and thread.is_active else None
 
     def start(self, node_id: int) -> None:
-        """Raises ConfigError if the controller rejects its settings."""
+        """Start a controller in the mode of its file, without waiting. Raises ConfigError for invalid settings."""
         try:
             node = self._node(node_id, mode_of(read_config(self._paths[node_id])))
         except ConfigError as error:

@@ -29,9 +29,9 @@ UNCLEAN: Final = "unclean.leader.election.enable"
 
 
 class ZooKeeperController:
-    """One pass over a `tree` whose lock the caller holds, for the registered `brokers` by id.
+    """Updates the partitions in `tree` once, as a ZooKeeper-mode controller would. The caller holds the tree's lock.
 
-    `is_unclean` is the controller's static unclean.leader.election.enable.
+    `brokers` are the registered brokers by id. `is_unclean` is the controller's static unclean.leader.election.enable.
     """
 
     def __init__(self, tree: Tree, brokers: Mapping[int, SimulatedReplicas], *, is_unclean: bool) -> None:
