@@ -87,8 +87,8 @@ def delete_topic(name: str) -> Message:
 def create_partitions(topic: str, count: int, assignments: Sequence[Sequence[int]] | None) -> Message:
     """Build a CreatePartitions request. Raises FaultError."""
     checked = _assignments(assignments)
-    placed = None if checked is None else [CreatePartitionsAssignment(each) for each in checked]
-    return CreatePartitionsRequestData([CreatePartitionsTopic(topic, count, placed)], TIMEOUT_MS)
+    new_assignments = None if checked is None else [CreatePartitionsAssignment(each) for each in checked]
+    return CreatePartitionsRequestData([CreatePartitionsTopic(topic, count, new_assignments)], TIMEOUT_MS)
 
 
 def alter_configs(configs: Mapping[str, object], topic: str | None, broker: int | str | None) -> Message:

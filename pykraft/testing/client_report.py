@@ -24,7 +24,7 @@ LINES_SHOWN_MAX: Final = 30
 """The maximum number of lines in each section of the report: errors, groups and requests."""
 LINE_LENGTH_MAX: Final = 500
 
-_OF_BROKERS: Final = re.compile(r"broker-\d+-(fetcher-\d+|txn-marker-sender|txn-verifier)")
+_BROKER_CLIENT_ID: Final = re.compile(r"broker-\d+-(fetcher-\d+|txn-marker-sender|txn-verifier)")
 _RETRIED: Final = frozenset(
     {
         "COORDINATOR_LOAD_IN_PROGRESS",
@@ -55,14 +55,14 @@ def client_report(requests: Iterable[Request], groups: Sequence[str], *, is_comp
 
     `groups` has a sentence for each group. `is_complete` is false if the journal has dropped requests.
     """
-    own = [each for each in requests if is_at_broker(each) and not _is_of_broker(each)]
-    lines = some_lines(_errors(own), LINES_SHOWN_MAX) or [
-        "No client got an error." if own else "No client has sent a request."
+    client_requests = [each for each in requests if is_at_broker(each) and not _is_of_broker(each)]
+    lines = some_lines(_errors(client_requests), LINES_SHOWN_MAX) or [
+        "No client got an error." if client_requests else "No client has sent a request."
     ]
     if not is_complete:
         lines.append("The journal has dropped earlier requests, which may have had errors too.")
-    lines += some_lines([*_late_starts(own), *groups], LINES_SHOWN_MAX)
-    if busy := [each for each in own if not is_idle(each)]:
+    lines += some_lines([*_late_starts(client_requests), *groups], LINES_SHOWN_MAX)
+    if busy := [each for each in client_requests if not is_idle(each)]:
         lines += ["", f"The last of {len(busy)} requests, without idle heartbeats and fetches:"]
         lines += map(one_line, busy[-LINES_SHOWN_MAX:])
     return "\n".join(terminal.one_line(each[:LINE_LENGTH_MAX]) for each in lines)
@@ -82,7 +82,7 @@ def is_idle(request: Request) -> bool:
 
 
 def _is_of_broker(request: Request) -> bool:
-    return request.is_readable and bool(_OF_BROKERS.fullmatch(request.client_id or ""))
+    return request.is_readable and bool(_BROKER_CLIENT_ID.fullmatch(request.client_id or ""))
 
 
 def _late_starts(requests: Iterable[Request]) -> Iterator[str]:
@@ -98,10 +98,10 @@ def _late_starts(requests: Iterable[Request]) -> Iterator[str]:
             elif request.api == "ListOffsets":
                 starts.on_list_offsets(client, request.message, request.response, request.time_ms / 1000)
             elif request.api == "Fetch" and starts.is_searching:
-                yield from _passed_by(request, starts)
+                yield from _skipped_records(request, starts)
 
 
-def _passed_by(fetch: Request, starts: Starts) -> Iterator[str]:
+def _skipped_records(fetch: Request, starts: Starts) -> Iterator[str]:
     log_starts = {
         (topic.topic, topic.topic_id, partition.partition_index): max(0, partition.log_start_offset)
         for topic in fetch.response.responses
@@ -132,14 +132,14 @@ def _errors(requests: Iterable[Request]) -> list[str]:
     senders: dict[_Error, tuple[str, str, str]] = {}
     for request in requests:
         api, client = request.api if request.is_readable else "an unreadable request", Parties().of(request)
-        found = {
+        request_errors = {
             _Error(name, api, subject, client, ", ".join(request.faults)): message
             for name, subject, message in _failures(request)
         }
         sender = client, api, _subject(request)
-        if found or request.answer is not None:
-            latest[sender] = bool(found)
-        for error, message in found.items():
+        if request_errors or request.answer is not None:
+            latest[sender] = bool(request_errors)
+        for error, message in request_errors.items():
             counts[error] = counts.pop(error, 0) + 1
             messages[error], senders[error] = message, sender
     lines, retried = [], Counter[str]()

@@ -81,13 +81,15 @@ def assignment_of(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[Pa
             member_id: sorted((topics[topic].name, index) for topic, index in each.assigned if topic in topics)
             for member_id, each in group.state.ownerships.items()
         }
-    found: dict[str, list[PartitionName]] = {each: [] for each in group.members}
+    by_member: dict[str, list[PartitionName]] = {each: [] for each in group.members}
     if group.protocol_type == CONSUMER_PROTOCOL_TYPE:
         for member in group.members.values():
             with suppress(ProtocolError):  # Every version begins as version 0 does.
                 given, _ = ConsumerProtocolAssignment.decode_prefix(member.assignment, 0, _VERSION_BYTES)
-                found[member.id] = sorted((t.topic, index) for t in given.assigned_partitions for index in t.partitions)
-    return found
+                by_member[member.id] = sorted(
+                    (t.topic, index) for t in given.assigned_partitions for index in t.partitions
+                )
+    return by_member
 
 
 def _topics(group: AnyGroup, commits: Commits) -> list[str]:

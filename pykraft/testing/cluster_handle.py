@@ -190,10 +190,10 @@ class Cluster(Quorum):
                 advertised_port=place.advertised_port,
             )
             apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
-            own = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
-            own = own if listeners is None else own | listeners.settings_of(place)
+            broker_settings = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
+            broker_settings = broker_settings if listeners is None else broker_settings | listeners.settings_of(place)
             gate = self.broker_gate(place.broker_id, apis)
-            clients = broker.serve_clients(own, gate=gate, stored_bytes_max=stored_bytes_max)
+            clients = broker.serve_clients(broker_settings, gate=gate, stored_bytes_max=stored_bytes_max)
             clients.voters = self.voters
             server_of(broker).state.draw_controller = lambda alive: draw_controller(
                 place.broker_id, alive, self._brokers, rules, rng
@@ -243,11 +243,13 @@ class Cluster(Quorum):
     @property
     def listeners(self) -> Mapping[str, str]:
         """The `bootstrap.servers` of each of the brokers' listeners, by name. The first is `bootstrap_servers`."""
-        found: dict[str, list[str]] = {}
+        addresses: dict[str, list[str]] = {}
         for each in (each for broker in self.brokers.values() for each in server_of(broker).state.endpoints()):
             if each.name != NODE_LISTENER:
-                found.setdefault(each.name, []).append(str(HostPort(each.host, each.port)))
-        return {name: ",".join(each) for name, each in found.items()} | {next(iter(found)): self.bootstrap_servers}
+                addresses.setdefault(each.name, []).append(str(HostPort(each.host, each.port)))
+        return {name: ",".join(each) for name, each in addresses.items()} | {
+            next(iter(addresses)): self.bootstrap_servers
+        }
 
     def client_settings(self, client: str) -> dict[str, Any]:
         """Return all that a client needs to connect to `bootstrap_servers`, with the certificates and the user of
@@ -543,23 +545,23 @@ class Cluster(Quorum):
         ACLs, quotas, users and the configs of brokers and groups always stay.
         """
         super().reset()
-        for each in self.brokers.values():
-            each.reconnect()
+        for broker in self.brokers.values():
+            broker.reconnect()
         self.end_faults()
-        for each in self.brokers.values():
-            each.resume_replication()
-            if not each.running:
-                each.start()
+        for broker in self.brokers.values():
+            broker.resume_replication()
+            if not broker.running:
+                broker.start()
         timeout_s = START_TIMEOUT_S + self.broker_session_timeout_ms / 1000
         # A broker that was cut off does not know yet that it is fenced.
-        self.wait(lambda image: not any(image.brokers[each].fenced for each in self.brokers), timeout_s)
+        self.wait(lambda image: not any(image.brokers[broker].fenced for broker in self.brokers), timeout_s)
         self._after_change()
         self._wait_for_brokers(timeout_s)
         if data:
             self._brokers.removed_groups = self._brokers.call(cluster_groups.describe_removal, self._brokers)
             for sentence in self._brokers.removed_groups:
                 log.warning("%s", sentence)
-            replace_topics(self._group, (each.on(self.brokers) for each in self._start_topics))
+            replace_topics(self._group, (broker.on(self.brokers) for broker in self._start_topics))
             self._keyless_records.clear()
             self._after_change()
         elif records:

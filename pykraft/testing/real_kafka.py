@@ -256,18 +256,18 @@ class SharedKafka:
         if "mode" in options:  # Both spellings share an instance.
             options["mode"] = "zookeeper" if is_zookeeper_mode(options["mode"]) else "kraft"
         key = (start, *sorted(options.items()))
-        found = self._shared.get(key)
-        if fresh or found is None or not found.is_running:
-            found = self._stack.enter_context(start(self._new_folder(), **options))
+        instance = self._shared.get(key)
+        if fresh or instance is None or not instance.is_running:
+            instance = self._stack.enter_context(start(self._new_directory(), **options))
             if not fresh:
-                self._shared[key] = found
-        return cast("T", found)
+                self._shared[key] = instance
+        return cast("T", instance)
 
     @contextmanager
     def use(self, start: Start[T], *, fresh: bool = False, **options: Any) -> Iterator[T]:
         """Use the shared instance, or with `fresh` a new one that stops at the end of the block."""
         if fresh:
-            with start(self._new_folder(), **options) as started:
+            with start(self._new_directory(), **options) as started:
                 yield started
         else:
             yield self.get(start, **options)
@@ -276,5 +276,5 @@ class SharedKafka:
         """Stop all instances."""
         self._stack.close()
 
-    def _new_folder(self) -> Path:
+    def _new_directory(self) -> Path:
         return self._folder / str(next(self._numbers))

@@ -216,12 +216,12 @@ class Replay(Controller):
         if is_zookeeper_mode(mode):
             raise ConfigError(f"mode={mode!r}: {NO_ZOOKEEPER_MODE}")
         place = self._place_of(node_id)
-        own: dict[str, Any] = {**place.listener_settings(), "broker.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS}
+        defaults: dict[str, Any] = {**place.listener_settings(), "broker.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS}
         given = {name.replace("_", "."): value for name, value in overrides.items()}
         if "log.dirs" not in given:
-            own["log.dirs"] = place.format_directories(self._state.broker_directory(node_id))
-        own = {key.replace(".", "_"): value for key, value in own.items() if key not in given}
-        return super().broker_properties(node_id, mode=mode, **own | overrides)
+            defaults["log.dirs"] = place.format_directories(self._state.broker_directory(node_id))
+        defaults = {key.replace(".", "_"): value for key, value in defaults.items() if key not in given}
+        return super().broker_properties(node_id, mode=mode, **defaults | overrides)
 
     def _place_of(self, node_id: int) -> BrokerPlace:
         last = self._server.last

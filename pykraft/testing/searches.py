@@ -63,8 +63,8 @@ class RequestSearch:
         """Return the error for an expired wait, with a summary of the requests that arrived instead."""
         match = self._match
         wanted = {"broker": match.broker, "version": match.version, "client_id": match.client_id, "error": self._error}
-        words = [f"{name}={value!r}" for name, value in {**wanted, **match.fields}.items() if value is not None]
-        subject = f"{self._api}{' '.join(words)}".strip()
+        filters = [f"{name}={value!r}" for name, value in {**wanted, **match.fields}.items() if value is not None]
+        subject = f"{self._api}{' '.join(filters)}".strip()
         seen = (self._summary(each) for each in self._journal.after(self._after))
         return _timeout("request", subject, len(self._handled(count)), count, timeout_s, self._has_mark, seen)
 
@@ -80,16 +80,16 @@ class RequestSearch:
     def _handled(self, count: int) -> list[Request]:
         found = self._found.copy()
         is_final = self._match.when is None  # A predicate's result may change.
-        for each in self._journal.after(self._decided):
+        for request in self._journal.after(self._decided):
             if len(found) == count:
                 break
-            if each.duration_s is None:
-                is_final = is_final and not self._may_match(each)
-            elif self._matches(each):
-                found.append(each)
+            if request.duration_s is None:
+                is_final = is_final and not self._may_match(request)
+            elif self._matches(request):
+                found.append(request)
             if is_final:
                 self._found += found[len(self._found) :]
-                self._decided = each.number
+                self._decided = request.number
         return found
 
     def _may_match(self, request: Request) -> bool:
@@ -134,12 +134,14 @@ class EventSearch:
     def timeout(self, count: int, timeout_s: float) -> WaitTimeoutError:
         """Return the error for an expired wait, with the events that occurred and the reasons for refused brokers."""
         events = self._timeline.after(self._after)
-        words = [self._name or "", *(f"{name}={value!r}" for name, value in self._fields.items())]
+        filters = [self._name or "", *(f"{name}={value!r}" for name, value in self._fields.items())]
         seen = (
             f"{each['event']} of broker {each['broker_id']}" if "broker_id" in each else str(each["event"])
             for each in events
         )
-        error = _timeout("event", " ".join(words).strip(), len(self._matches()), count, timeout_s, self._has_mark, seen)
+        error = _timeout(
+            "event", " ".join(filters).strip(), len(self._matches()), count, timeout_s, self._has_mark, seen
+        )
         reasons = (
             f"; broker {each['broker_id']} was refused: {each['reason']}"
             for each in events

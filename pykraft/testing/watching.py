@@ -92,11 +92,13 @@ def end_test() -> None:
     Raises UnmetRuleError, or the error of a rule's function, as stopping a controller does.
     """
     with ExitStack() as cleanup:
-        for handle, own in _test_rules.items():
-            left = [rule for rule in handle.rules if rule in own and rule not in _fixture_rules]
+        for handle, test_rules in _test_rules.items():
+            left = [rule for rule in handle.rules if rule in test_rules and rule not in _fixture_rules]
             for rule in left:
                 cleanup.callback(rule.remove)
-            cleanup.callback(handle.rules.check, [rule for rule in own if rule in left or rule in handle.rules.cleared])
+            cleanup.callback(
+                handle.rules.check, [rule for rule in test_rules if rule in left or rule in handle.rules.cleared]
+            )
 
 
 def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
@@ -147,13 +149,13 @@ def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[t
     with_clients = {each.cluster_id for each in clusters_with_clients(started)}
     for controller in sorted((each for each in started if isinstance(each, Controller)), key=lambda each: each.address):
         if controller.cluster_id in used or not controller.is_running:
-            yield from _of_controller(controller, shows_idle=controller.cluster_id not in with_clients)
+            yield from _controller_sections(controller, shows_idle=controller.cluster_id not in with_clients)
     real_kafka = sys.modules.get("pykraft.testing.real_kafka")
     if uses_shared and real_kafka is not None:
-        yield from _of_nodes(real_kafka.labs)
+        yield from _node_log_sections(real_kafka.labs)
 
 
-def _of_controller(controller: Controller, *, shows_idle: bool) -> Iterator[tuple[str, str]]:
+def _controller_sections(controller: Controller, *, shows_idle: bool) -> Iterator[tuple[str, str]]:
     name = f"controller {controller.node_id} at {controller.address}"
     requests = [each for each in controller.journal if shows_idle or not is_idle(each)]
     if requests:
@@ -168,7 +170,7 @@ def _event(event: dict[str, object]) -> str:
     return " ".join((str(event["event"]), *fields))
 
 
-def _of_nodes(labs: Any) -> Iterator[tuple[str, str]]:
+def _node_log_sections(labs: Any) -> Iterator[tuple[str, str]]:
     for lab in labs:
         for node in lab.nodes.values():
             yield (

@@ -41,9 +41,9 @@ def clients_view(
 ) -> ClientsView:
     """Return the view since the start of the latest chaos run, or else of the cluster. Runs in the brokers' thread."""
     everything, leaders = Targets(brokers).everything(), brokers.leaders()
-    found = [(each, leaders.get(each.key)) for each in everything if each.topic not in INTERNAL_TOPICS]
-    ends = {(each.topic, each.key.partition): leader.log.high_watermark for each, leader in found if leader}
-    fullest = sorted(found, key=lambda each: -ends.get((each[0].topic, each[0].key.partition), 0))[:ROWS_MAX]
+    partitions = [(each, leaders.get(each.key)) for each in everything if each.topic not in INTERNAL_TOPICS]
+    ends = {(each.topic, each.key.partition): leader.log.high_watermark for each, leader in partitions if leader}
+    fullest = sorted(partitions, key=lambda each: -ends.get((each[0].topic, each[0].key.partition), 0))[:ROWS_MAX]
     rows = {each.key: _partition(each, leader, n < LATEST_RECORDS_MAX) for n, (each, leader) in enumerate(fullest)}
     groups = [
         GroupView(
@@ -66,8 +66,8 @@ def clients_view(
         [_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown],
         {},
         groups,
-        [rows[each.key] for each, _ in found if each.key in rows],
-        len(found),
+        [rows[each.key] for each, _ in partitions if each.key in rows],
+        len(partitions),
         {each.key.topic_id: each.topic for each in everything},
     )
     return view if run is None else _with_run(view, run)

@@ -474,20 +474,20 @@ class FaultEffects:
         if to is not None and (not self._brokers[to].running or self._brokers[to].is_cut_off):
             raise FaultError(f"broker {to} is down or cut off, so it cannot lead")
         moves = []
-        for each in found:
-            state = each.state
+        for partition in found:
+            state = partition.state
             after = state.replicas.index(state.leader) + 1 if state.leader in state.replicas else 0
             followers = [b for b in (*state.replicas[after:], *state.replicas[:after]) if b != state.leader]
             able = [b for b in followers if b in state.isr and self._brokers[b].running]
             if state.is_reassigning or not (able if to is None else to in state.isr or to not in state.replicas):
                 continue
-            moves.append((each, able[0] if to is None else to))
+            moves.append((partition, able[0] if to is None else to))
         if not moves:
             raise FaultError(
                 f"{found[0]} is being reassigned, or "
                 + ("has no in-sync follower" if to is None else f"its replica on broker {to} is not in sync")
             )
-        return [(each, new) for each, new in moves if new != each.state.leader]
+        return [(partition, new) for partition, new in moves if new != partition.state.leader]
 
     def _move(self, moves: Sequence[tuple[Found, int]]) -> str | None:
         if not moves:
@@ -536,22 +536,22 @@ class FaultEffects:
 
     @plan.register
     def _delete_records(self, fault: f.DeleteRecords) -> Effect:
-        found = self.targets.partitions(fault.topic, fault.partition)
+        partitions = self.targets.partitions(fault.topic, fault.partition)
 
         def delete() -> str | None:
             self.before_deletion()
             has_deleted = False
-            for each in found:
-                if (leader := self._brokers.leader_of(each.key)) is None:
-                    raise FaultError(f"{each} has no leader at the moment")
+            for partition in partitions:
+                if (leader := self._brokers.leader_of(partition.key)) is None:
+                    raise FaultError(f"{partition} has no leader at the moment")
                 start_offset = leader.log.start_offset
                 try:
                     has_deleted |= leader.delete_records(-1 if fault.before is None else fault.before) > start_offset
                 except ApiError as error:
-                    raise RejectedError(f"partition {each}: {error}", error.code) from None
+                    raise RejectedError(f"partition {partition}: {error}", error.code) from None
             return None if has_deleted else NoEffect.NO_RECORDS
 
-        return Effect(_subject(fault, found), (), partial(self._brokers.call, delete))
+        return Effect(_subject(fault, partitions), (), partial(self._brokers.call, delete))
 
     @plan.register
     def _recreate_topic(self, fault: f.RecreateTopic) -> Effect:

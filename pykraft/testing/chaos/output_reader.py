@@ -98,7 +98,7 @@ def _printed(command: str) -> Iterator[bytes]:
             raise OutputError(f"the command printed more than {COMMAND_BYTES_MAX:,} bytes")
         if code:
             errors.seek(max(0, errors.tell() - ERROR_BYTES_SHOWN))
-            said = errors.read().decode(errors="replace").strip().splitlines()[-1:]
-            raise OutputError(": ".join([f"the command exited with code {code}", *said]))
+            last_error_line = errors.read().decode(errors="replace").strip().splitlines()[-1:]
+            raise OutputError(": ".join([f"the command exited with code {code}", *last_error_line]))
         output.seek(0)
         yield from output.read().splitlines()

@@ -185,14 +185,14 @@ def _join_like(group: AnyGroup, member_id: str) -> JoinGroupRequestData | Consum
     member = group.members[member_id]
     protocol = group.protocol or ""
     with suppress(KeyError, ProtocolError):  # Every version begins as version 0 does.
-        theirs = member.protocols[protocol]
-        subscription, end = ConsumerProtocolSubscription.decode_prefix(theirs, 0, _VERSION_BYTES)
+        member_metadata = member.protocols[protocol]
+        subscription, end = ConsumerProtocolSubscription.decode_prefix(member_metadata, 0, _VERSION_BYTES)
         if not subscription.user_data or protocol in _STICKY_ASSIGNORS:
-            version = min(int.from_bytes(theirs[:_VERSION_BYTES]), _SUBSCRIPTION_VERSION_MAX)
+            version = min(int.from_bytes(member_metadata[:_VERSION_BYTES]), _SUBSCRIPTION_VERSION_MAX)
             # kafka-go states version 1 with the fields of version 0, and as a leader rejects any further field.
-            layout = 0 if end == len(theirs) else version
-            own = ConsumerProtocolSubscription(subscription.topics, b"")
-            metadata = version.to_bytes(_VERSION_BYTES) + own.encode(layout)
+            layout = 0 if end == len(member_metadata) else version
+            new_subscription = ConsumerProtocolSubscription(subscription.topics, b"")
+            metadata = version.to_bytes(_VERSION_BYTES) + new_subscription.encode(layout)
             return JoinGroupRequestData(
                 group.id,
                 member.session_timeout_ms,

@@ -59,9 +59,9 @@ def elect(handle: Quorum, found: Sequence[Found], *, unclean: bool) -> str | Non
     """Hold an election for each partition, and return a note if some failed. Raises RejectedError if all did."""
     failed = []
     has_elected = False
-    for each in found:
+    for partition in found:
         try:
-            handle.elect_leader(each.topic, each.key.partition, unclean=unclean)
+            handle.elect_leader(partition.topic, partition.key.partition, unclean=unclean)
             has_elected = True
         except RejectedError as error:
             if error.code is not ErrorCode.ELECTION_NOT_NEEDED:

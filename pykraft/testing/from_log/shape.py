@@ -40,7 +40,7 @@ LOAD_PATIENCE: Final = 20
 IMAGE_BYTES_PER_RECORD: Final = 500
 """The estimated memory for each metadata record in an image. As in Kafka, each broker keeps its own image."""
 MEMORY_WARNING_BYTES: Final = 1_000_000_000
-_OF_THE_MACHINE: Final = (
+_MACHINE_SPECIFIC_CONFIGS: Final = (
     "listeners",
     "advertised.listeners",
     "listener.*",
@@ -130,13 +130,13 @@ class Shape:
 
     def _out_of_sync(self) -> dict[int, set[TopicPartition]]:
         """Return the replicas outside the ISR of each running broker. A fenced broker catches up when it starts."""
-        found = defaultdict[int, set[TopicPartition]](set)
+        by_broker = defaultdict[int, set[TopicPartition]](set)
         for topic in self.image.topics_by_id.values():
             for number, state in topic.partitions.items():
                 if len(state.isr) < len(state.replicas):
-                    for each in set(state.replicas).difference(state.isr):
-                        found[each].add(TopicPartition(topic.id, number))
-        return {key: found[key] for key, broker in self.brokers.items() if key in found and not broker.fenced}
+                    for broker_id in set(state.replicas).difference(state.isr):
+                        by_broker[broker_id].add(TopicPartition(topic.id, number))
+        return {key: by_broker[key] for key, broker in self.brokers.items() if key in by_broker and not broker.fenced}
 
     def _recorded_release(self) -> str:
         if FEATURE_NAME not in self.image.features:
@@ -145,8 +145,8 @@ class Shape:
         version = max(self.image.metadata_version, MINIMUM_BOOTSTRAP_VERSION)
         if version != self.image.metadata_version:
             self.left_out.append(f"metadata.version is {version.text}, not {self.image.metadata_version.text}.")
-        found = {_release_of(each) for each in self.brokers.values()} - {None}
-        usable = sorted(each for each in found if each is not None and version in each.metadata_versions)
+        releases = {_release_of(each) for each in self.brokers.values()} - {None}
+        usable = sorted(each for each in releases if each is not None and version in each.metadata_versions)
         release = usable[0] if usable else Release.of_metadata_version(version)
         if len(usable) > 1:
             self.left_out.append(f"The brokers had the releases {some(sorted(usable))}; all behave like {release}.")
@@ -214,7 +214,7 @@ def _release_of(broker: BrokerRegistration) -> Release | None:
 def _reason_to_drop(resource_type: int, name: str, value: str, release: Release) -> str | None:
     if is_secret_config(resource_type, name):
         return "that are secret, or that Apache Kafka does not define,"
-    if resource_type == ResourceType.BROKER and any(fnmatchcase(name, each) for each in _OF_THE_MACHINE):
+    if resource_type == ResourceType.BROKER and any(fnmatchcase(name, each) for each in _MACHINE_SPECIFIC_CONFIGS):
         return "of the brokers' listeners, addresses and files"
     if resource_type == ResourceType.TOPIC:
         try:

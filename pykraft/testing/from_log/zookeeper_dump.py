@@ -29,7 +29,9 @@ async def image_of_dump(path: Path) -> MetadataImage:
     """
     tree = read_json(path, "a raw ZooKeeper dump", partial(tree_from_json, source=str(path)))
     port = FakeZooKeeper().connect()
-    await load_tree(port, {key: replace(node, acls=None) for key, node in tree.items() if not _is_own(key)})
+    await load_tree(
+        port, {key: replace(node, acls=None) for key, node in tree.items() if not _is_zookeeper_internal(key)}
+    )
     contents = await read_contents(port, PlainPasswords(), strict=True)
     image, rng = MetadataImage(), Random(0)
     batches = other_records(contents, rng)
@@ -50,7 +52,7 @@ async def image_of_dump(path: Path) -> MetadataImage:
     return image
 
 
-def _is_own(path: str) -> bool:
+def _is_zookeeper_internal(path: str) -> bool:
     return path == "/zookeeper" or path.startswith("/zookeeper/")
 
 

@@ -80,14 +80,14 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
 
 def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
     """Encode the latest requests as JSON, up to the limits on count and size. One can have thousands of partitions."""
-    found: list[msgspec.Raw] = []
+    encoded: list[msgspec.Raw] = []
     size = 0
     for request in reversed(requests[-REQUESTS_SHOWN_MAX:]):
-        found.append(msgspec.Raw(msgspec.json.encode(as_json(request))))
-        size += len(found[-1])
+        encoded.append(msgspec.Raw(msgspec.json.encode(as_json(request))))
+        size += len(encoded[-1])
         if size > SHOWN_BYTES_MAX:
             break
-    return found[::-1]
+    return encoded[::-1]
 
 
 @OBSERVATIONS.add("GET /events", example={"event": "leader", "wait_s": 10}, needs_start=False)

@@ -94,13 +94,13 @@ def _input(route: Route, arguments: Json) -> Json:
                 **({"example": route.example[name]} if name in route.example else {}),
             }
         )
-    found: Json = {"parameters": parameters}
+    operation: Json = {"parameters": parameters}
     if body:
         required = [name for name in arguments["required"] if name in body]
         schema = {"type": "object", "properties": body, "required": required, "additionalProperties": route.is_open}
         example = {name: value for name, value in route.example.items() if not route.is_in_path(name)}
-        found["requestBody"] = {"required": bool(required), "content": _content(schema, example)}
-    return found
+        operation["requestBody"] = {"required": bool(required), "content": _content(schema, example)}
+    return operation
 
 
 def _without_null(schema: Json) -> Json:

@@ -96,10 +96,12 @@ class Route:
 
     def match(self, parts: tuple[str, ...]) -> dict[str, str] | None:
         """Return the path parameters by name if a request's path matches this route, and otherwise None."""
-        own = [part for part in self.path.split("/") if part]
-        if len(own) != len(parts) or any(a != b for a, b in zip(own, parts, strict=True) if not a.startswith("{")):
+        pattern = [part for part in self.path.split("/") if part]
+        if len(pattern) != len(parts) or any(
+            a != b for a, b in zip(pattern, parts, strict=True) if not a.startswith("{")
+        ):
             return None
-        return {name.strip("{}"): value for name, value in zip(own, parts, strict=True) if name.startswith("{")}
+        return {name.strip("{}"): value for name, value in zip(pattern, parts, strict=True) if name.startswith("{")}
 
     def read(self, request: HttpRequest, in_path: Mapping[str, str]) -> tuple[Arguments, Given]:
         """Return the checked arguments of a request, and its query or body. Raises FaultError."""
@@ -200,12 +202,12 @@ class Dispatcher:
             raise HttpError(status, str(error), **details) from None
 
     def _find(self, request: HttpRequest) -> tuple[Route, dict[str, str]]:
-        found = {
+        by_method = {
             each.method: (each, values) for each in self._routes if (values := each.match(request.path)) is not None
         }
         path = "/" + "/".join(request.path)
-        if not found:
+        if not by_method:
             raise HttpError(HTTPStatus.NOT_FOUND, str(unknown("path", path, {each.path: 0 for each in self._routes})))
-        if request.method not in found:
-            raise MethodNotAllowedError(f"{path} takes {' and '.join(found)}", list(found))
-        return found[request.method]
+        if request.method not in by_method:
+            raise MethodNotAllowedError(f"{path} takes {' and '.join(by_method)}", list(by_method))
+        return by_method[request.method]

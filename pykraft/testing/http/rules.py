@@ -36,7 +36,7 @@ _TYPES: Final[Mapping[Form, Any]] = {
     Form.TIMES: int | None,
     Form.FIELDS: Json,
 }
-_WORDS: Final[Mapping[tuple[str, str], Iterable[str]]] = {
+_CHOICES: Final[Mapping[tuple[str, str], Iterable[str]]] = {
     ("on", "api"): APIS,
     ("on", "error"): ERRORS,
     ("on", "corrupt"): [each.value for each in Corruption],
@@ -59,7 +59,7 @@ def _add_kind(kind: Kind) -> None:
     fields: list[Any] = []
     for name, (form, meaning) in kind.words.items():
         if form is not Form.FUNCTION:
-            annotated = Annotated[_TYPES[form], about(meaning, words=_WORDS.get((kind.name, name), ()))]  # type: ignore[valid-type]  # built at run time
+            annotated = Annotated[_TYPES[form], about(meaning, words=_CHOICES.get((kind.name, name), ()))]  # type: ignore[valid-type]  # built at run time
             is_required = name in parameters and parameters[name].default is inspect.Parameter.empty
             fields.append((name, annotated) if is_required else (name, annotated, UNSET))
     arguments: Any = msgspec.defstruct(f"Options_{kind.name}", fields, bases=(Arguments,), kw_only=True)

@@ -22,7 +22,7 @@ from pykraft.testing.controller_handle import thread_of
 from pykraft.testing.migration.nodes import NodeGroup
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 
-_OF_QUORUM: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.VOTE)
+_QUORUM_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.VOTE)
 """The APIs that the election of a leader and the reading of its log depend on."""
 
 
@@ -41,7 +41,7 @@ class InjectedFaults:
 
     def may_hide_log(self) -> bool:
         """Whether a rule may keep the log of running controllers from being read."""
-        return any(isinstance(rule, RequestRule) and rule.match.api in _OF_QUORUM for rule in self._lasting_rules())
+        return any(isinstance(rule, RequestRule) and rule.match.api in _QUORUM_APIS for rule in self._lasting_rules())
 
     def excuse_status(self, state: ClusterState) -> ClusterState:
         """Return the state without two blockers that a test causes on purpose.

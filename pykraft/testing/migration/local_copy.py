@@ -173,15 +173,15 @@ class LocalCopy:
     def _stand_ins(self, real: KafkaConfig, node_id: int, kind: Kind) -> dict[str, str]:
         """Return the settings that take the place of unknown values, of plugins and of logins."""
         unknown = self._unknown.intersection(real)
-        found = {key: str(node_id) for key in unknown & {"broker.id", "node.id"}}
-        found |= dict.fromkeys(unknown & {SECRET, *TOKEN_KEYS}, OWN_SECRET)
+        settings = {key: str(node_id) for key in unknown & {"broker.id", "node.id"}}
+        settings |= dict.fromkeys(unknown & {SECRET, *TOKEN_KEYS}, OWN_SECRET)
         if AUTHORIZER in unknown or AUTHORIZER in plugin_keys(real):
-            found[AUTHORIZER] = ACL_AUTHORIZER if kind is Kind.BROKER else STANDARD_AUTHORIZER
+            settings[AUTHORIZER] = ACL_AUTHORIZER if kind is Kind.BROKER else STANDARD_AUTHORIZER
         if real.is_set(AUTHORIZER) or SUPER_USERS in real:
             users = [] if SUPER_USERS in unknown else [each.strip() for each in real.get(SUPER_USERS, "").split(";")]
             if ANONYMOUS not in users:
-                found[SUPER_USERS] = ";".join(filter(None, [*users, ANONYMOUS]))
-        return found
+                settings[SUPER_USERS] = ";".join(filter(None, [*users, ANONYMOUS]))
+        return settings
 
     def _addresses(
         self, real: KafkaConfig, node_id: int, kind: Kind, port_of: Callable[[int, str], int]
@@ -196,14 +196,14 @@ class LocalCopy:
             names = [*(known.listeners or [quorum])]
         listeners = ",".join(f"{name}://{HOST}:{port_of(node_id, name)}" for name in names)
         mapped = dict.fromkeys([*names, inter_broker, *known.controller_listener_names, *known.protocol_map])
-        found = {"listeners": listeners, PROTOCOL_MAP: ",".join(f"{name}:PLAINTEXT" for name in mapped)}
+        settings = {"listeners": listeners, PROTOCOL_MAP: ",".join(f"{name}:PLAINTEXT" for name in mapped)}
         if known.is_set("security.inter.broker.protocol"):
-            found[INTER_BROKER_LISTENER] = inter_broker
+            settings[INTER_BROKER_LISTENER] = inter_broker
         if kind is Kind.CONTROLLER or VOTERS in real or BOOTSTRAP_SERVERS in real:
-            found[VOTERS] = ",".join(f"{each}@{HOST}:{port_of(each, quorum)}" for each in self.controllers)
+            settings[VOTERS] = ",".join(f"{each}@{HOST}:{port_of(each, quorum)}" for each in self.controllers)
             if CONTROLLER_LISTENERS in self._unknown:
-                found[CONTROLLER_LISTENERS] = quorum
-        return found
+                settings[CONTROLLER_LISTENERS] = quorum
+        return settings
 
     @property
     def controller_listener(self) -> str:

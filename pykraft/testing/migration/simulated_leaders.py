@@ -88,11 +88,11 @@ class SimulatedLeader:
         followers = {broker_id: peer.replicas for broker_id, peer in list(self._peers.items())}
         earlier, self._absent_since_s = self._absent_since_s, {}
         proposals: _Proposals = {}
-        for key, told in self.replicas.items():
-            if told.leader != own_id:
+        for key, received in self.replicas.items():
+            if received.leader != own_id:
                 continue
-            state = max(told, self._confirmed.get(key, told), key=lambda each: each.partition_epoch)
-            fetching = [each for each in state.replicas if _follows(followers.get(each, {}).get(key), told)]
+            state = max(received, self._confirmed.get(key, received), key=lambda each: each.partition_epoch)
+            fetching = [each for each in state.replicas if _follows(followers.get(each, {}).get(key), received)]
             absent = {(key, each): earlier.get((key, each), now_s) for each in state.isr if each not in fetching}
             self._absent_since_s |= absent
             isr = [each for each in state.isr if now_s - absent.get((key, each), now_s) <= self._lag_s_max]

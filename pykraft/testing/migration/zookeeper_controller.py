@@ -46,11 +46,11 @@ class ZooKeeperController:
             with suppress(znodes.ZnodeError, KeyError, ValueError):  # The migration reports a damaged topic.
                 topics.append(self._update_topic(name, preferred))
         for broker_id, replicas in self._brokers.items():
-            own = [
+            hosted = [
                 replace(topic, partition_states=[each for each in topic.partition_states if broker_id in each.replicas])
                 for topic in topics
             ]
-            request = api.LeaderAndIsrRequestData(controller_epoch=self._epoch, broker_epoch=-1, topic_states=own)
+            request = api.LeaderAndIsrRequestData(controller_epoch=self._epoch, broker_epoch=-1, topic_states=hosted)
             replicas.apply(request, LEADER_AND_ISR_VERSION)
 
     def _take_elections(self) -> set[tuple[str, int]]:
@@ -61,7 +61,7 @@ class ZooKeeperController:
 
     def _update_topic(self, name: str, preferred: Collection[tuple[str, int]]) -> api.LeaderAndIsrTopicState:
         topic = znodes.decode_topic_assignment(name, self._tree.nodes[paths.topic(name)].data)
-        told = api.LeaderAndIsrTopicState(topic_name=name, topic_id=uuid_from_text(topic.topic_id or ""))
+        topic_state = api.LeaderAndIsrTopicState(topic_name=name, topic_id=uuid_from_text(topic.topic_id or ""))
         is_unclean = self._unclean_at(paths.topic_config(name), default=self._is_unclean)
         for number, replicas in topic.partitions.items():
             node = self._tree.nodes[path := paths.topic_partition_state(name, number)]
@@ -69,7 +69,9 @@ class ZooKeeperController:
             if state.controller_epoch > self._epoch:  # Kafka logs "Aborted leader election".
                 continue
             live = [each for each in replicas if each in self._brokers]
-            able = [each for each in live if self._brokers[each].logs.get((name, number)) in (None, told.topic_id)]
+            able = [
+                each for each in live if self._brokers[each].logs.get((name, number)) in (None, topic_state.topic_id)
+            ]
             steps = [state, *_steps(state, live, able, is_unclean=is_unclean, prefers=(name, number) in preferred)]
             if target := _reached_target(topic, number, steps[-1]):
                 steps += _steps(steps[-1], target, target, is_unclean=False, prefers=False)
@@ -79,7 +81,7 @@ class ZooKeeperController:
                 self._write(paths.topic(name), znodes.encode_topic_assignment(topic))
             for state in steps[1:]:
                 self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
-            told.partition_states.append(
+            topic_state.partition_states.append(
                 api.LeaderAndIsrPartitionState(
                     partition_index=number,
                     leader=state.leader,
@@ -89,7 +91,7 @@ class ZooKeeperController:
                     replicas=topic.partitions[number],
                 )
             )
-        return told
+        return topic_state
 
     def _unclean_at(self, path: str, *, default: bool) -> bool:
         with suppress(znodes.ZnodeError, KeyError):
