@@ -1,4 +1,4 @@
-"""The types of the arguments that have a unit. The error for a value such as `10m` gives the number to write."""
+"""argparse types for seconds and bytes. A value with a unit, such as `10m`, gets an error with the plain number."""
 
 from __future__ import annotations
 

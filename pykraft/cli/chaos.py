@@ -1,4 +1,4 @@
-"""`pykraft chaos`: runs an application against a cluster that has a bad day, and says whether it came to harm."""
+"""`pykraft chaos`: runs an application against a cluster with faults, and reports problems such as lost records."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option("--exactly-once", action="store_true", help="report a token in several records or lines as `repeated`")
     json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
     cluster_options(parser, port=0)
-    alias(parser, "--start-timeout", "--st")  # Abbreviations from before --strict and --output-topic.
+    alias(parser, "--start-timeout", "--st")  # Otherwise ambiguous with --strict and --output-topic.
     alias(parser, "--input-value", "--input-")
     alias(parser, "--override", "--o")
     alias(parser, "--junit-xml", "--junit", "--juni", "--jun", "--ju")

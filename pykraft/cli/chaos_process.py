@@ -36,7 +36,7 @@ CHECK_INTERVAL_S: Final = 0.1
 
 
 async def run_all(options: argparse.Namespace) -> int:
-    """Do the runs until SIGTERM or SIGINT, print the verdict, and return the exit code."""
+    """Perform all chaos runs, unless a signal interrupts them. Print the verdict, and return the exit code."""
     runs = _Runs(options)
     async with until_signal() as nursery:
 
@@ -144,7 +144,7 @@ class _Runs:
 
 
 def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None:
-    """Give the cluster the defaults of a chaos run, and what the schedule needs."""
+    """Add to `options` the replication defaults of a chaos run, and the cluster options that the schedule needs."""
     named = options.shape.brokers if options.shape else options.broker_ids
     replicas = min(3, len(named) if named else 3 if options.brokers is None else options.brokers)
     defaults = {"default.replication.factor": str(max(1, replicas)), "min.insync.replicas": str(max(1, replicas - 1))}

@@ -176,7 +176,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         metavar="HOST:PORT",
         help="serve a web page with the cluster's clients, metadata, requests and responses",
     )
-    alias(parser, "--faults", "--f")  # Abbreviations from before --from-log and --until.
+    alias(parser, "--faults", "--f")  # Otherwise ambiguous with --from-log and --until.
     alias(parser, "--ui", "--u")
     alias(parser, "--advertised-host", *("--advertised-"[:end] for end in range(len("--ad"), len("--advertised-") + 1)))
 

@@ -1,4 +1,4 @@
-"""Options that several commands share for reaching a cluster, and the connections and images that they name."""
+"""Shared options for reaching ZooKeeper and controllers, with helpers that connect and read the metadata image."""
 
 from __future__ import annotations
 

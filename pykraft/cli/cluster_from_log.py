@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def from_log_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options, without the imports of `pykraft log`, which would slow every start of a cluster."""
+    """Add --from-log and its related options, without importing `pykraft log`, which would slow every start."""
     parser._negative_number_matcher = re.compile(r"-[0-9]")  # `-10m` is a value.  # noqa: SLF001 - argparse has no public way
     option = parser.add_argument
     option(

@@ -18,7 +18,7 @@ _HEADINGS: Final = {
 
 
 class Output:
-    """An `Emit` that writes JSON lines, or text for people. A reader that is slow does not block the cluster."""
+    """Prints a cluster's events as JSON lines or as text. A slow reader of the output does not block the cluster."""
 
     def __init__(self, stream: BinaryIO, *, as_json: bool) -> None:
         self._writer = EventWriter(stream) if as_json else LineWriter(stream, "events on stdout", EVENTS_QUEUED_MAX)

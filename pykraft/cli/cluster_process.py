@@ -1,4 +1,4 @@
-"""Connects the options of `pykraft cluster` to a cluster, its journal, its control interface and its page."""
+"""Runs the cluster of `pykraft cluster`, with its request journal, HTTP control interface and web UI."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ class Painter:
         self.has_colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
     def paragraph(self, text: str, tone: str = "") -> None:
-        """Print a line that a terminal gets wrapped to its width, with each continuation indented."""
+        """Print text. On a terminal, wrap it to the width and indent the continuation lines."""
         for line in wrapped(text, indent=4):
             self.line((line, tone))
 

@@ -34,7 +34,7 @@ CANNOT_RUN: Final = 2
 LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")
 """The log levels that PYKRAFT_LOG accepts."""
 ADDRESS_PREFIX: Final = re.compile(r"\w+://|\d+@")
-"""What precedes an address in `listeners` and in `controller.quorum.voters`."""
+"""Matches the `NAME://` or `ID@` before an address in `listeners` or `controller.quorum.voters`."""
 
 
 class UsageError(PykraftError):
@@ -87,7 +87,7 @@ def _log_levels_restored() -> Iterator[None]:
 
 
 def _open_closed_streams() -> None:
-    """Give a command that was started without stdin, stdout or stderr an empty one, before a file takes its place."""
+    """Open /dev/null for a closed stdin, stdout or stderr, so that no later file gets that descriptor."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
             os.open(os.devnull, os.O_RDWR)  # the lowest number that is free
@@ -125,11 +125,11 @@ class Parser(argparse.ArgumentParser):
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
         self.source: str | None = None
-        """The module in pykraft.cli and the function in it that adds the arguments; None once they are added."""
+        """The `module:function` in pykraft.cli that adds this parser's arguments; None once they are added."""
         self.words: Sequence[str] = ()
         """The part of the command line that this parser got."""
         self.values: list[tuple[argparse.Action, str]] = []
-        """Each value that was parsed, as it was written, with its argument."""
+        """The parsed values as they were typed, each with its argparse action."""
 
     def load(self) -> None:
         """Import the module of `source` and add the arguments, unless that was done."""
@@ -229,7 +229,7 @@ def group_commands(parser: argparse.ArgumentParser, groups: Mapping[str, Contain
 
 
 def in_trio(command: Callable[[argparse.Namespace], Awaitable[int]]) -> Callable[[argparse.Namespace], int]:
-    """Wrap an asynchronous command for use as `func`."""
+    """Turn an async command into a blocking function that runs it with `trio.run`."""
 
     def run_it(options: argparse.Namespace) -> int:
         import trio

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("pykraft")
 
 TOKEN_BYTES_MAX = 16 * 1024
-"""A longer token does not fit into the head of an HTTP request."""
+"""The size limit of the control token's file. A longer token would not fit into the headers of an HTTP request."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

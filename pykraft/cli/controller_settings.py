@@ -35,13 +35,13 @@ log = logging.getLogger(__name__)
 
 CONTAINER_LISTEN: Final = HostPort("0.0.0.0", DEFAULT_LISTEN.port)
 CONTAINER_METRICS: Final = HostPort("0.0.0.0", 9404)
-"""Optional, since containers on the host's network share the port."""
+"""The default metrics address in a container. Binding may fail, since containers on the host's network share it."""
 CONTROL: Final = "PYKRAFT_CONTROL"
 CONTROL_TOKEN: Final = "PYKRAFT_CONTROL_TOKEN"
 
 
 def with_control_variables(options: argparse.Namespace, environment: Mapping[str, str]) -> argparse.Namespace:
-    """Return the options with the control interface that the variables ask for with --env. Raises UsageError."""
+    """Return the options with $PYKRAFT_CONTROL and its token applied, if --env is given. Raises UsageError."""
     address, token = (environment.get(name, "").strip() if options.env else "" for name in (CONTROL, CONTROL_TOKEN))
     try:
         control = options.control or (host_port(address) if address else None)
@@ -89,7 +89,7 @@ def configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tu
 
 
 def _overrides(options: argparse.Namespace) -> dict[str, str]:
-    """Return the settings that the options stand for."""
+    """Return the Kafka settings from --override and from options such as --node-id and --voters."""
     overrides = dict(options.override)
     if options.node_id is not None:
         overrides["node.id"] = overrides["broker.id"] = str(options.node_id)
@@ -110,7 +110,7 @@ def _overrides(options: argparse.Namespace) -> dict[str, str]:
 def _read_variables(
     options: argparse.Namespace, environment: Mapping[str, str], file: Properties | None
 ) -> tuple[ImageSettings | None, Path | None]:
-    """Return the settings from the variables with --env, and the root directory inside the container image."""
+    """Return the settings from environment variables and the container's root directory; both None without --env."""
     if not options.env and not any(name.startswith(("KAFKA_", "CLUSTER_ID")) for name in environment):
         return None, None
     if options.env:

@@ -123,7 +123,7 @@ def _example(command: str) -> str:
 
 
 def describe_faults(parser: argparse.ArgumentParser) -> None:
-    """Add the faults by name to the help of `faults inject`."""
+    """List all faults and their options in the help of `pykraft faults inject`."""
     meanings: dict[tuple[str, str], list[str]] = {}
     lines = [parser.epilog or "", "", "Faults:"]
     for name, kind in FAULTS.items():

@@ -25,7 +25,7 @@ class FileKind(NamedTuple):
 
 _TOML_TABLE: Final = rb"(?m)^\[\[?(%b)[\].]"
 LOG: Final = FileKind("a metadata log", rb"(?s)\A\0.{15}\x02|\ADumping ")
-"""The readers of a log say in their own errors what to name."""
+"""The file kind of a metadata log. It has no `origin`, since the log readers' own errors give that advice."""
 JOURNAL: Final = FileKind(
     "a journal", rb'\A\{"type": ?"journal"', "`pykraft record` and the option --journal write a journal"
 )
@@ -65,7 +65,7 @@ _KINDS: Final = (
     SCHEDULE,
     PROPERTIES,
 )
-"""The first kind whose mark a file has is its kind."""
+"""The known kinds of files, in the order in which their patterns are tried."""
 _EXPECTED: Final = {
     "LOG": LOG,
     "PLAN.toml": MIGRATION_PLAN,
@@ -95,21 +95,21 @@ def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> Fil
 
 
 def about_mistaken_properties(parser: Parser) -> Iterator[str]:
-    """Yield a warning for each file of another kind that the command will read as properties, which any text is."""
+    """Yield a warning for each file given as properties that is of another kind. Any text parses as properties."""
     for text, found, expected in _wrong_files(parser):
         if expected is PROPERTIES:
             yield f"{text} is {found.name}, but is read as {PROPERTIES.name}; {PROPERTIES.origin}"
 
 
 def about_wrong_files(parser: Parser) -> Iterator[str]:
-    """Yield a sentence for each other file of a wrong kind, for the error of a command that has failed."""
+    """Yield a hint for each file of the wrong kind, for a failed command's error. Properties arguments are skipped."""
     for text, found, expected in _wrong_files(parser):
         if expected is not PROPERTIES:
             yield f"{text} is {found.name}; {expected.origin}" if expected.origin else f"{text} is {found.name}"
 
 
 def _wrong_files(parser: Parser) -> Iterator[tuple[str, FileKind, FileKind]]:
-    """Yield each given file that is of another known kind than its argument takes, with both kinds."""
+    """Yield the path, the actual kind and the expected kind of each file argument that is of the wrong kind."""
     for action, text in parser.values:
         can_be_read_twice = os.path.isfile(text) and not text.startswith("/dev/")
         if can_be_read_twice and (expected := expected_by(parser, action)):

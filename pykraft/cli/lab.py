@@ -118,7 +118,7 @@ def add_up(parser: argparse.ArgumentParser) -> None:
         metavar="HOST:PORT",
         help="serve the pykraft controller's control interface here, for `pykraft faults`",
     )
-    # Abbreviations that were unique before --control and --faults were added.
+    # These abbreviations stay valid although --control and --faults begin alike.
     alias(parser, "--controllers", "--c", "--co", "--con", "--cont", "--contr", "--contro")
     alias(parser, "--data", "--f")
     json_option(parser)
@@ -193,7 +193,7 @@ def _control(text: str) -> object:
 
 
 class _Control(argparse.Action):
-    """`--control` takes an address. Before `pykraft` or `kafka`, it is the released abbreviation of `--controller`."""
+    """Stores the address of `--control`. With the value `pykraft` or `kafka`, the flag abbreviates `--controller`."""
 
     def __call__(self, parser: object, namespace: argparse.Namespace, value: object, flag: object = None) -> None:
         setattr(namespace, "control" if isinstance(value, HostPort) else "controllers", value)

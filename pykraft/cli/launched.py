@@ -76,7 +76,7 @@ def _passed_arguments(system_properties: Mapping[str, str]) -> list[str]:
 
 
 def _overrides(system_properties: Mapping[str, str]) -> list[str]:
-    """Return the system properties that are settings here, such as the JAAS file, as options. Raises UsageError."""
+    """Convert the JVM's system properties that pykraft obeys into --override options. Raises UsageError."""
     for key in system_properties:
         if key.startswith(_ZOOKEEPER_TLS):
             raise UsageError(
@@ -101,7 +101,7 @@ def _configure(options: argparse.Namespace, environment: Mapping[str, str]) -> t
 
 
 def _name_kafkas_loggers() -> None:
-    """Give each line Kafka's logger too, and leave it to the site's settings whether debug lines are written."""
+    """Add the name of the matching Kafka logger to each log record, and let the JVM's logging filter debug lines."""
     set_up_logging()
     for handler in logging.getLogger().handlers:
         handler.addFilter(_add_kafka_logger)

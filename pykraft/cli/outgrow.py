@@ -61,7 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def run_outgrow(options: argparse.Namespace) -> int:
-    """Return 0 if the handover is done, 1 if steps remain."""
+    """Print or execute the next steps of the handover. Return 0 if it is done, 1 if steps remain."""
     if options.controllers < 1:
         raise UsageError(f"--controllers {options.controllers}: a quorum needs at least 1 voter")
     facts, step = await hand_over(

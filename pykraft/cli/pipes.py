@@ -1,7 +1,7 @@
-"""What a command does when the reader of its output has gone, as `head` goes after its lines.
+"""Handles a closed output pipe, as when a command is piped into `head`.
 
-By default the rest of the output is discarded (see `GuardedBytes`), so the command finishes its work and exits with its
-verdict.
+By default the rest of the output is discarded (see `GuardedBytes`), so the command finishes its work and returns its
+usual exit code.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _END_CHECK_INTERVAL_S: Final = 0.1
 
 
 def only_prints(command: Command) -> Command:
-    """Wrap a command that has no verdict and changes nothing: it ends with 0 as soon as its reader has gone."""
+    """Wrap a command that only prints, so that it exits with 0 as soon as its output pipe is closed."""
 
     @wraps(command)
     def run(options: argparse.Namespace) -> int:
@@ -40,7 +40,7 @@ def only_prints(command: Command) -> Command:
 
 
 def while_read(wait: Callable[..., None], *arguments: object) -> None:
-    """Call `wait`, unless the reader of stdout has gone, which an idle command would not notice: BrokenPipeError."""
+    """Call `wait`, or raise BrokenPipeError if stdout's pipe is closed, which an idle command would not notice."""
     poller = select.poll()
     poller.register(_OUTPUT_DESCRIPTORS[0], select.POLLERR)
     if any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0)):
@@ -63,7 +63,7 @@ def children_never_lose_their_reader() -> Iterator[None]:
 
 @contextmanager
 def _relayed(descriptors: list[int]) -> Iterator[None]:
-    """Replace the descriptors of one pipe with those of a new pipe, from which a thread copies to the former."""
+    """Redirect descriptors to a new pipe during the block, and copy its data to their original pipe in a thread."""
     original, (source, sink), is_over = os.dup(descriptors[0]), os.pipe(), threading.Event()
     relay = threading.Thread(target=_copy, args=(source, original, is_over), name="output relay", daemon=True)
     relay.start()
@@ -96,7 +96,7 @@ def _copy(source: int, target: int, is_over: threading.Event) -> None:
 
 
 def _write_all(target: int, data: bytes) -> None:
-    """Any process that shares the pipe can have made it non-blocking. Raises OSError if its reader has gone."""
+    """Write all data to a pipe, even if another process has made it non-blocking. Raises OSError if it is closed."""
     while data:
         try:
             data = data[os.write(target, data) :]

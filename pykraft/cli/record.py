@@ -123,7 +123,7 @@ class _Printer:
         self._as_json = as_json
 
     def begin(self, request: Request) -> None:
-        """Print nothing yet."""
+        """Do nothing: a request is printed only when it has completed."""
 
     def end(self, request: Request) -> None:
         line = msgspec.json.encode(text.as_json(request)) if self._as_json else text.one_line(request).encode()

@@ -13,7 +13,7 @@ from pykraft.cli.termination import ending_signals
 
 @asynccontextmanager
 async def until_signal(on_signal: Callable[[signal.Signals], None] = lambda _: None) -> AsyncIterator[trio.Nursery]:
-    """Open a nursery whose tasks run on after the block, until one of the ending signals cancels them."""
+    """Open a nursery whose tasks keep running after the block, until SIGINT, SIGTERM or SIGHUP cancels them."""
     with trio.open_signal_receiver(*ending_signals()) as signals:
         async with trio.open_nursery() as nursery:
             yield nursery

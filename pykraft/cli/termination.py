@@ -17,7 +17,7 @@ def ending_signals() -> list[signal.Signals]:
 
 @contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
-    """Treat the ending signals like Ctrl-C during the block, unless they are ignored or handled."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C during the block, unless they are ignored or have a handler."""
     with ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():  # Only the main thread gets signals.
             for number in ending_signals():

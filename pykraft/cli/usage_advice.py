@@ -1,4 +1,4 @@
-"""Words the errors of a command line that cannot be parsed, from what the command's own arguments say."""
+"""Builds helpful error messages for an invalid command line, from the parser's argument definitions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pykraft.common.spelling import nearest, unit_note
 
 
 class CompleteError(argparse.ArgumentError):
-    """An error that says what to write, and so needs neither the argument's help nor an example."""
+    """An argument error that already includes the fix, so it is printed without help text or an example."""
 
 
 def unknown_options(parser: argparse.ArgumentParser, words: Sequence[str]) -> argparse.ArgumentError | None:
@@ -73,7 +73,7 @@ def invalid_value(action: argparse.Action, text: str, error: argparse.ArgumentEr
 
 
 def _about_commas(action: argparse.Action, text: str) -> str | None:
-    """Return how to give several values, if `text` is a list with commas and the argument takes them in another way."""
+    """Return advice on how to pass several values, if `text` has commas that the argument does not accept."""
     items = [shlex.quote(item.strip()) for item in text.split(",")]
     is_list = len(items) > 1 and ("=" not in str(action.metavar) or all("=" in item for item in items))
     if not is_list or "," in str(action.metavar):
@@ -90,7 +90,7 @@ def _repeated(action: argparse.Action, items: Sequence[str]) -> str:
 
 
 def about_surplus(parser: argparse.ArgumentParser, words: Sequence[str], surplus: Sequence[str]) -> str:
-    """Return the error for the words that are left when every argument has its value."""
+    """Return the error message for unrecognized extra arguments, with advice if they look like further values."""
     message = f"unrecognized arguments: {' '.join(surplus)}"
     for flag, value, following in zip(words, words[1:], words[2:], strict=False):
         action = parser._option_string_actions.get(flag)
@@ -105,7 +105,7 @@ def about_surplus(parser: argparse.ArgumentParser, words: Sequence[str], surplus
 def error_lines(
     parser: argparse.ArgumentParser, error: argparse.ArgumentError, missing: Sequence[argparse.Action]
 ) -> list[str]:
-    """Return the help of the argument that an error is about, or else of the `missing` ones, and last the error."""
+    """Return the lines of a usage error: the help of the invalid or `missing` arguments, and then the message."""
     line = f"{parser.prog}: error: {error}"
     if isinstance(error, CompleteError):
         return [line]

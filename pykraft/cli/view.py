@@ -40,7 +40,10 @@ def view_options(parser: argparse.ArgumentParser) -> None:
 
 
 def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) -> int:
-    """Write a page of `size` `unit`s to a file. Raises NothingToShowError, LogError, OSError."""
+    """Export a page as an HTML file. Raises NothingToShowError, LogError, OSError.
+
+    `size` is the number of items on the page, and `unit` is their name, such as "requests".
+    """
     with Bar("write") as bar:
         text = export.exported(page, bar)
     try:

@@ -85,7 +85,10 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
 
 
 def _process(options: argparse.Namespace, directory: Path) -> BrokerProcess:
-    """Raises UsageError for a command without any placeholder, which could not find the controller."""
+    """Return the object that starts and stops the broker under test, by its command or by prompting the user.
+
+    Raises UsageError for a command without any placeholder, which could not find the controller.
+    """
     if options.attach:
         if options.command or options.stop_command:
             raise UsageError("--attach takes neither COMMAND nor --stop-command: you start and stop the broker")

@@ -66,7 +66,7 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
 
 
 def add_report_options(parser: argparse.ArgumentParser, known_help: str, verbose_help: str) -> None:
-    """Add the arguments that `output` reads."""
+    """Add the options for reports, verbosity and known failures."""
     option = parser.add_argument
     option("--known-failures", type=Path, metavar="FILE", help=known_help)
     option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
@@ -120,7 +120,7 @@ def _paint(lines: Iterable[Line]) -> None:
 
 
 def given(options: argparse.Namespace, *flags: str) -> list[str]:
-    """Return each of these flags that has a value, with the value, for the command that repeats a run."""
+    """Return the flags that are set and their values as command-line arguments, for a command that repeats the run."""
     values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
     words: list[str] = []
     for flag, value in values.items():

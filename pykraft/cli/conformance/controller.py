@@ -42,7 +42,7 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
         " controller's listener does not offer",
     )
-    # Abbreviations from before --bootstrap-server.
+    # These abbreviations stay valid although --bootstrap-server begins alike.
     alias(parser, "--bootstrap-controller", *("--bootstrap-"[:end] for end in range(3, 13)))
     command_config_option(parser)
     option("--cluster-id", metavar="ID", help="the cluster id; needed before 3.7, where controllers do not report it")

@@ -28,7 +28,7 @@ from pykraft.protocol.errors import ErrorCode
 
 FIELDS_SHOWN_MAX: Final = 10
 TEXT_MAX: Final = 300
-"""Characters of a message in a line of text; --json has all."""
+"""The maximum number of characters shown of a message in text output. --json prints all of it."""
 _APIS: Final = [name for name, _ in APIS.values()]
 _ERRORS: Final = [ANY_ERROR, *(code.name for code in ErrorCode if code)]
 
@@ -92,7 +92,7 @@ def _time(text: str) -> int:
 
 
 def _one_of(kind: str, known: Collection[str], text: str) -> str:
-    """Return the known name that equals `text` in any case."""
+    """Return the known name that equals `text`, ignoring case. Raises ArgumentTypeError if there is none."""
     meant = (nearest_error if kind == "error" else nearest)(text, known)
     if meant is None or meant.lower() != text.lower():
         raise argparse.ArgumentTypeError(f"there is no {kind} {text}" + (f": did you mean {meant}?" if meant else ""))

@@ -1,4 +1,4 @@
-"""`pykraft journal diff`."""
+"""`pykraft journal diff`: compares the requests and responses in two journals."""
 
 from __future__ import annotations
 

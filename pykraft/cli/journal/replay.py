@@ -1,4 +1,4 @@
-"""`pykraft journal replay`."""
+"""`pykraft journal replay`: sends recorded requests to another controller, and compares the responses."""
 
 from __future__ import annotations
 

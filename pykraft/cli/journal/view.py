@@ -1,4 +1,4 @@
-"""`pykraft journal view`."""
+"""`pykraft journal view`: shows recorded requests and responses in a web browser."""
 
 from __future__ import annotations
 

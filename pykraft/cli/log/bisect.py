@@ -1,4 +1,4 @@
-"""`pykraft log bisect`."""
+"""`pykraft log bisect`: finds the metadata record after which a given command fails."""
 
 from __future__ import annotations
 

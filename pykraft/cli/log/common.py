@@ -62,7 +62,7 @@ def _addresses(text: str) -> list[str]:
 
 
 def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) -> bool:
-    """Return whether a running quorum is named instead of the `given` paths, or of LOG. Raises UsageError."""
+    """Return whether --bootstrap-controller is given instead of a path. Raises UsageError for both or neither."""
     has_path = bool(options.log if given is None else given)
     has_quorum = getattr(options, "bootstrap_controller", None) is not None
     if has_path == has_quorum:

@@ -1,4 +1,4 @@
-"""`pykraft log compare`."""
+"""`pykraft log compare`: finds the most advanced copy of a metadata log, and where copies diverge."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def run_compare(options: argparse.Namespace) -> int:
 
 
 def print_copies(copies: Sequence[Copy]) -> None:
-    """Print the content, the last record and the state of each copy, as a table if that fits the terminal."""
+    """Print a summary of each copy of the log, as a table if that fits the terminal."""
     cells = [
         (
             each.log,

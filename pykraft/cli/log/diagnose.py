@@ -1,4 +1,4 @@
-"""`pykraft log diagnose`."""
+"""`pykraft log diagnose`: reports a cluster's problems from its metadata log."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pykraft.protocol.messages.describe_quorum_response import PartitionData
 
 TOPICS_SHOWN_MAX: Final = 10
 PARTITIONS_SHOWN_MAX: Final = 12
-"""Of one topic."""
+"""The maximum number of partitions listed for one topic. Above it, only their count is shown."""
 
 
 def add_diagnose(parser: argparse.ArgumentParser) -> None:

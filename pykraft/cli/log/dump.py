@@ -1,4 +1,4 @@
-"""`pykraft log dump`."""
+"""`pykraft log dump`: prints the records of a metadata log as kafka-dump-log does, or as JSON."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from pykraft.log_tools.record_text import release_named
 
 DEFAULT_RELEASE: Final = "3.9"
 CHUNK_CHARACTERS: Final = 1 << 15
-"""Larger pieces are slower: each would get fresh pages of memory from the system."""
+"""The size of each write to stdout. Larger chunks are slower, since each would need fresh memory pages."""
 
 
 def add_dump(parser: argparse.ArgumentParser) -> None:
@@ -90,7 +90,7 @@ def run_dump(options: argparse.Namespace) -> int:
 
 
 def _incompleteness(dump: Dump) -> Iterator[str]:
-    """Yield the faults after which Kafka's tool succeeds, and which are easy to miss in its output."""
+    """Yield a warning for each kind of damage that kafka-dump-log tolerates and that is easy to miss in its output."""
     if dump.damaged_batches:
         yield f"{dump.damaged_batches} batch(es) have a wrong CRC, so their records may be wrong"
     if dump.trailing_bytes:

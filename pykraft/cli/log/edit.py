@@ -1,4 +1,4 @@
-"""`pykraft log edit`."""
+"""`pykraft log edit`: copies a metadata log with records dropped, remapped or anonymised."""
 
 from __future__ import annotations
 
@@ -84,7 +84,11 @@ def run_edit(options: argparse.Namespace) -> int:
 
 
 def _write_pseudonyms(path: Path, names: Names, copy: Path) -> None:
-    """Write the table, or else remove the copy: nobody could tell what its names stand for. Raises OSError."""
+    """Write the table of pseudonyms.
+
+    If that fails, delete the anonymised copy and raise the OSError. Without the table, nobody could tell what the
+    copy's names stand for.
+    """
     rows = ({"kind": kind, "pseudonym": pseudonym, "name": name} for (kind, pseudonym), name in names.table.items())
     try:
         write_whole(path, "".join(f"{json.dumps(row)}\n" for row in rows).encode(), "xb", open_private)

@@ -1,4 +1,4 @@
-"""`pykraft log explain`."""
+"""`pykraft log explain`: prints a record batch field by field, with its bytes."""
 
 from __future__ import annotations
 

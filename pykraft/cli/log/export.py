@@ -1,4 +1,4 @@
-"""`pykraft log export`."""
+"""`pykraft log export`: writes a Parquet table for each type of metadata record."""
 
 from __future__ import annotations
 

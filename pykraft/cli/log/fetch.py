@@ -1,4 +1,4 @@
-"""`pykraft log fetch`."""
+"""`pykraft log fetch`: saves a copy of a running quorum's metadata log."""
 
 from __future__ import annotations
 

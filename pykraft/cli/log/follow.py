@@ -1,4 +1,4 @@
-"""`pykraft log follow`."""
+"""`pykraft log follow`: prints metadata changes as they happen."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def _directory(options: argparse.Namespace) -> tuple[StoredLog, Wait]:
 
 
 def _warn_of_unknown(log: StoredLog, selection: Selection) -> None:
-    """Warn of a misspelt subject, which is no error: it may still be created."""
+    """Warn if the selected topic, partition or broker does not exist. That is no error, since it may appear later."""
     if selection.topic is None and selection.broker is None:
         return
     image = log.image()

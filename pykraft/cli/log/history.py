@@ -1,4 +1,4 @@
-"""`pykraft log history`."""
+"""`pykraft log history`: prints the changes in a metadata log."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def selection_options(parser: argparse.ArgumentParser) -> None:
 
 
 def selection_of(options: argparse.Namespace) -> Selection:
-    """Return the subjects that `selection_options` name."""
+    """Return the filter given by --topic, --partition, --broker and --config."""
     return Selection(options.topic, options.partition, options.broker, options.config)
 
 

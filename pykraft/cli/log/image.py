@@ -42,10 +42,10 @@ def add_image(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="if the log is corrupt or its beginning is missing, print the state that can be read instead of failing",
     )
-    alias(parser, "--salvage", "--s")  # An abbreviation from before --skip-unknown.
+    alias(parser, "--salvage", "--s")  # Otherwise ambiguous with --skip-unknown.
     skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
-    alias(parser, "--compact", "--c", "--co", "--com")  # Abbreviations from before --command-config.
+    alias(parser, "--compact", "--c", "--co", "--com")  # Otherwise ambiguous with --command-config.
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
     parser.set_defaults(func=only_prints(run_image))
 

@@ -1,4 +1,4 @@
-"""Opens the log of the running quorum at --bootstrap-controller. Only commands that get this option import this."""
+"""Copies the log of the running quorum at --bootstrap-controller. Imported only when that option is given."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`pykraft log recover`."""
+"""`pykraft log recover`: rebuilds a controller's data directory after a quorum has lost its majority."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def add_recover(parser: argparse.ArgumentParser) -> None:
 
 
 def run_recover(options: argparse.Namespace) -> int:
-    """Write the directory, and print what may be lost and what to do next."""
+    """Write the recovered data directory, and print what may be lost and what to do next."""
     if options.node_id is not None and not 0 <= options.node_id <= NODE_ID_MAX:
         raise UsageError(f"--node-id {options.node_id} is not a node id")
     if options.endpoint is not None and (options.endpoint.host in ("", "0.0.0.0", "::") or not options.endpoint.port):

@@ -1,4 +1,4 @@
-"""`pykraft log schedule`."""
+"""`pykraft log schedule`: turns a recorded incident into a schedule of faults for `pykraft chaos`."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
 
 
 def run_schedule(options: argparse.Namespace) -> int:
-    """Print the schedule."""
+    """Print a schedule of faults that reproduces the events between --from and --until."""
     if not options.max_gap >= 0:
         raise UsageError(f"--max-gap {options.max_gap}: give 0 or more seconds")
     log = opened(options)

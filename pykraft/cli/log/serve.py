@@ -1,4 +1,4 @@
-"""`pykraft log serve`."""
+"""`pykraft log serve`: replays a recorded metadata log to live brokers."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     option("--faults", type=Path, metavar="FILE", help="inject the faults of this TOML file into the brokers' requests")
     option("--journal", type=Path, metavar="FILE", help="append every request and response to this file")
     option("--ui", type=host_port, metavar="HOST:PORT", help="serve a web page with the released log and the requests")
-    alias(parser, "--cluster-id", "--c")  # Abbreviations from before the options that begin alike.
+    alias(parser, "--cluster-id", "--c")  # Other options would make these abbreviations ambiguous.
     alias(parser, "--until", "--u")
     for each in ("--p", "--pa"):
         alias(parser, "--pace", each)

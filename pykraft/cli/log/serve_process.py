@@ -1,4 +1,4 @@
-"""Connects the options of `pykraft log serve` to a replay, its journal, its control interface and its page."""
+"""Runs the replay of `pykraft log serve`, with its request journal, HTTP control interface and web UI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`pykraft log stats`."""
+"""`pykraft log stats`: counts the records and bytes of a metadata log."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def add_stats(parser: argparse.ArgumentParser) -> None:
 
 
 def run_stats(options: argparse.Namespace) -> int:
-    """Print the tables."""
+    """Print the numbers of records and bytes by record type, topic, broker and hour."""
     log = opened(options)
     with Bar("read") as bar:
         total, *shares = stats(log, window_of(log, options), bar)

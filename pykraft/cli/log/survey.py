@@ -1,4 +1,4 @@
-"""`pykraft log survey`."""
+"""`pykraft log survey`: summarizes a stopped node's disks in a file for `pykraft log recover`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def add_survey(parser: argparse.ArgumentParser) -> None:
 
 
 def run_survey(options: argparse.Namespace) -> int:
-    """Write the file, and say what it covers."""
+    """Write a file with a node's replica offsets and metadata log, and print a summary of it."""
     with Bar("read") as bar, naming(options.to, also_reads=True):
         survey = write_survey(options.directories, options.to, options.config, bar)
     node_id = survey.disks[0].node_id

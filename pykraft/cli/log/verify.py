@@ -1,4 +1,4 @@
-"""`pykraft log verify`."""
+"""`pykraft log verify`: checks every CRC, offset, epoch and record of a metadata log."""
 
 from __future__ import annotations
 

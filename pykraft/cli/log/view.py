@@ -1,4 +1,4 @@
-"""`pykraft log view`."""
+"""`pykraft log view`: shows a cluster's history in a web browser."""
 
 from __future__ import annotations
 
@@ -60,7 +60,10 @@ def run_view(options: argparse.Namespace) -> int:
 
 
 def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading, log: StoredLog, live: LiveLog) -> int:
-    """Serve a page that follows the quorum, and says so while it cannot. Raises the error that ended the following."""
+    """Serve a web page that follows a running quorum's log, with a notice while no leader is reachable.
+
+    If an error has stopped the updates, it is raised at the end.
+    """
     listeners: list[Callable[[], None]] = []
     shown, tell = None, live.on_trouble
 

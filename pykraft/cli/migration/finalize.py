@@ -89,7 +89,11 @@ async def _finalize(options: argparse.Namespace) -> int:
 
 
 async def _is_older_log(options: argparse.Namespace) -> bool:
-    """A cluster whose brokers are all in KRaft mode can be finalized without ZooKeeper."""
+    """Return whether the metadata log is older than ZooKeeper's migration state.
+
+    If ZooKeeper cannot be read, warn and return False: a cluster whose brokers are all in KRaft mode can be finalized
+    without it.
+    """
     try:
         async with zookeeper(options) as port:
             facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=0)

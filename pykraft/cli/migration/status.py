@@ -36,7 +36,7 @@ STAGES: Final = tuple(map(str, StageName))
 IF_UNKNOWN: Final = ": give --zookeeper"
 
 ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
-"""Reads the inputs of a status. The argument is the `on_watch` of `status_facts`."""
+"""A function that reads the facts for a migration's status. Its argument is passed on as `on_watch`."""
 
 
 def _add_shared(parser: argparse.ArgumentParser) -> None:
@@ -145,7 +145,10 @@ async def _wait_with(options: argparse.Namespace, read_facts: ReadFacts) -> int:
 
 @asynccontextmanager
 async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
-    """Yield a reader that keeps its ZooKeeper session, since each new one may first try a silent server."""
+    """Yield a function that reads the migration's status.
+
+    It reuses one ZooKeeper session, since each new session may first try a server that does not respond.
+    """
     log = LeadersLog(options.bootstrap_controller, client_security(options))
     port: ZooKeeperPort | None = None
 

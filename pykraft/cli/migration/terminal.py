@@ -1,4 +1,4 @@
-"""The terminal of `migration run`, `rollback` and `agent`: lines with the time, and signals that spare a restart."""
+"""Timestamped output for `migration run`, `rollback` and `agent`, and signal handling that lets a restart finish."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pykraft.migration_tools.tasks import background_tasks
 
 
 def say_with_time(text: str) -> None:
-    """Print a message on stderr, after the local time. A terminal that has gone away does not end a restart."""
+    """Print a message with the local time on stderr. Errors are ignored, so a closed terminal aborts no restart."""
     with suppress(OSError):
         say(f"{real_time.local_text('%H:%M:%S')} {text}")
 
