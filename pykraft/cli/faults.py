@@ -140,7 +140,7 @@ def _fault_options(name: str, words: list[str]) -> dict[str, object]:
     """Return the checked options of a fault. Raises FaultError, UsageError."""
     fault_kind_named(name)
     texts = dict.fromkeys(TEXT_OPTIONS, RuleOption(Form.TEXT, ""))
-    return fault_named(name, options_from_text(texts, _words("inject", words))).options
+    return fault_named(name, options_from_text(texts, _parse_pairs("inject", words))).options
 
 
 def run(options: argparse.Namespace) -> int:
@@ -149,36 +149,38 @@ def run(options: argparse.Namespace) -> int:
     method, path = options.request.format_map(given).split()
     body: dict[str, object] = {name: given[name] for name in BODY if given.get(name) is not None}
     if method == "GET":
-        path += f"?{urlencode(_words(options.action, given.get('words', ())))}"
+        path += f"?{urlencode(_parse_pairs(options.action, given.get('words', ())))}"
     elif options.action == "inject":
         body = _fault_options(options.fault, options.words)
     elif options.action == "end" and options.fault is None:
         path = "/faults"
     elif "words" in given:
-        words = kind_named(options.kind).words
-        body = options_from_text(words, _words(options.action, options.words, first=next(iter(words))))
+        rule_options = kind_named(options.kind).words
+        body = options_from_text(
+            rule_options, _parse_pairs(options.action, options.words, first=next(iter(rule_options)))
+        )
     response = send(options.control, method, path, body, read_token(options.control_token))
-    for each in response if isinstance(response, list) else [response]:
-        if "rule" in each and not options.json:
-            print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**each))
-        elif "fault" in each and not options.json:
-            details = filter(None, [each["note"], "" if each["ended_ms"] is None else "ended"])
-            print(one_line("; ".join(["{fault:<4} {description}".format(**each), *details])))
-        elif "mark" in each and not options.json:
-            print(each["mark"])
-        elif each:
-            print(json.dumps(each))
+    for item in response if isinstance(response, list) else [response]:
+        if "rule" in item and not options.json:
+            print("{rule:<4} {description}: applied to {applied} of {matched}, holds {held}".format(**item))
+        elif "fault" in item and not options.json:
+            details = filter(None, [item["note"], "" if item["ended_ms"] is None else "ended"])
+            print(one_line("; ".join(["{fault:<4} {description}".format(**item), *details])))
+        elif "mark" in item and not options.json:
+            print(item["mark"])
+        elif item:
+            print(json.dumps(item))
     return DONE
 
 
-def _words(command: str, words: list[str], first: str | None = None) -> dict[str, str]:
+def _parse_pairs(command: str, words: list[str], first: str | None = None) -> dict[str, str]:
     """Parse NAME=VALUE pairs. A first value without a name gets the name `first`. Raises UsageError."""
-    found = {}
-    for number, each in enumerate(words):
-        name, equals, value = each.partition("=")
+    pairs = {}
+    for number, argument in enumerate(words):
+        name, equals, value = argument.partition("=")
         if not equals:
             if number or first is None:
-                raise UsageError(f"{each!r} is not NAME=VALUE; {_example(command)}")
-            name, value = first, each
-        found[name] = value
-    return found
+                raise UsageError(f"{argument!r} is not NAME=VALUE; {_example(command)}")
+            name, value = first, argument
+        pairs[name] = value
+    return pairs

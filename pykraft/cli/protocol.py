@@ -69,13 +69,13 @@ def _example(action: str) -> str:
 
 def run(args: argparse.Namespace) -> int:
     """Print a result or an error for every line of stdin."""
-    answer = _ANSWERS[args.action]
+    handler = _ANSWERS[args.action]
     records = getattr(args, "records", False)
     for line in read_lines(sys.stdin.buffer, LINE_BYTES_MAX):
         if line is not None and line.isspace():
             continue
-        found = answered(answer, line, records)
-        sys.stdout.write(json.dumps(found, separators=(",", ":"), allow_nan=False) + "\n")
+        result = answered(handler, line, records)
+        sys.stdout.write(json.dumps(result, separators=(",", ":"), allow_nan=False) + "\n")
         sys.stdout.flush()
     return DONE
 

@@ -122,8 +122,8 @@ def _paint(lines: Iterable[Line]) -> None:
 def given(options: argparse.Namespace, *flags: str) -> list[str]:
     """Return the flags that are set and their values as command-line arguments, for a command that repeats the run."""
     values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
-    words: list[str] = []
+    arguments: list[str] = []
     for flag, value in values.items():
         if value is not None:
-            words += flag, ",".join(value) if isinstance(value, list) else str(value)
-    return words
+            arguments += flag, ",".join(value) if isinstance(value, list) else str(value)
+    return arguments

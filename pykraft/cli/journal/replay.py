@@ -56,18 +56,18 @@ async def run_replay(options: argparse.Namespace) -> int:
             if replayed is None:
                 continue
             sent += 1
-            found = replayed.differences
-            different += bool(found)
-            kind = sender(request), request.api, *found
-            if not found or kind in seen:
+            differences = replayed.differences
+            different += bool(differences)
+            kind = sender(request), request.api, *differences
+            if not differences or kind in seen:
                 continue
             seen.add(kind)
             if options.json:
                 row = {"time": utc(request.time_ms), "sender": kind[0], "api": request.api, "version": request.version}
-                print(msgspec.json.encode(row | {"differences": found}).decode(), flush=True)
+                print(msgspec.json.encode(row | {"differences": differences}).decode(), flush=True)
                 continue
             print(one_line(request))
-            print_fields(found)
+            print_fields(differences)
     if options.json:
         print(msgspec.json.encode({"sent": sent, "different": different}).decode())
     else:

@@ -67,11 +67,11 @@ def run_stats(options: argparse.Namespace) -> int:
     """Print a row for each sender and API."""
     rows: list[tuple[object, ...]] = [("", "REQUESTS", "MEDIAN-MS", "P99-MS", "MAX-MS", "ERRORS")]
     for (who, api, is_incoming), counts in tally(requests(options.file, options)).items():
-        found = counts.summary()
+        summary = counts.summary()
         if options.json:
-            row = {"sender": who, "api": api, "direction": "in" if is_incoming else "out", **found}
+            row = {"sender": who, "api": api, "direction": "in" if is_incoming else "out", **summary}
             print(msgspec.json.encode(row).decode())
-        times = ["-" if found[each] is None else found[each] for each in ("median_ms", "p99_ms", "max_ms")]
+        times = ["-" if summary[each] is None else summary[each] for each in ("median_ms", "p99_ms", "max_ms")]
         errors = [*counts.errors.most_common(), ("without response", counts.unanswered)]
         text = ", ".join(f"{count} {name}" for name, count in errors if count)
         rows.append((f"{who} {'→' if is_incoming else '←'} {api}", counts.requests, *times, text))

@@ -39,15 +39,15 @@ def add_compare(parser: argparse.ArgumentParser) -> None:
 
 def run_compare(options: argparse.Namespace) -> int:
     """Print the state of each copy."""
-    found = [options.log, *(options.others or ())]
-    names = [str(path) for path in found]
-    if not is_live(options, () if options.bootstrap_controller else found) and len(found) < 2:
+    log_paths = [options.log, *(options.others or ())]
+    names = [str(path) for path in log_paths]
+    if not is_live(options, () if options.bootstrap_controller else log_paths) and len(log_paths) < 2:
         raise UsageError("name a second log, or give --bootstrap-controller")
     if options.bootstrap_controller:
-        found += paths(options, ())
+        log_paths += paths(options, ())
         names.append(",".join(options.bootstrap_controller))
     with Bar("read") as bar:
-        copies = compare([StoredLog.at(path) for path in found], names, bar)
+        copies = compare([StoredLog.at(path) for path in log_paths], names, bar)
     if options.json:
         for copy in copies:
             print(msgspec.json.encode(copy).decode())

@@ -55,19 +55,19 @@ def run_diagnose(options: argparse.Namespace) -> int:
     """Print the problems of the cluster."""
     if options.min_insync_replicas < 1:
         raise UsageError("--min-insync-replicas must be at least 1")
-    found = _of_quorum(options) if is_live(options) else _of_log(opened(options), options)
+    diagnosis = _of_quorum(options) if is_live(options) else _of_log(opened(options), options)
     if options.json:
-        for finding in found.findings(with_risks=options.risks):
+        for finding in diagnosis.findings(with_risks=options.risks):
             print(msgspec.json.encode(finding).decode())
-        if found.lacks:
-            say(_headline(found))
-        if found.assumed:
-            say(_assumption(found))
+        if diagnosis.lacks:
+            say(_headline(diagnosis))
+        if diagnosis.assumed:
+            say(_assumption(diagnosis))
     else:
-        _print(found)
-    if found.of_level(PROBLEM):
+        _print(diagnosis)
+    if diagnosis.of_level(PROBLEM):
         return CHECK_FAILED
-    if not found.is_conclusive:
+    if not diagnosis.is_conclusive:
         raise UsageError("the excerpt has too little for a diagnosis: give the whole dump, or a node's data directory")
     return DONE
 

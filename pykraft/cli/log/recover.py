@@ -72,29 +72,29 @@ def run_recover(options: argparse.Namespace) -> int:
             uuid_from_text(options.cluster_id)
         except ValueError as error:
             raise UsageError(f"--cluster-id: {error}; copy it from a broker's meta.properties") from None
-    found = _recovered(options)
-    losses, steps = [*instructions.losses(found)], [*instructions.steps(found)]
+    recovery = _recovered(options)
+    losses, steps = [*instructions.losses(recovery)], [*instructions.steps(recovery)]
     if options.json:
-        fields = msgspec.to_builtins(found)
+        fields = msgspec.to_builtins(recovery)
         disks = fields.pop("disks")
         del fields["cautions"]  # They are in the losses and the steps.
         texts = ["\n".join([step.text, *step.commands]) for step in steps]
         print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": texts}).decode())
         return DONE
     paint = Painter()
-    paint.line((instructions.outcome(found), "good"))
+    paint.line((instructions.outcome(recovery), "good"))
     paint.line(('Your nodes are unchanged. Next: read "What may be lost", and then follow "What to do".', ""))
     paint.line()
     paint.line(("The copies of the metadata log:", "title"))
-    print_copies(found.copies)
+    print_copies(recovery.copies)
     paint.line()
-    for line in instructions.repaired(found.disks):
+    for line in instructions.repaired(recovery.disks):
         paint.line((line, ""))
     saved_title = (
-        f"What the steps save, as files named *{found.saved_mark}* at the top of each log directory"
+        f"What the steps save, as files named *{recovery.saved_mark}* at the top of each log directory"
         " (kafka-dump-log.sh reads the segments)"
     )
-    for title, lines in (("What may be lost", losses), (saved_title, [*instructions.saved(found.disks)])):
+    for title, lines in (("What may be lost", losses), (saved_title, [*instructions.saved(recovery.disks)])):
         if lines:
             paint.line()
             paint.line((f"{title}:", "title"))

@@ -29,11 +29,11 @@ def run_verify(options: argparse.Namespace) -> int:
     """Print each error in the log, and a summary on stderr."""
     log = opened(options)
     require_binary(log.root, "a check of its bytes")
-    found = 0
+    count = 0
     with Bar("verify") as bar:
         verifier = Verifier(log, bar)
         for finding in verifier.findings():
-            found += 1
+            count += 1
             path, offset, position, text = finding.path, finding.offset, finding.position, finding.text
             if options.json:
                 print(json_text({"file": str(path), "offset": offset, "position": position, "finding": text}))
@@ -41,5 +41,5 @@ def run_verify(options: argparse.Namespace) -> int:
                 print(f"{path}: offset {'unknown' if offset is None else offset}, byte {position}: {text}")
     files = len(log.segments) + len(log.checkpoints)
     checked = counted(files, "file"), counted(verifier.batches, "batch", "batches"), counted(verifier.records, "record")
-    say(f"{', '.join(checked)}: {counted(found, 'finding') if found else 'no findings'}")
-    return CHECK_FAILED if found else DONE
+    say(f"{', '.join(checked)}: {counted(count, 'finding') if count else 'no findings'}")
+    return CHECK_FAILED if count else DONE

@@ -36,11 +36,11 @@ async def _agent(options: argparse.Namespace) -> int:
     cluster = AgentsCluster(read_plan(options.plan), options.plan.parent)
     if options.node_id not in cluster.nodes:
         raise UsageError(f"{options.plan} has no node {options.node_id}: use an id from its hosts tables")
-    own, reporter = cluster.nodes[options.node_id], _print_json if options.json else say_with_time
-    async with interruptible([own]) as received:
-        await run_agent(cluster, own, reporter)
-    if own.settings().is_due:
-        reporter(f"{own} may be down: start this agent again to continue")
+    node, reporter = cluster.nodes[options.node_id], _print_json if options.json else say_with_time
+    async with interruptible([node]) as received:
+        await run_agent(cluster, node, reporter)
+    if node.settings().is_due:
+        reporter(f"{node} may be down: start this agent again to continue")
     return CANNOT_RUN if signal.SIGINT in received else DONE
 
 

@@ -85,15 +85,15 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
 def _voters(text: str) -> dict[int, _Voter]:
     voters = {}
     for entry in text.split(","):
-        found = _VOTER.fullmatch(entry.strip())
-        port = 0 if found is None else int(found[4] or CONTROLLER_PORT)
-        if found is None or not 0 < port <= PORT_MAX:
+        match = _VOTER.fullmatch(entry.strip())
+        port = 0 if match is None else int(match[4] or CONTROLLER_PORT)
+        if match is None or not 0 < port <= PORT_MAX:
             raise argparse.ArgumentTypeError(f"{text!r} is not ID@HOST[:PORT],…, such as 3000@c1,3001@c2,3002@c3")
-        if int(found[1]) > NODE_ID_MAX:
-            raise argparse.ArgumentTypeError(f"{text!r} has the id {found[1]}: the highest node.id is {NODE_ID_MAX}")
-        if int(found[1]) in voters:
-            raise argparse.ArgumentTypeError(f"{text!r} has {found[1]} twice: each controller needs its own id")
-        voters[int(found[1])] = _Voter(found[2], HostPort(found[3].strip("[]"), port))
+        if int(match[1]) > NODE_ID_MAX:
+            raise argparse.ArgumentTypeError(f"{text!r} has the id {match[1]}: the highest node.id is {NODE_ID_MAX}")
+        if int(match[1]) in voters:
+            raise argparse.ArgumentTypeError(f"{text!r} has {match[1]} twice: each controller needs its own id")
+        voters[int(match[1])] = _Voter(match[2], HostPort(match[3].strip("[]"), port))
     return voters
 
 

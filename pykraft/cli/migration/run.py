@@ -147,16 +147,16 @@ def _print_result(options: argparse.Namespace, plan: Plan, result: RunResult) ->
 def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
     """Return the line that ends an unfinished run: the nodes that may be down, and the command that continues."""
     is_rollback, plan = options.until == ROLLBACK_GOAL, str(options.plan)
-    words = ["rollback", plan] if is_rollback else ["run", plan, "--until", options.until]
-    words += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]
+    arguments = ["rollback", plan] if is_rollback else ["run", plan, "--until", options.until]
+    arguments += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]
     down, state = cluster.may_be_down(), cluster.state
-    found = f"{', '.join(down)} may be down" if down else "this run has left no node down"
+    summary = f"{', '.join(down)} may be down" if down else "this run has left no node down"
     stops_quorum = is_rollback and cluster.changed in cluster.plan.controllers.hosts
     if state is not None and (state.has_no_controller or (stops_quorum and state.is_claimed)):
-        found += ", and the cluster may have no controller"
+        summary += ", and the cluster may have no controller"
     if cluster.plan.agents:
-        found += "; the agents keep their goal"
-    return f"stopped: {found}. Continue with: {shlex.join(['pykraft', 'migration', *words])}"
+        summary += "; the agents keep their goal"
+    return f"stopped: {summary}. Continue with: {shlex.join(['pykraft', 'migration', *arguments])}"
 
 
 async def prompt(request: ApprovalRequest) -> bool:
