@@ -26,11 +26,11 @@ _FIELDS: Final = {
     Corruption.EPOCH: (12, struct.Struct(">i")),
     Corruption.CRC: (17, struct.Struct(">I")),
 }
-"""Where a batch has each field (DefaultRecordBatch.java)."""
+"""The byte position and the format of each field in a record batch (DefaultRecordBatch.java)."""
 
 
 def corrupt_records(header: RequestHeaderData, answer: bytes, corruption: Corruption) -> bytes | None:
-    """The frame of a response to Fetch with the field of its first batch changed; None if it has no records."""
+    """Return a Fetch response frame with one bit flipped in its first batch's header; None if it has no records."""
     response: Any = decode_response_to(header, answer)
     for topic in response.responses:
         for partition in topic.partitions:

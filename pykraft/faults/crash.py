@@ -40,7 +40,7 @@ class CrashPoint(Enum):
 
 POINTS: Final = {point.value: point for point in CrashPoint}
 _WHICH: Final = ("broker", "version", "client_id", "when")
-"""The options that choose requests of any API."""
+"""The rule options that select requests regardless of their API."""
 _DISK_POINTS: Final = {DiskStep.APPEND: CrashPoint.APPEND, DiskStep.FSYNC: CrashPoint.FSYNC}
 
 
@@ -52,7 +52,7 @@ class CrashRule(Rule[Any]):
     match: Match | ZooKeeperMatch | None
 
     def meets(self, thing: Any) -> bool:
-        """Nothing is left to do for it: the controller ends."""
+        """Count a matching message, and return whether the rule fires. A crash completes the message at once."""
         if not super().meets(thing):
             return False
         self.finish()
@@ -85,11 +85,10 @@ def crash_rule(
     optional: bool = False,
     **options: Any,
 ) -> CrashRule:
-    """Add a rule that ends the controller before or after the step `at`, a value of `CrashPoint`.
+    """Add a rule that crashes the controller before or after the step `at`, a value of `CrashPoint`.
 
-    A reply can be that to a request which `api` and further `options` of `match_requests` choose; a zookeeper-write one
-    to a znode like `path`. `nth` and `probability` are those of `Frequency`. Raises FaultError for what is unknown or
-    makes no sense.
+    For `reply`, `api` and the `options` of `match_requests` select the request. For `zookeeper-write`, `path` selects
+    the znode. `nth` and `probability` are as in `Frequency`. Raises FaultError for unknown or contradictory options.
     """
     if at not in POINTS:
         raise unknown("crash point", at, POINTS)

@@ -1,4 +1,4 @@
-"""Rules for what the log does to the disk."""
+"""Fault rules that delay or fail the metadata log's disk operations."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ ERRORS: Final = {name: getattr(errno, name) for name in ("EIO", "ENOSPC", "EDQUO
 
 @dataclass(frozen=True, slots=True)
 class DiskFault:
-    """Operations of a kind (None: any), on files like `path`, wait and then fail with `error`, a number of the system
-    (0: they do not fail)."""
+    """Delays the disk operations that match `step` (None: any) and the glob `path`, and then fails them.
+
+    `error` is the errno to fail with; with 0 they are only delayed.
+    """
 
     step: DiskStep | None
     path: str
@@ -51,11 +53,11 @@ def disk_rule(
     optional: bool = False,
     **options: Any,
 ) -> DiskRule:
-    """Add a rule for operations of the kind `op`, a value of `DiskStep` (None: any), on files like `path`, in which `*`
-    stands for any text, slashes included.
+    """Add a rule that delays or fails disk operations.
 
-    `error` is one of `ERRORS`, such as `EIO` or `ENOSPC`. `options` are those of `Frequency`.
-    Raises FaultError for what is unknown or makes no sense.
+    `op` is a value of `DiskStep` (None: any). `path` is a glob in which `*` also matches slashes. `error` is one of
+    `ERRORS`, such as `EIO` or `ENOSPC`. `options` are as in `Frequency`. Raises FaultError for unknown or contradictory
+    options.
     """
     if op is not None and op not in STEPS:
         raise unknown("disk operation", op, STEPS)

@@ -12,7 +12,7 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct, FrozenStruct
 
 _EDITABLE: Final[dict[type, type]] = {}
-"""A subclass that is not frozen, for each frozen struct."""
+"""Maps each frozen struct class to a mutable subclass."""
 
 
 @contextmanager

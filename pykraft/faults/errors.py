@@ -24,7 +24,7 @@ _OTHER_ERROR_NAMES: Final = {
     "RECORD_TOO_LARGE": "MESSAGE_TOO_LARGE",
     "TIMEOUT": "REQUEST_TIMED_OUT",
 }
-"""The present name of an error by its former name, or by the name of its exception or constant in a client."""
+"""Maps former error names, and those that client libraries use, to Kafka's current names."""
 
 
 class FaultError(PykraftError, ValueError):
@@ -51,7 +51,7 @@ def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
 
 
 def nearest_error(word: str, known: Collection[str]) -> str | None:
-    """Return the known error of Kafka that `word` is another name or a misspelling of."""
+    """Return the Kafka error name that `word` probably means, as an alias or a misspelling; None if none fits."""
     stem = re.sub(r"(?<=.)(error|exception)$", "", bare(word))
     present = next((name for other, name in _OTHER_ERROR_NAMES.items() if bare(other) == stem and name in known), None)
     exact = next((name for name in known if bare(name) == bare(word)), None)

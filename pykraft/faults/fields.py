@@ -1,4 +1,4 @@
-"""Fields of a message as a table or a dictionary: what a request must have, or what a response gets."""
+"""Message fields given as a dict or a TOML table, to match requests or to change messages."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ _PYTHON_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
     **dict.fromkeys(("uuid", "bytes", "records"), (bytes,)),
 }
-"""The types that can equal a field, by its kind; the other kinds are numbers."""
+"""The Python types that a field's value can have, by schema type. The types that are not listed are numbers."""
 
 
 class Fields:
-    """Some fields of a struct with their values, named as in Python or as in Kafka's schemas.
+    """Values for some fields of a struct, named as in Python or as in Kafka's schemas.
 
-    A table for an array of structs means each of them. An error can be given by its name. Equal to a struct that has
-    these values, and to an array that has such a struct.
-    Raises FaultError for an unknown field, with the nearest one, and for a value that the field cannot have.
+    An instance compares equal to a struct that has these values, and to an array that contains such a struct. When
+    values are written, a dict for an array of structs applies to every element. An error code can be given by name.
+    Raises FaultError for an unknown field or an invalid value.
     """
 
     def __init__(self, struct: type[AnyStruct], table: Mapping[str, object]) -> None:
@@ -50,12 +50,12 @@ class Fields:
         )
 
     def put_into(self, struct: Any) -> Any:
-        """A struct with these values, and those of `struct` for the rest."""
+        """Return a copy of `struct` with these fields replaced."""
         values = {field.attr: _changed(getattr(struct, field.attr), field, value) for field, value in self._given}
         return msgspec.structs.replace(struct, **values)
 
     def new(self) -> Any:
-        """A struct with these values, and the defaults for the rest."""
+        """Return a new struct with these values, and defaults for the other fields."""
         return self.put_into(self._struct())
 
 
@@ -70,8 +70,10 @@ def _changed(current: Any, field: Field, value: Any) -> Any:
 
 
 def field_named(struct: type[AnyStruct], name: str, *others: str) -> Field:
-    """The field with this name in Python or in Kafka's schema. Raises FaultError with the nearest one, also of the
-    `others` that are possible there."""
+    """Return a struct's field by its name in Python or in Kafka's schema.
+
+    Raises FaultError, which suggests the closest name among the fields and `others`.
+    """
     for field in layout(struct):
         if name in (field.attr, field.name):
             return field
@@ -94,7 +96,7 @@ def check_wanted_value(field: Field, value: object) -> None:
 
 
 def field_value(field: Field, value: object) -> Any:
-    """A value out of TOML or JSON as a field has it, `Fields` for a table. Raises FaultError."""
+    """Convert a TOML or JSON value to the type of a field; a table becomes `Fields`. Raises FaultError."""
     if field.is_array and isinstance(value, list):
         return [field_value(field._replace(is_array=False), each) for each in value]
     if field.struct is not None and isinstance(value, Mapping):
@@ -118,7 +120,7 @@ def field_value(field: Field, value: object) -> Any:
 
 
 class FixedResponse:
-    """`respond` as a table: the whole response, the same for every request."""
+    """A rule's `respond` callback that builds the same response from fixed field values for every request."""
 
     def __init__(self, fields: Fields) -> None:
         self._fields = fields
@@ -131,7 +133,7 @@ class FixedResponse:
 
 
 class ChangedFields:
-    """`change` and `change_request` as a table: the response or the request with other values."""
+    """A rule's `change` or `change_request` callback that overwrites fields of the message with fixed values."""
 
     def __init__(self, fields: Fields) -> None:
         self._fields = fields

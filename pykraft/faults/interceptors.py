@@ -1,4 +1,4 @@
-"""All interceptors for the rules of one controller."""
+"""Assembles the interceptors that apply fault rules to one controller."""
 
 from __future__ import annotations
 
@@ -39,8 +39,7 @@ class NodeRules:
 
 
 class FaultGate(Gate):
-    """The gate for one run of a controller, from its start to its end, with all interceptors for `rules`, and a journal
-    if somebody reads one."""
+    """The chain of interceptors that applies `rules` during one run of a controller, with an optional journal."""
 
     def __init__(
         self,
@@ -60,7 +59,7 @@ class FaultGate(Gate):
         super().__init__(self._crashes, *journals, *others, *holds)
 
     def kill(self) -> None:
-        """Let nothing pass from now on, as if the process were killed."""
+        """Block all further network and disk operations, as if the process were killed."""
         self._crashes.is_dead = True
 
     @property
@@ -70,7 +69,7 @@ class FaultGate(Gate):
 
 
 def ends_by_rule(error: BaseException, rules: Iterable[Rule[Any]]) -> bool:
-    """Whether a controller that ended with `error` did so because a rule wanted it: a crash, or a disk that fails."""
+    """Return whether a crash rule or a disk rule has caused the `error` that ended a controller."""
     if isinstance(error, BaseExceptionGroup):
         return any(ends_by_rule(each, rules) for each in error.exceptions)
     fails = any(isinstance(rule, DiskRule) and rule.fault.error and rule.applied for rule in rules)

@@ -62,7 +62,7 @@ RuleOptions: TypeAlias = Mapping[str, RuleOption]
 
 @dataclass(frozen=True)
 class Kind:
-    """A kind of rule: `add(rules, **options)` makes one, `words` are its options."""
+    """A kind of fault rule. `add(rules, **options)` creates a rule, and `words` describes its options by name."""
 
     name: str
     meaning: str
@@ -70,15 +70,12 @@ class Kind:
     words: RuleOptions
 
     def make(self, rules: Rules, options: Mapping[str, object]) -> Rule[Any]:
-        """Add a rule with options out of TOML or JSON; those that are no `words` are fields of the request.
-
-        Raises FaultError.
-        """
+        """Add a rule from TOML or JSON options. Keys not in `words` select by request fields. Raises FaultError."""
         return call(partial(self.add, rules), self.words, _with_fields(self.words, options))
 
 
 def call(function: Callable[..., T], words: RuleOptions, options: Mapping[str, object]) -> T:
-    """Call a function with options out of TOML or JSON, of which `words` says what they take. Raises FaultError."""
+    """Validate TOML or JSON options against the types in `words`, and call `function` with them. Raises FaultError."""
     checked = {name: _checked(name, words.get(name), value) for name, value in options.items()}
     try:
         inspect.signature(function).bind(**checked)
@@ -95,7 +92,7 @@ def kind_named(name: str) -> Kind:
 
 
 def _checked(name: str, word: RuleOption | None, value: object) -> object:
-    """The value as Python has it. Raises FaultError when the word does not take it."""
+    """Validate an option's value against its type, and return it; None for unlimited `times`. Raises FaultError."""
     if word is None:
         return value
     if word.form is Form.FUNCTION:
@@ -109,9 +106,10 @@ def _checked(name: str, word: RuleOption | None, value: object) -> object:
 
 
 def options_from_text(words: RuleOptions, texts: Mapping[str, str]) -> dict[str, object]:
-    """Options as a command line or a URL has them: values are written as in TOML, texts also without quotes.
+    """Parse rule options from a command line or a URL. Raises FaultError.
 
-    `change.error_code` is the word in a table. Raises FaultError.
+    Values have TOML's syntax, but strings need no quotes. A dotted name such as `change.error_code` sets a key in a
+    nested dict.
     """
     options: dict[str, Any] = {}
     for name, text in texts.items():
@@ -138,7 +136,7 @@ def value_from_text(text: str) -> object:
 
 
 def _with_fields(words: RuleOptions, options: Mapping[str, object]) -> dict[str, object]:
-    """The options with fields of the request as they are in Python. Raises FaultError."""
+    """Return the options with request fields converted to their Python names and types. Raises FaultError."""
     if not isinstance(api := options.get("api"), str):
         return dict(options)
     found = {}

@@ -16,17 +16,17 @@ STATES: Final = {state.name: state for state in MigrationDriverState}
 
 
 def state_named(name: str) -> MigrationDriverState:
-    """The state of the driver with Kafka's name. Raises FaultError with the nearest one."""
+    """Return the migration driver's state with this name. Raises FaultError with the closest name."""
     if name not in STATES:
         raise unknown("migration state", name, STATES)
     return STATES[name]
 
 
 class MigrationHold:
-    """The interceptor that has the migration driver stop before states.
+    """The interceptor that pauses the migration driver at the states in `before`.
 
-    The driver enters such a state, so that `migration_state` reports it, but does nothing in it. So it is in the next
-    run of the controller, too.
+    The driver enters such a state, so that `migration_state` reports it, but does no work in it. The pause survives a
+    restart of the controller.
     """
 
     def __init__(self) -> None:
@@ -41,17 +41,17 @@ class MigrationHold:
         return await deliver(message)
 
     def begin_run(self) -> None:
-        """The controller starts, with another driver."""
+        """Forget the previous migration driver when the controller starts, so that the new one gets the held states."""
         self._deliver = None
 
     async def apply(self) -> None:
-        """Inform the driver of another `before`; it goes on from the states that are no longer in it."""
+        """Send the current `before` to the migration driver, which resumes if its state is no longer held."""
         if self._deliver is not None:
             with suppress(ApiError):  # The writer has stopped: the next run is informed when it begins.
                 await self._inform(self._deliver)
 
     async def _inform(self, deliver: Callable[[Event], Awaitable[None]]) -> None:
-        """A delivery may wait for the writer, and `before` change meanwhile: the last one must be the newest."""
+        """Send the held states to the driver, and again if they have changed while the delivery was waiting."""
         sent = None
         while sent != self.before:
             sent = self.before

@@ -41,7 +41,7 @@ def _of_type(kind: Any, advice: str) -> _Form:
 
 
 def _is_list_of(kind: type, value: object) -> bool:
-    """An iterator counts too, since the call may have used it up."""
+    """Return whether `value` is a collection of `kind`. Any iterator passes, since the call may have consumed it."""
     if isinstance(value, Collection):
         return not isinstance(value, str | Mapping) and all(isinstance(item, kind) for item in value)
     return isinstance(value, Iterable)
@@ -96,7 +96,7 @@ _FORMS_OF_GROUPS: Final = {
     "request": _Form(lambda value: hasattr(value, "API_KEY"), "a request, such as CreateTopicsRequestData(…)"),
 }
 _FORMS: Final = {name: form for names, form in _FORMS_OF_GROUPS.items() for name in names.split()}
-"""The right form of an argument, by its name in any function."""
+"""The check and the advice for each argument name, shared by all functions of the test API."""
 _CHECKED_LATE: Final = (
     "name",
     "topic",
@@ -109,7 +109,7 @@ _CHECKED_LATE: Final = (
     "port",
     "controller_settings",
 )
-"""The codec or a node's thread notices a wrong form of these, and its error does not name the argument."""
+"""The arguments whose wrong type is noticed only by the codec or a node's thread, whose errors do not name them."""
 
 _OF_CLUSTERS: Final = (
     "bootstrap_servers",
@@ -137,7 +137,7 @@ _OF_CONTROLLERS: Final = (
     "requests",
 )
 _NOT_THE_USERS: Final = {"pykraft", "trio", "outcome", "msgspec", "kazoo", "trustme", *sys.stdlib_module_names}
-"""The packages in which a wrong argument of pykraft's can cause an exception."""
+"""The packages that do not count as the user's code in a traceback."""
 _BLOCKED_LOOP: Final = (
     "This call has blocked the event loop, so no task of the test has run meanwhile. Await the waits of"
     " pykraft.testing.async_cluster or async_controller, or write `await pykraft.testing.in_thread(lambda: …)`."
@@ -145,7 +145,7 @@ _BLOCKED_LOOP: Final = (
 
 
 def _is_from_users_code(error: Exception) -> bool:
-    """Code that pykraft generates at run time has no module."""
+    """Return whether the traceback has a frame of the user's code. Frames without a module count as pykraft's."""
     modules = (frame.f_globals.get("__name__", "pykraft") for frame, _ in traceback.walk_tb(error.__traceback__))
     return any(module.partition(".")[0] not in _NOT_THE_USERS for module in modules)
 
@@ -166,7 +166,10 @@ def _signature_advice(function: Callable[..., Any], args: Sequence[Any], names: 
 
 
 def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
-    """Raise ArgumentError if a wrong argument explains one of Python's errors. Add advice to one of pykraft's."""
+    """Check whether a wrong argument has caused `error` in a call of `function`, and give advice if so.
+
+    A PykraftError gets the advice appended. For any other error, ArgumentError is raised instead.
+    """
     __tracebackhide__ = True
     is_users = _is_from_users_code(error)
     if is_users and not isinstance(error, PykraftError):
@@ -208,7 +211,7 @@ def _usage(function: Callable[..., Any]) -> str:
 
 
 def _add_line(error: Exception, line: str) -> None:
-    """Extend the message itself, since `str` leaves out an exception's notes."""
+    """Append a line to an error's message. A note would not do, since `str` omits notes."""
     if line not in str(error):
         error.args = (f"{error}\n{line}", *error.args[1:])
 
@@ -221,7 +224,7 @@ def _is_in_event_loop() -> bool:
 
 
 def explained(function: FunctionT) -> FunctionT:
-    """Make a function explain the mistakes of its caller."""
+    """Wrap a function so that its errors include advice about wrong arguments or a blocked event loop."""
 
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
@@ -260,14 +263,14 @@ def missing_member(handle: object, name: str) -> AttributeError:
 
 
 class NodesById(dict[int, NodeT]):
-    """Brokers or controllers. The KeyError for a wrong id names the right ones."""
+    """A dict of brokers or controllers by node id, whose KeyError lists the valid ids."""
 
     def __missing__(self, node_id: object) -> NoReturn:
         raise KeyError(f"{node_id!r} is not the id of one of these nodes: give one of {list(self)}")
 
 
 class Explained:
-    """The base of a test's handles: their public methods are `explained`, and so is a member that they lack."""
+    """A base class that adds advice to the errors of public methods, and suggests a name for a misspelt attribute."""
 
     __slots__ = ()
 

@@ -18,7 +18,7 @@ FREQUENCY: Final = tuple(Frequency.__dataclass_fields__)
 
 @dataclass(frozen=True, slots=True)
 class Delay:
-    """How long something waits before anything else is done to it. Raises FaultError."""
+    """The delay and the hold that a rule applies before its other actions. Raises FaultError for a negative delay."""
 
     delay_s: float = 0.0
     hold: bool = False
@@ -39,8 +39,10 @@ class Delay:
 
 
 def frequency(options: Mapping[str, Any], *others: str) -> Frequency:
-    """The frequency that `options` give. Raises FaultError for one that is unknown, with the nearest one; `others` are
-    the options that the rule has besides."""
+    """Build a `Frequency` from `options`.
+
+    Raises FaultError for an unknown option, and suggests the closest name, also among the rule's `others`.
+    """
     for name in options:
         if name not in FREQUENCY:
             raise unknown("option", name, [*others, *FREQUENCY, "optional"])
@@ -53,8 +55,7 @@ def take(options: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
 
 
 def description(function: str, *arguments: object, fields: Collection[str] = (), **options: object) -> str:
-    """A rule as its author wrote it, without options that say nothing; those that are `fields` of a request always say
-    something."""
+    """Format a rule as the call that created it. Options with default values are omitted, unless in `fields`."""
     usual = {"times": 1, "delay_s": 0}
     words = [repr(each) for each in arguments]
     words += [

@@ -25,8 +25,10 @@ FORMAT: Final = 1
 
 @contextmanager
 def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rules]:
-    """Add the rules of a file, if there is one, to `rules` or to new ones. Those that never applied are logged at the
-    end. Raises as `load_plan`."""
+    """Yield `rules`, or new ones, with the rules from the file at `path` added, if a path is given.
+
+    Rules that never fired are logged at the end. Raises the errors of `load_plan`.
+    """
     rules = Rules() if rules is None else rules
     if path is not None:
         load_plan(path, rules)
@@ -42,13 +44,13 @@ def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rul
 
 
 def check_plan(path: Path | None) -> None:
-    """Raise as `load_plan` does, for a command that starts other things before it needs the plan."""
+    """Validate a file of fault rules before a command starts anything. Raises the errors of `load_plan`."""
     if path is not None:
         load_plan(path, rules_for_validation())
 
 
 def rules_for_validation() -> Rules:
-    """Return rules that apply nowhere, and accept whatever a cluster with brokers may accept."""
+    """Return an empty rule set for validation only, which accepts any rule that is valid in a cluster with brokers."""
     rules = Rules()
     rules.scope = Scope(frozenset(), set(ApiKey))
     return rules

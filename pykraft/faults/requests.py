@@ -67,7 +67,7 @@ class Match:
     partition: int | None = None
 
     def __post_init__(self) -> None:
-        """Raises FaultError for a field that the request does not have, and for a value that could never match."""
+        """Validate the match. Raises FaultError for an unknown request field, or a value that could never match."""
         if self.broker is not None:
             check_broker_id(self.broker)
         if self.version is not None and not isinstance(self.version, int):
@@ -90,7 +90,7 @@ class Match:
                 check_wanted_value(field_named(request_class(self.api), name), value)
 
     def within(self, scope: Scope | None) -> Match:
-        """Return this match for a whole cluster. Raises FaultError if `broker` is a controller's id by mistake."""
+        """Return a copy limited to a cluster's `scope`. Raises FaultError if `broker` is a controller's id."""
         if scope is not None and self.broker in scope.voters and self.api not in (None, *AMONG_VOTERS):
             raise not_a_broker(self.broker, scope.voters)
         return dataclasses.replace(self, scope=scope)
@@ -133,7 +133,7 @@ class Action:
     lose_response: bool = False
 
     def __post_init__(self) -> None:
-        """Raises FaultError for actions that exclude each other, and for none."""
+        """Validate the actions. Raises FaultError if there is none, or if some are invalid or exclude each other."""
         given = [each.name for each in fields(self) if getattr(self, each.name) != each.default]
         if not given:
             raise FaultError(
@@ -261,7 +261,10 @@ def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options
 
 
 def _check_error(description: str, match: Match, error: ErrorCode) -> None:
-    """Raise FaultError for an error that cannot be limited as `match` says; warn of one that Kafka never returns."""
+    """Validate a rule's `error`, and warn if Kafka never returns it for this API.
+
+    Raises FaultError if the error is limited to a topic at a node that cannot do that.
+    """
     assert match.api is not None
     if match.topic is not None and (match.scope is None or match.api not in match.scope.broker_apis):
         raise FaultError(
@@ -285,7 +288,7 @@ def standing_rule(rules: Rules, api: ApiKey, **options: Any) -> RequestRule:
 
 
 def error_named(name: object) -> ErrorCode:
-    """Return an error by its name or as it is. Raises FaultError with the closest name."""
+    """Return the ErrorCode for a name; an ErrorCode is returned unchanged. Raises FaultError with the closest name."""
     if isinstance(name, ErrorCode) and name:
         return name
     known = [each for each in ErrorCode.__members__ if each != "NONE"]
@@ -306,7 +309,8 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 class RequestFaults:
     """The interceptor that applies `rules` to the requests of a node.
 
-    A FULL request and its sequel are one request to the rules: the sequel neither uses up a rule nor undoes a fault.
+    A FULL LeaderAndIsr request and its follow-up request (the sequel) count as one: the sequel neither uses up a rule
+    nor undoes a fault.
     """
 
     def __init__(
@@ -335,7 +339,7 @@ class RequestFaults:
         return answer
 
     def _is_cut(self, message: KafkaRequest) -> bool:
-        """Whether a network partition has begun since the request was sent. A waiting Fetch would cross it."""
+        """Return whether a network partition now blocks a request that was sent before it, such as a waiting Fetch."""
         standing = (each for each in self._rules if isinstance(each, RequestRule) and each.is_standing)
         return any(each.action.close and each.match(Request(message, 0, node_id=self._node_id)) for each in standing)
 
@@ -357,12 +361,15 @@ class RequestFaults:
             await Delay(rule.action.delay_s, rule.action.hold).wait(rule)
             request.answer = await _apply(rule, request, deliver)
         finally:
-            # Once this task waits again: the journal has the response then, too.
+            # Deferred until this task yields, so that the journal has the response by then.
             trio.lowlevel.current_trio_token().run_sync_soon(rule.finish)
         return request.answer
 
     async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
-        """Give a sequel the fault of its FULL request if that rule matches it too, without a count or another delay."""
+        """Apply the rule that fired on a FULL LeaderAndIsr request to its follow-up, if the rule matches that too.
+
+        The follow-up is neither counted nor delayed.
+        """
         rule = self._last_fired.get(sequel.broker_id)
         request: Request = Request(sequel, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
         if rule is None or not _matches(rule, request):
@@ -451,13 +458,13 @@ def _version(header: RequestHeaderData, response: Any) -> int:
 
 
 def _encoded(rule: RequestRule, request: Request, response: Message, version: int) -> bytes:
-    """The frame of a response that a test made."""
+    """Encode a response that a rule has created or changed, and return the frame."""
     header = request.header
     return _written(rule, lambda: encode_response(header.request_api_key, version, header.correlation_id, response))
 
 
 def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
-    """Return the result of `write`. A message that cannot be encoded closes the connection, as in `_call`."""
+    """Return the frame that `write` encodes. If encoding fails, fail the rule and close the connection."""
     try:
         return write()
     except ProtocolError as error:
@@ -468,7 +475,7 @@ def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
 def _call(
     rule: RequestRule, function: Callable[..., Any], wanted: type[Message], if_none: Message | None, *args: object
 ) -> Message:
-    """Call a test's function and return its result. None stands for `if_none`, which the function may have changed.
+    """Call a rule's callback and return its message, or `if_none` if it returns None after editing that in place.
 
     If the function fails or returns another type, the connection closes and `Rule.wait` raises the error in the test.
     """

@@ -26,7 +26,7 @@ RULES_MAX: Final = 1_000
 HELD_MAX: Final = 1_000
 """The number of messages that all rules of a controller may hold at once. Further messages are not held."""
 MET_KEPT_MAX: Final = 10_000
-"""The length of `Rule.met`. The oldest messages are dropped first."""
+"""The maximum number of messages that a rule remembers having fired on. The oldest are dropped first."""
 SEEN_SHOWN_MAX: Final = 20
 
 T = TypeVar("T")
@@ -159,7 +159,7 @@ class Rule(Generic[T]):
         event = trio.Event()
         self._held[event] = trio.lowlevel.current_trio_token()
         try:
-            if self._released:  # Asked only now: `release`, in another thread, lets go what is in `_held`.
+            if self._released:  # Checked only now: `release`, in another thread, wakes only what is in `_held`.
                 return
             self._rules.notify()
             await event.wait()
@@ -180,7 +180,7 @@ class RulesInForce(Protocol):
     def __len__(self) -> int: ...
 
     def see(self, thing: str) -> None:
-        """Count a message that passed the gate."""
+        """Count an intercepted message by its description, for the error about rules that never fired."""
 
 
 class Rules:
@@ -221,7 +221,7 @@ class Rules:
         return rule
 
     def put_first(self, rule: Rule[Any]) -> None:
-        """Give a rule of pykraft's own precedence over the user's at the brokers, also over later ones."""
+        """Evaluate one of pykraft's internal rules before all of the user's at the brokers, even those added later."""
         with self._lock:
             self._first.add(rule)
             self._rules = tuple(sorted(self._rules, key=self._precedence))
@@ -254,11 +254,11 @@ class Rules:
             )
 
     def see(self, thing: str) -> None:
-        """Count a message that passed the gate, for the error about rules that never fired."""
+        """Count an intercepted message by its description, for the error about rules that never fired."""
         self._seen[thing] = self._seen.get(thing, 0) + 1
 
     def seen(self) -> str:
-        """Describe the messages that passed the gate since the first rule was added."""
+        """Summarize the messages that were intercepted since the first rule was added."""
         if not self._seen:
             return "no requests arrived"
         most = sorted(self._seen.copy().items(), key=lambda item: -item[1])

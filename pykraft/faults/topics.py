@@ -30,7 +30,7 @@ WITH_PARTITIONS: Final = frozenset(
 """The APIs whose responses have an error for each partition."""
 WITH_TOPICS: Final = WITH_PARTITIONS | {ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS}
 _GROUP_BATCHES_SINCE: Final = 8
-"""The version of OffsetFetch."""
+"""The first version of OffsetFetch that has a list of groups."""
 
 
 def check_selection(api: ApiKey | None, topic: object, partition: object) -> None:

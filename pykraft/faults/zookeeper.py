@@ -23,7 +23,7 @@ Deliver: TypeAlias = Callable[[Any], Awaitable[Any]]
 ZooKeeperRequest: TypeAlias = ZooKeeperReads | ZooKeeperAclReads | ZooKeeperTransaction
 
 ANSWERS_KEPT_MAX: Final = 10_000
-"""Earlier responses that a rule for stale reads keeps; the oldest go first."""
+"""The maximum number of earlier responses that a rule for stale reads keeps. The oldest are dropped first."""
 
 
 class Operation(NamedTuple):
@@ -58,7 +58,7 @@ OPS: Final[dict[str, tuple[str, ...]]] = {
     "exists": ("get",),
     MULTI: ("create", "set", "delete", "check"),
 }
-"""What a rule can name, and the operations it means. Whether a znode exists is found out by reading it."""
+"""Maps each value of a rule's `op` to the ZooKeeper operations that it selects. `exists` is done with a `get`."""
 
 _LOST: Final = (ZkCode.CONNECTION_LOSS, ZkCode.SESSION_EXPIRED)
 
@@ -75,13 +75,13 @@ ERRORS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperMatch:
-    """Operations `op` (None: any) on znodes like `path`, in which `*` stands for any text, slashes included."""
+    """Selects ZooKeeper operations by `op` (None: any) and by the glob `path`, in which `*` also matches slashes."""
 
     op: str | None = None
     path: str = "*"
 
     def __post_init__(self) -> None:
-        """Raises FaultError for an unknown operation, with the nearest one, and for an impossible path."""
+        """Validate the match. Raises FaultError for an unknown operation or a path that no znode can have."""
         if self.op is not None and self.op not in OPS:
             raise unknown("ZooKeeper operation", self.op, OPS)
         if not self.path.startswith(("/", "*")):
@@ -92,14 +92,14 @@ class ZooKeeperMatch:
         return tuple(_ERRORS_OF) if self.op is None else OPS[self.op]
 
     def indexes(self, operations: Sequence[Operation]) -> list[int]:
-        """Which of the operations match."""
+        """Return the indexes of the matching operations."""
         ops = self.ops
         return [i for i, each in enumerate(operations) if each.op in ops and fnmatchcase(each.path, self.path)]
 
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperAction:
-    """What a rule does to a request, after its delay: see `zookeeper_rule`."""
+    """The fault that a rule injects into a ZooKeeper request. `zookeeper_rule` describes the fields."""
 
     error: ZkCode
     applied: bool
@@ -116,7 +116,7 @@ class ZooKeeperRule(Rule[ZooKeeperRequest]):
     """The previous results of reads, which a rule for stale reads returns again."""
 
     def target(self, operations: Sequence[Operation]) -> int | None:
-        """The operation to which the rule applies, None if there is none."""
+        """Return the index of the operation to inject the fault into, or None if the rule applies to none."""
         error, found = self.action.error, self.match.indexes(operations)
         if self.action.stale:
             found = [index for index in found if operations[index] in self.earlier]
@@ -149,15 +149,13 @@ def zookeeper_rule(
     optional: bool = False,
     **options: Any,
 ) -> ZooKeeperRule:
-    """Add a rule for requests with an operation `op`, one of `OPS` (None: any), on a znode like `path`.
+    """Add a rule for ZooKeeper requests with an operation `op` (None: any) on a znode that matches the glob `path`.
 
-    `error` is ZooKeeper's name of one. `ConnectionLoss` and `SessionExpired` break the connection before the request is
-    sent or, with `applied`, after ZooKeeper has applied it: only the response is lost. Any other error is that of the
-    first operation that matches or, with `op="multi"`, of the one in the middle; of a transaction that fails nothing is
-    applied. With `stale`, a read is answered as it was the last time, as by a server that lags behind. `options` are
-    those of `Frequency`.
-
-    Raises FaultError for what is unknown or makes no sense.
+    `op` is one of `OPS`, and `error` is ZooKeeper's name of an error. `ConnectionLoss` and `SessionExpired` break the
+    connection before the request is sent or, with `applied`, after ZooKeeper has applied it. Any other error fails the
+    first matching operation, or the middle one with `op="multi"`; a failed transaction changes nothing. With `stale`, a
+    read returns its previous result, as from a lagging server. `options` are as in `Frequency`. Raises FaultError for
+    unknown or contradictory options.
     """
     match = ZooKeeperMatch(op, path)
     if error is not None and error not in ERRORS:
@@ -176,7 +174,7 @@ def zookeeper_rule(
 
 
 def _check(match: ZooKeeperMatch, action: ZooKeeperAction) -> None:
-    """Raises FaultError for an action that does nothing, or that cannot happen to what matches."""
+    """Raise FaultError for an action that does nothing, or that is impossible for the selected operations."""
     error = action.error
     if not (error or action.stale or action.delay):
         raise FaultError("the rule does nothing: give error, stale, delay_s or hold")
