@@ -39,7 +39,7 @@ class CrashPoint(Enum):
 
 
 POINTS: Final = {point.value: point for point in CrashPoint}
-_WHICH: Final = ("broker", "version", "client_id", "when")
+_REQUEST_OPTIONS: Final = ("broker", "version", "client_id", "when")
 """The rule options that select requests regardless of their API."""
 _DISK_POINTS: Final = {DiskStep.APPEND: CrashPoint.APPEND, DiskStep.FSYNC: CrashPoint.FSYNC}
 
@@ -95,14 +95,16 @@ def crash_rule(
     point = POINTS[at]
     given = take(options, ("nth", "probability"))
     match: Match | ZooKeeperMatch | None = None
-    if api is not None or options.keys() & set(_WHICH):
+    if api is not None or options.keys() & set(_REQUEST_OPTIONS):
         if point is not CrashPoint.REPLY:
             name, value = ("api", api) if api is not None else next(iter(options.items()))
             raise FaultError(f"{name}={value!r}: only a crash at 'reply' can select requests")
         match = match_requests(api, **options).within(rules.scope)
     elif options:
         raise unknown(
-            "option", next(iter(options)), ["before", "api", *_WHICH, "path", "nth", "probability", "optional"]
+            "option",
+            next(iter(options)),
+            ["before", "api", *_REQUEST_OPTIONS, "path", "nth", "probability", "optional"],
         )
     elif point is CrashPoint.REPLY and rules.scope is not None:
         match = Match(scope=rules.scope)
@@ -110,8 +112,8 @@ def crash_rule(
         if point is not CrashPoint.ZOOKEEPER_WRITE:
             raise FaultError(f"path={path!r}: only a crash at 'zookeeper-write' can select a znode path")
         match = ZooKeeperMatch(path=path)
-    words = description("crash", at=at, before=before, api=api, path=path, **options, **given)
-    rule = CrashRule(rules, words, frequency(given), optional=optional)
+    text = description("crash", at=at, before=before, api=api, path=path, **options, **given)
+    rule = CrashRule(rules, text, frequency(given), optional=optional)
     rule.point, rule.before, rule.match = point, before, match
     return rules.add(rule)
 
@@ -129,41 +131,41 @@ class Crashes:
     def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules
         self.is_dead = False
-        self._last_to_answer: trio.lowlevel.Task | None = None
+        self._last_to_respond: trio.lowlevel.Task | None = None
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         self._check()
         point = _point(message)
         if point is CrashPoint.REPLY:
             return await self._answer(message, deliver)
-        if self._strikes(point, message, before=True):
+        if self._fires(point, message, before=True):
             self._die()
-        answer = await deliver(message)
+        result = await deliver(message)
         self._check()
-        if self._strikes(point, message, before=False):
+        if self._fires(point, message, before=False):
             self._die()
-        return answer
+        return result
 
     async def _answer(self, request: KafkaRequest, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         is_inner = _is_inner.get()
         token = _is_inner.set(True)
         try:
-            answer = await deliver(request)
+            response = await deliver(request)
         finally:
             _is_inner.reset(token)
-        if self._last_to_answer is not trio.lowlevel.current_task():
+        if self._last_to_respond is not trio.lowlevel.current_task():
             self._check()
-            if self._strikes(CrashPoint.REPLY, request, before=True):
+            if self._fires(CrashPoint.REPLY, request, before=True):
                 self._die()
-            if not self._strikes(CrashPoint.REPLY, request, before=False):
-                return answer
+            if not self._fires(CrashPoint.REPLY, request, before=False):
+                return response
             self.is_dead = True
-            self._last_to_answer = trio.lowlevel.current_task()
+            self._last_to_respond = trio.lowlevel.current_task()
         if is_inner:
-            return answer
-        raise KilledError(answer)
+            return response
+        raise KilledError(response)
 
-    def _strikes(self, point: CrashPoint | None, message: Any, *, before: bool) -> bool:
+    def _fires(self, point: CrashPoint | None, message: Any, *, before: bool) -> bool:
         return any(
             rule.matches(point, message, before) and rule.meets(message)
             for rule in self._rules

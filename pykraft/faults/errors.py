@@ -40,12 +40,12 @@ class UnmetRuleError(PykraftError):
 
 def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     """Return the error for an unknown name, with the closest known name."""
-    words = list(known)
-    meant = (nearest_error if what == "error" else nearest)(str(word), words)
+    names = list(known)
+    meant = (nearest_error if what == "error" else nearest)(str(word), names)
     hint = (
         f"did you mean {meant!r}{unit_note(str(word), meant)}?"
         if meant
-        else f"use one of {', '.join(map(repr, words))}"
+        else f"use one of {', '.join(map(repr, names))}"
     )
     return FaultError(f"{word!r} is not a known {what}: {hint}")
 

@@ -139,14 +139,14 @@ def _with_fields(words: RuleOptions, options: Mapping[str, object]) -> dict[str,
     """Return the options with request fields converted to their Python names and types. Raises FaultError."""
     if not isinstance(api := options.get("api"), str):
         return dict(options)
-    found = {}
+    converted = {}
     for name, value in options.items():
         if name in words:
-            found[name] = value
+            converted[name] = value
         else:
             field = field_named(request_class(api_key(api)), name, *words)
-            found[field.attr] = field_value(field, value)
-    return found
+            converted[field.attr] = field_value(field, value)
+    return converted
 
 
 def match_from_text(texts: Mapping[str, str]) -> Match:

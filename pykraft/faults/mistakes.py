@@ -202,12 +202,12 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
 
 def _usage(function: Callable[..., Any]) -> str:
     """Return a call such as `produce(topic, value, key=…)`."""
-    words = [
-        name if own.default is own.empty and own.kind is not own.KEYWORD_ONLY else f"{name}=…"
-        for name, own in inspect.signature(function).parameters.items()
-        if name != "self" and own.kind is not own.VAR_KEYWORD
+    arguments = [
+        name if parameter.default is parameter.empty and parameter.kind is not parameter.KEYWORD_ONLY else f"{name}=…"
+        for name, parameter in inspect.signature(function).parameters.items()
+        if name != "self" and parameter.kind is not parameter.VAR_KEYWORD
     ]
-    return f"{function.__name__}({', '.join(words)})"
+    return f"{function.__name__}({', '.join(arguments)})"
 
 
 def _add_line(error: Exception, line: str) -> None:

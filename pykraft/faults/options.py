@@ -56,14 +56,14 @@ def take(options: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
 
 def description(function: str, *arguments: object, fields: Collection[str] = (), **options: object) -> str:
     """Format a rule as the call that created it. Options with default values are omitted, unless in `fields`."""
-    usual = {"times": 1, "delay_s": 0}
-    words = [repr(each) for each in arguments]
-    words += [
+    defaults = {"times": 1, "delay_s": 0}
+    parts = [repr(each) for each in arguments]
+    parts += [
         f"{name}={_shown(value)}"
         for name, value in options.items()
-        if name in fields or not (value is False or value == usual.get(name))
+        if name in fields or not (value is False or value == defaults.get(name))
     ]
-    return f"{function}({', '.join(words)})"
+    return f"{function}({', '.join(parts)})"
 
 
 def _shown(value: object) -> str:

@@ -243,19 +243,19 @@ def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options
 
     Raises FaultError for what is unknown or makes no sense.
     """
-    words = description("on", api_name(api_key(api)), fields=options.keys() - set(OPTIONS), **options)
+    text = description("on", api_name(api_key(api)), fields=options.keys() - set(OPTIONS), **options)
     times, actions = take(options, FREQUENCY), take(options, ACTIONS)
     match = match_requests(api, **options).within(rules.scope)
     if actions.get("error") is not None:
         actions["error"] = error_named(actions["error"])
-        _check_error(words, match, actions["error"])
+        _check_error(text, match, actions["error"])
     for name, (message, from_table) in _FROM_TABLES.items():
         if isinstance(actions.get(name), Mapping):
             actions[name] = from_table(Fields(message(api_key(api)), actions[name]))
     if actions.get("corrupt") is not None:
         actions["corrupt"] = _corruption(actions["corrupt"], match.api)
     given = {name: value for name, value in actions.items() if value is not None}
-    rule: RequestRule = RequestRule(rules, words, frequency(times), optional=optional)
+    rule: RequestRule = RequestRule(rules, text, frequency(times), optional=optional)
     rule.match, rule.action = match, Action(**given)
     return rules.add(rule)
 
@@ -329,14 +329,14 @@ class RequestFaults:
         if not message.is_incoming and not is_sequel.get():
             self._last_fired.pop(message.broker_id, None)
         if is_sequel.get():
-            answer = await self._inject_again(message, past_standing_rules)
+            response = await self._inject_again(message, past_standing_rules)
         elif len(self._rules):
-            answer = await self._inject(message, past_standing_rules, standing=False)
+            response = await self._inject(message, past_standing_rules, standing=False)
         else:
-            answer = await deliver(message)
+            response = await deliver(message)
         if not message.is_incoming and self._is_cut(message):
             raise NoResponseError(closes=True)
-        return answer
+        return response
 
     def _is_cut(self, message: KafkaRequest) -> bool:
         """Return whether a network partition now blocks a request that was sent before it, such as a waiting Fetch."""
@@ -425,26 +425,26 @@ async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes
         with suppress(OneWayRequestError):
             request.answer = await _delivered(deliver, sent)
         raise NoResponseError(closes=True)
-    answer = request.answer = await _delivered(deliver, sent)
+    response_frame = request.answer = await _delivered(deliver, sent)
     if action.change is not None:
-        response, version = decode_response_to_with_version(header, answer)
+        response, version = decode_response_to_with_version(header, response_frame)
         changed = _call(rule, action.change, type(response), response, request, response)
-        answer = _encoded(rule, request, changed, version)
+        response_frame = _encoded(rule, request, changed, version)
     if action.corrupt is not None:
-        corrupted = corrupt_records(header, answer, action.corrupt)
+        corrupted = corrupt_records(header, response_frame, action.corrupt)
         if corrupted is None:
             rule.take_back(request)
             request.faults.remove(rule.description)
         else:
-            answer = corrupted
+            response_frame = corrupted
     if action.truncate is not None:
-        raise NoResponseError(closes=True, beginning=_with_length(answer)[: action.truncate])
-    return answer
+        raise NoResponseError(closes=True, beginning=_with_length(response_frame)[: action.truncate])
+    return response_frame
 
 
 async def _delivered(deliver: Deliver, request: KafkaRequest) -> bytes:
-    answer: bytes = await deliver(request)
-    return answer
+    response: bytes = await deliver(request)
+    return response
 
 
 def _with_length(frame: bytes) -> bytes:

@@ -162,11 +162,11 @@ def zookeeper_rule(
         raise unknown("ZooKeeper error", error, ERRORS)
     action = ZooKeeperAction(ERRORS.get(error or "", ZkCode.OK), applied, stale, Delay(delay_s, hold))
     _check(match, action)
-    words: dict[str, Any] = {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
+    actions: dict[str, Any] = {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
     rule = ZooKeeperRule(
         rules,
-        description("on_zookeeper", op, path, **words, **options),
-        frequency(options, *words),
+        description("on_zookeeper", op, path, **actions, **options),
+        frequency(options, *actions),
         optional=optional,
     )
     rule.match, rule.action, rule.earlier = match, action, {}
@@ -220,17 +220,17 @@ class ZooKeeperFaults:
             target = rule.target(operations)
             if target is not None and rule.meets(message):
                 try:
-                    answer = await _apply(rule, message, operations, target, deliver)
+                    results = await _apply(rule, message, operations, target, deliver)
                 finally:
                     rule.finish()
                 break
         else:
-            answer = await deliver(message)
+            results = await deliver(message)
         if not isinstance(message, ZooKeeperTransaction):
             for rule in rules:
                 if rule.action.stale:
-                    rule.remember(operations, answer)
-        return answer
+                    rule.remember(operations, results)
+        return results
 
     def _zookeeper_rules(self) -> Iterator[ZooKeeperRule]:
         return (rule for rule in self._rules if isinstance(rule, ZooKeeperRule))
@@ -248,9 +248,9 @@ async def _apply(
     if action.error and isinstance(request, ZooKeeperTransaction):
         after = len(operations) - target - 1
         return [OK_RESULT] * target + [OpResult(action.error)] + [OpResult(ZkCode.RUNTIME_INCONSISTENCY)] * after
-    answer = await deliver(request)
+    results = await deliver(request)
     if action.error:
-        answer = [*answer[:target], ReadError(action.error), *answer[target + 1 :]]
+        results = [*results[:target], ReadError(action.error), *results[target + 1 :]]
     elif action.stale:
-        answer = [*answer[:target], rule.earlier[operations[target]], *answer[target + 1 :]]
-    return answer
+        results = [*results[:target], rule.earlier[operations[target]], *results[target + 1 :]]
+    return results
