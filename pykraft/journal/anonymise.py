@@ -41,7 +41,7 @@ _KAFKAS_WORDS: Final = frozenset(
 )
 """The text fields that hold Kafka's own terms, and so need no pseudonym."""
 _NAMES_NO_ONE: Final = re.compile(r"Feature|Config|Listener|Endpoint")
-"""Structs whose field `name` is one of Kafka's."""
+"""Matches the structs whose `name` field holds a Kafka term, such as a config key, and needs no pseudonym."""
 _TOPICS: Final = frozenset({"name", "topic", "topic_name", "topic_names", "resource_name", "resource_name_filter"})
 _PRINCIPALS: Final = frozenset({"principal", "principal_filter"})
 _TOPIC: Final = 2
@@ -49,7 +49,7 @@ _TOPIC: Final = 2
 
 
 def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
-    """The requests without names; of those that cannot be decoded only their size stays."""
+    """Yield the requests with pseudonyms for names and hosts. Frames that cannot be decoded are zeroed."""
     names = _Names()
     for request in requests:
         sent = request.sent
@@ -69,7 +69,7 @@ def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
 
 
 class _Names:
-    """Rewrites frames. `given` has the pseudonyms."""
+    """Replaces the names in request and response frames with pseudonyms, which `given` keeps."""
 
     def __init__(self) -> None:
         self.given = Names()
@@ -92,7 +92,10 @@ class _Names:
             return bytes(len(frame))
 
     def _struct(self, struct: Any, resource_type: int = _TOPIC) -> Any:
-        """`resource_type` is that of the enclosing struct, for configs. Unknown tagged fields can hold any name."""
+        """Return a copy of a struct with pseudonyms, and without unknown tagged fields, which could hold any name.
+
+        `resource_type` is that of the enclosing struct, for configs.
+        """
         resource_type = getattr(struct, "resource_type", resource_type)
         changed: dict[str, Any] = {"unknown_tagged_fields": ()} if getattr(struct, "unknown_tagged_fields", ()) else {}
         for field in layout(type(struct)):

@@ -21,17 +21,17 @@ from pykraft.protocol.message import AnyStruct
 VARYING: Final = re.compile(
     r"cluster_id|.*(epoch|offset|timestamp|watermark).*|host|port|producer_id.*|session_id|throttle_time_ms|timeout_ms"
 )
-"""Names of fields that differ in each run: ids, addresses, times, and where the log stood."""
+"""Matches the names of fields that differ in every run: ids, addresses, times, offsets and epochs."""
 GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before the response"})
-"""Why requests have no response when a run ends, which says nothing of the controller."""
+"""The reasons for a missing response that only mean that the run ended first. Comparisons ignore them."""
 _NEVER: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
 def comparable(value: object, version: int, ignored: Collection[str] = ()) -> Any:
-    """A message in one version as dicts and lists, by Kafka's names of the fields, without what differs in each run.
+    """Convert a message to dicts and lists with Kafka's field names, without the fields that differ in every run.
 
-    Structs in a list are sorted, as Kafka's hash maps have them in any order. `ignored` are further names of fields,
+    Structs in a list are sorted, as Kafka's hash maps have them in any order. `ignored` names further fields to omit,
     such as `zkMigrationReady`.
     """
     if isinstance(value, list | tuple):
@@ -56,7 +56,7 @@ def _identity(struct: dict[str, Any]) -> bytes:
 
 
 def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
-    """Where two of `comparable` differ: `topics[0].errorCode: 0 → 36 TOPIC_ALREADY_EXISTS`."""
+    """Yield a line `path: old → new` for each field in which two messages, as dicts and lists, differ."""
     if isinstance(old, dict) and isinstance(new, dict):
         for name in old | new:
             yield from differences(old.get(name), new.get(name), f"{path}.{name}" if path else name)
@@ -74,8 +74,10 @@ def _shown(path: str, value: Any) -> str:
 
 
 class Difference(NamedTuple):
-    """A request, as `comparable`, that only one run has (`only_in` 0 or 1), or whose `answers` differ: those that only
-    the first run has, and those that only the second has."""
+    """A request that is in only one of two journals, or that got different responses in them.
+
+    `only_in` is 0 or 1 in the first case. `answers` has the responses that are unique to each journal.
+    """
 
     sender: str
     is_incoming: bool
@@ -88,7 +90,7 @@ class Difference(NamedTuple):
 
 Asked = tuple[str, bool, str, int, bytes]
 Run = dict[Asked, dict[bytes, None]]
-"""The distinct requests, each with its distinct responses, each as JSON."""
+"""Maps each distinct request of a journal to its distinct responses. The messages are encoded as JSON."""
 
 
 def summarize(requests: Iterable[Request], ignored: Collection[str] = ()) -> Run:
@@ -116,7 +118,7 @@ def _answer(request: Request, ignored: Collection[str]) -> Any:
 
 
 def compare(first: Run, second: Run) -> Iterator[Difference]:
-    """What differs, in the order of the first run, then what only the second has."""
+    """Yield the differences between two runs in the first run's order, and then the requests only in the second."""
     decode = msgspec.json.decode
     for key in first | second:
         answers, others = first.get(key), second.get(key)

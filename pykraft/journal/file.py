@@ -33,14 +33,14 @@ log = logging.getLogger(__name__)
 
 FORMAT: Final = 1
 QUEUED_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The size of the frames that wait to be written. Beyond this limit, requests are dropped and counted."""
+"""The maximum total size of the frames queued for writing. Beyond it, requests are dropped and counted."""
 QUEUED_REQUESTS_MAX: Final = 100_000
 CLOSE_WAIT_S: Final = 10.0
 LINE_BYTES_MAX: Final = (FRAME_BYTES_MAX // MIB * 4 // 3 + 2) * MIB
-"""A frame in base64, and the rest of its line."""
+"""The size limit of a journal line: the largest frame in base64, plus room for the other fields."""
 FIRST_LINE_BYTES_MAX: Final = 64 * 1024
 WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The size of the requests that the reader holds back while an earlier request has no response."""
+"""The maximum size of the requests that the reader holds back while an earlier request has no response."""
 REQUEST_BYTES: Final = 1_000
 """The approximate memory of a request, without its frames."""
 FOLLOW_INTERVAL_S: Final = 0.1
@@ -53,7 +53,7 @@ class JournalError(PykraftError):
 
 
 class Begin(msgspec.Struct, tag="journal", tag_field="type"):
-    """The first line, and that of each later start on the same file."""
+    """The header line, which is written each time a process opens the journal file for writing."""
 
     format: int
     time_ms: int
@@ -61,7 +61,7 @@ class Begin(msgspec.Struct, tag="journal", tag_field="type"):
 
 
 class Asked(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True, kw_only=True):
-    """A request. Its frame says `api` and `version`, too: they are here for grep."""
+    """The journal line for a request. `api` and `version` repeat what is in the frame, so that grep finds them."""
 
     number: int
     time_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
@@ -100,7 +100,10 @@ class JournalFile:
     """Appends to a journal. `begin` and `end` are called from one thread and never block."""
 
     def __init__(self, path: Path, writer: str) -> None:
-        """`writer` says whose journal it is. Raises JournalError, OSError."""
+        """Open the file and start the writing thread. Raises JournalError, OSError.
+
+        `writer` names the recording process in the header line.
+        """
         self._path = path
         self._stream = _open(path)
         self._queue: queue.SimpleQueue[Line | None] = queue.SimpleQueue()
@@ -113,7 +116,7 @@ class JournalFile:
         self._thread.start()
 
     def begin(self, request: Request) -> None:
-        """Write a request, or count it as left out."""
+        """Queue a request for writing. If the queue is full, drop the request and count it."""
         sent = request.sent
         if not self._has_room(len(sent.frame)):
             if not self._left_out:
@@ -138,7 +141,7 @@ class JournalFile:
         )
 
     def end(self, request: Request) -> None:
-        """Write how a request ended, unless it was left out."""
+        """Queue a request's response, or the reason for having none, unless the request itself was dropped."""
         if request.number in self._left_out_open:
             self._left_out_open.remove(request.number)
             return
@@ -151,7 +154,7 @@ class JournalFile:
         self._put(Answered(request.number, duration_ms, frame, unanswered, request.faults, request.records))
 
     def close(self) -> None:
-        """Write what waits, for at most CLOSE_WAIT_S seconds, and close the file."""
+        """Write the queued lines and close the file, waiting at most CLOSE_WAIT_S seconds."""
         self._report_left_out()
         self._queue.put(None)
         self._thread.join(CLOSE_WAIT_S)
@@ -199,7 +202,7 @@ def _name(key: int) -> str:
 
 
 def _open(path: Path) -> BinaryIO:
-    """The file, to append to; a line that was cut off is ended."""
+    """Open and lock a journal for appending, and end a truncated last line. Raises JournalError, OSError."""
     stream = open(path, "a+b", opener=open_private)  # noqa: SIM115 - the writer's thread closes it
     try:
         fcntl.flock(not_inherited(stream), fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -325,7 +328,7 @@ class _Unfinished:
             yield request
 
     def close(self) -> Iterator[Request]:
-        """Take all; those without an end were not answered when the journal ended."""
+        """Yield all remaining requests, and mark those without a response as cut off by the end of the journal."""
         requests, self._requests, self._waiting_bytes = self._requests, {}, 0
         for request in requests.values():
             if request.duration_s is None:

@@ -1,5 +1,4 @@
-"""The journal of a node: an interceptor at its gate that keeps the latest requests and their responses in memory, and
-all of them in a file."""
+"""Records a node's requests and responses: the latest in memory, and optionally all of them in a file."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ BYTES_KEPT_MAX: Final = 64 * 1024 * 1024
 
 
 class Sink(Protocol):
-    """Takes requests when they come, and again when they are answered or given up; must not block."""
+    """Receives each request when it arrives, and again when it completes or fails. Its methods must not block."""
 
     def begin(self, request: Request, /) -> None: ...
 
@@ -98,7 +97,7 @@ class Journal:
         self._is_standby: Callable[[], bool] = lambda: False
 
     def of_node(self, node_id: int, is_standby: Callable[[], bool] = lambda: False) -> Journal:
-        """Return one node's part of this journal, for that node's gate. The parts share numbers and limits."""
+        """Return a view that records and lists only one node's requests. All views share numbering and limits."""
         part = copy.copy(self)
         part._node_id, part._is_standby = node_id, is_standby  # noqa: SLF001 - same class
         return part
@@ -132,7 +131,7 @@ class Journal:
         return (max(dropped.values(), default=0) if api_key is None else dropped.get(api_key.to_bytes(2), 0)) > after
 
     def clear(self) -> None:
-        """Forget the kept requests of all nodes. The numbers go on."""
+        """Forget the kept requests of all nodes. The numbering of requests continues."""
         self._kept.clear()
 
     def _own(self, requests: Iterable[Request]) -> Iterable[Request]:
@@ -164,5 +163,5 @@ class Journal:
 
 
 def has_readers(journal: Journal) -> bool:
-    """Return whether a journal keeps or writes its requests. Otherwise a gate can do without it."""
+    """Return whether a journal keeps requests in memory or passes them to a sink. If not, recording can be skipped."""
     return journal._has_readers  # noqa: SLF001 - hidden from users, not from this module

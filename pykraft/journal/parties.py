@@ -18,10 +18,10 @@ _FETCHER: Final = re.compile(r"broker-(\d+)-fetcher-\d+")
 
 
 class Parties:
-    """Names the other sides of a journal's requests, which it is given in order.
+    """Names the peer of each request in a journal. Requests must be passed in order.
 
-    A controller fetches like a broker, so a node counts as a broker until an election or its registration shows that
-    it is a controller. `renamed` then gains the name so far, with the right one. A node in both roles is a broker.
+    A controller fetches like a broker, so a node counts as a broker until an election or its registration shows that it
+    is a controller. `renamed` then maps its earlier name to the right one. A node in both roles is a broker.
     """
 
     def __init__(self) -> None:

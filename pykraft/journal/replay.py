@@ -1,7 +1,7 @@
-"""Sends the requests of a journal to another controller, and compares its answers with those in the journal.
+"""Sends the requests of a journal to another controller, and compares its responses with the recorded ones.
 
-What the other controller drew for itself takes the place of what is in the journal: the cluster id, broker epochs, and
-the ids of topics that were created. A Fetch goes on from where the broker stands in the other log, and does not wait.
+The other controller generates its own cluster id, broker epochs and topic ids, so these replace the recorded values in
+later requests. A Fetch continues from the broker's position in the other controller's log, and does not wait.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.transport import FrameError, FrameStream, connect, open_stream
 
 CONNECTIONS_MAX: Final = 100
-"""Open at once; the one that has not been used for the longest time is closed for another."""
+"""The maximum number of open connections. Beyond it, the least recently used one is closed."""
 ANSWER_TIMEOUT_S: Final = 30.0
 CLIENT_ID: Final = "pykraft-replay"
 NOT_SENT: Final = frozenset(
@@ -47,7 +47,7 @@ NOT_SENT: Final = frozenset(
 )
 _OFFSET_MAX: Final = 2**63 - 1
 _CONTROLLERS: Final = 2
-"""The endpoint type in DescribeCluster (KIP-919)."""
+"""The endpoint type that selects controllers in DescribeCluster (KIP-919)."""
 
 
 class Replayed(NamedTuple):
@@ -83,7 +83,7 @@ class Substitutes:
                     self._broker_epochs[old] = new
 
     def put_into(self, struct: Struct) -> None:
-        """Change a recorded request, or a struct of it, into one that the other controller understands."""
+        """Replace the recorded ids and epochs in a request, in place, with those of the controller under test."""
         epoch = getattr(struct, "broker_epoch", None)
         for field in layout(type(struct)):
             value: Any = getattr(struct, field.attr)
@@ -133,7 +133,7 @@ class _Position:
 
 
 class Replay:
-    """Connections to the other controller, one for each in the journal; closed at the end of the block."""
+    """Sends recorded requests to a controller, with one connection for each recorded one. Use it with `async with`."""
 
     def __init__(
         self, host: str, port: int, ignored: Collection[str] = (), security: ClientSecurity | None = None
@@ -146,8 +146,7 @@ class Replay:
         self._streams: OrderedDict[str, trio.abc.Stream] = OrderedDict()
         self._positions: dict[int | None, _Position] = {}
         self._forwarded: dict[str, tuple[bytes, bytes | None]] = {}
-        """By connection: the request inside the latest Envelope, as it is in the journal, and the new response to
-        it."""
+        """Maps each connection to the recorded request inside its latest Envelope, and the new response to that."""
 
     async def __aenter__(self) -> Self:
         """Connect to the controller. Raises OSError if it cannot be reached."""
@@ -171,9 +170,10 @@ class Replay:
                 return None
 
     async def send(self, request: Request) -> Replayed | None:
-        """Send a request again; None for one that is not sent: NOT_SENT, and what the recorded controller sent.
+        """Send a recorded request and compare the responses. Return None for a request that is skipped.
 
-        Requests have to come in the order of the journal. Raises OSError when the controller cannot be reached.
+        Outgoing and unreadable requests are skipped, and so are the APIs in NOT_SENT. Requests must be passed in the
+        order of the journal. Raises OSError when the controller cannot be reached.
         """
         if not request.sent.is_incoming or not request.is_readable or request.header.request_api_key in NOT_SENT:
             return None
@@ -185,7 +185,10 @@ class Replay:
         return Replayed(request, self._compared(request, answer))
 
     def _must_learn_epoch(self, request: Request) -> bool:
-        """Whether a broker knew the leader epoch before the journal began; the response to a wrong one names it."""
+        """Return whether a Fetch needs the new controller's leader epoch, which no response has revealed yet.
+
+        That happens if the broker knew the epoch before the journal began. The response to an extra Fetch names it.
+        """
         if request.header.request_api_key != ApiKey.FETCH or self._position(request).leader_epoch:
             return False
         try:
@@ -194,7 +197,7 @@ class Replay:
             return False
 
     def _adapted(self, request: Request) -> bytes:
-        """The frame for the other controller; that of the journal when it cannot be decoded."""
+        """Return a request's frame with the new controller's ids and offsets; unchanged if it cannot be decoded."""
         try:
             message: Any = decode_request(request.sent.frame).body
             if isinstance(message, EnvelopeRequestData):
@@ -213,7 +216,7 @@ class Replay:
         return self._positions.setdefault(request.broker, _Position())
 
     async def _exchange(self, peer: str, frame: bytes) -> bytes | None:
-        """The response; None when the connection is closed instead, or nothing comes within ANSWER_TIMEOUT_S."""
+        """Send a frame and return the response, or None if the connection closes or ANSWER_TIMEOUT_S passes."""
         stream = self._streams.pop(peer, None) or await open_stream(*self._address, self._security)
         frames = FrameStream(stream)
         answer = None

@@ -153,7 +153,7 @@ def has_succeeded(request: Request) -> bool:
 
 
 def outcome(request: Request) -> str:
-    """`ok`, the errors in the response, or why there is none."""
+    """Describe a request's result: `ok`, the names of its errors, or the reason why it has no response."""
     if request.answer is None:
         return f"no response: {request.unanswered}" if request.unanswered else "no response yet"
     try:
@@ -163,7 +163,7 @@ def outcome(request: Request) -> str:
 
 
 def _named_broker(message: Any) -> int | None:
-    """The sender that a request names, -1 in a Fetch of a consumer."""
+    """Return the broker id or replica id in a request, or None if it is negative, as in a consumer's Fetch."""
     if hasattr(message, "broker_id"):
         named: int = message.broker_id
     else:
@@ -172,12 +172,12 @@ def _named_broker(message: Any) -> int | None:
 
 
 def decode_response_to(header: RequestHeaderData, frame: bytes) -> Message:
-    """The response to a request with this header. Raises ProtocolError."""
+    """Decode the response to a request with this header. Raises ProtocolError."""
     return decode_response_to_with_version(header, frame)[0]
 
 
 def decode_response_to_with_version(header: RequestHeaderData, frame: bytes) -> tuple[Message, int]:
-    """The response to a request with this header, and its version. Raises ProtocolError."""
+    """Decode the response to a request with this header, and return it with its version. Raises ProtocolError."""
     key, version = header.request_api_key, header.request_api_version
     try:
         return decode_response(frame, key, version).body, version

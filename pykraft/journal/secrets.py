@@ -25,26 +25,26 @@ from pykraft.protocol.message import AnyStruct
 from pykraft.protocol.record_frame import decode_record, encode_record
 
 _FRAMES: Final = frozenset({"request_data", "response_data"})
-"""Fields of Envelopes: frames, blanked like others."""
+"""The fields of Envelope messages that contain a nested frame, whose secrets are blanked too."""
 _HEAD_BYTES: Final = 4
-"""API key and version of a request, the correlation id of a response: kept of what cannot be decoded."""
+"""The leading bytes kept of an undecodable frame: a request's API key and version, or a response's correlation id."""
 _RECORD_KEY: Final = 1
-"""The position of the key in a record, after the version of its frame; all keys so far take one byte."""
+"""The byte position of a metadata record's type key, after the frame version. All keys so far take one byte."""
 
 HARMLESS_MAX: Final = 10_000
 
 _harmless: Final[set[bytes]] = set()
-"""Offset, size, epoch and CRC of batches without secrets: every broker fetches the same ones."""
+"""A cache of the batches that have no secrets, by offset, size, epoch and CRC. Every broker fetches the same ones."""
 _concerned: Final[dict[type[AnyStruct], bool]] = {}
 
 
 def blank_brokers_request(frame: bytes) -> bytes:
-    """As `blank_request`, for a request to a broker that serves clients."""
+    """Blank the secrets in a request to a broker that serves clients. Produce requests stay unchanged."""
     return frame if _api_key(frame) == ApiKey.PRODUCE else blank_request(frame)
 
 
 def blank_brokers_response(request: bytes, frame: bytes, topic_ids: Mapping[str, bytes]) -> bytes:
-    """As `blank_response`, for the response of a broker that serves clients and knows these topics."""
+    """Blank the secrets in a broker's response. In a Fetch response, only records of internal topics are zeroed."""
     if _api_key(request) != ApiKey.FETCH:
         return blank_response(request, frame)
     internal = {name: topic_ids[name] for name in INTERNAL_TOPICS if name in topic_ids}
@@ -64,7 +64,7 @@ def blank_brokers_response(request: bytes, frame: bytes, topic_ids: Mapping[str,
 
 
 def blank_request(frame: bytes) -> bytes:
-    """A request without its secrets; the same object when it has none."""
+    """Return a request frame with its secrets blanked, or the same object if it has none."""
     try:
         if not _api_may_hold_secrets(_api_key(frame), is_request=True):
             return frame
@@ -87,8 +87,10 @@ def blank_request(frame: bytes) -> bytes:
 
 
 def blank_response(request: bytes, frame: bytes) -> bytes:
-    """The response to a request, which may be blanked already, without its secrets; the same object when it has
-    none."""
+    """Return a response frame with its secrets blanked, or the same object if it has none.
+
+    `request` is the frame of its request, which may be blanked already.
+    """
     try:
         if not _api_may_hold_secrets(_api_key(request), is_request=False):
             return frame
@@ -117,13 +119,13 @@ def _api_key(request: bytes) -> int:
 
 @cache
 def _api_may_hold_secrets(key: int, *, is_request: bool) -> bool:
-    """Raises UnsupportedVersionError for an API that is not known."""
+    """Return whether an API's request or response can hold secrets. Raises UnsupportedVersionError if unknown."""
     return may_hold_secrets(request_class(key) if is_request else response_class(key))
 
 
 @cache
 def _record_may_hold_secrets(key: int) -> bool:
-    """Raises UnsupportedVersionError for a record that is not known."""
+    """Return whether a metadata record type can hold secrets. Raises UnsupportedVersionError if it is unknown."""
     return may_hold_secrets(record_class(key))
 
 
@@ -145,8 +147,8 @@ def may_hold_secrets(cls: type[AnyStruct]) -> bool:
 def _blank(struct: Any, resource_type: int = ResourceType.TOPIC, is_sensitive: bool | None = None) -> bool:
     """Blank the secrets of a struct and its nested structs. Return whether there were any.
 
-    `resource_type` is that of configs without one: CreateTopics has only those of topics. `is_sensitive` is what an
-    answer says of them.
+    `resource_type` and `is_sensitive` are inherited from the enclosing struct. The default type is TOPIC, since the
+    configs in CreateTopics state none.
     """
     resource_type = getattr(struct, "resource_type", resource_type)
     is_sensitive = getattr(struct, "is_sensitive", is_sensitive)
@@ -175,9 +177,9 @@ def _blank(struct: Any, resource_type: int = ResourceType.TOPIC, is_sensitive: b
 
 
 def blank_records(data: bytes) -> bytes:
-    """Batches of the metadata log without their secrets, each with a valid CRC.
+    """Return metadata log batches with their secrets blanked and their CRCs recomputed.
 
-    Other batches, and parts of batches as FetchSnapshot has them, become zeros.
+    Other batches, and partial batches as in FetchSnapshot, become zeros.
     """
     parts = list(_blanked_batches(data))
     return data if all(is_same for _, is_same in parts) else b"".join(part for part, _ in parts)

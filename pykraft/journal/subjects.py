@@ -28,7 +28,7 @@ _PREFIXES: Final = {
     **dict.fromkeys(("transactional_id", "transactional_ids"), "transaction "),
     **dict.fromkeys(("coordinator_keys", "client_software_name", "resource_name_filter"), ""),
 }
-"""The text fields that name a subject, with the word that stands before the name."""
+"""Maps the string fields that say what a request is about to the prefix shown before their value."""
 _NODE_FIELDS: Final = {
     **dict.fromkeys(
         (ApiKey.BROKER_REGISTRATION, ApiKey.UNREGISTER_BROKER, ApiKey.CONTROLLED_SHUTDOWN), ("broker", "broker_id")
@@ -41,9 +41,9 @@ _NODE_FIELDS: Final = {
 
 
 class Subjects:
-    """Names the subjects of a journal's requests, which it is given in order.
+    """Names what each request of a journal is about, such as topics or groups. Requests must be passed in order.
 
-    A topic that a request gives by id has its name if an earlier response had both, or `topics` has it by then.
+    A topic id is shown as a name if an earlier response had both, or if `topics` has it by then.
     """
 
     def __init__(self, topics: dict[bytes, str] | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Requests for readers: as a line of text, and as JSON."""
+"""Formats a journal's requests as lines of text and as JSON."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def utc(time_ms: int) -> str:
 
 
 def sender(request: Request) -> str:
-    """The broker of a request, else the address of the other side."""
+    """Return `broker ID` for a request from or to a broker, and otherwise the peer's address."""
     return request.sent.peer if request.broker is None else f"broker {request.broker}"
 
 
@@ -52,12 +52,15 @@ def line_parts(request: Request) -> list[tuple[str, str]]:
 
 
 def one_line(request: Request) -> str:
-    """Time, other side, direction (→ to the controller, ← from it), API, outcome, time taken, records, faults."""
+    """Format a request as one line: time, peer, direction, API, outcome, duration, written offsets and faults.
+
+    `→` marks a request that the node received, and `←` one that it sent.
+    """
     return "".join([text for text, _ in line_parts(request)])
 
 
 def as_json(request: Request) -> dict[str, Any]:
-    """All of a request, with its messages decoded; `error` says what cannot be."""
+    """Return a request and its decoded response as a dict for JSON. If decoding fails, `error` has the reason."""
     found: dict[str, Any] = {
         "time": utc(request.time_ms),
         "direction": "in" if request.sent.is_incoming else "out",
