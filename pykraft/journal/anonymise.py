@@ -40,7 +40,7 @@ _KAFKAS_WORDS: Final = frozenset(
     }
 )
 """The text fields that hold Kafka's own terms, and so need no pseudonym."""
-_NAMES_NO_ONE: Final = re.compile(r"Feature|Config|Listener|Endpoint")
+_STRUCTS_WITH_KAFKA_NAMES: Final = re.compile(r"Feature|Config|Listener|Endpoint")
 """Matches the structs whose `name` field holds a Kafka term, such as a config key, and needs no pseudonym."""
 _TOPICS: Final = frozenset({"name", "topic", "topic_name", "topic_names", "resource_name", "resource_name_filter"})
 _PRINCIPALS: Final = frozenset({"principal", "principal_filter"})
@@ -118,7 +118,7 @@ class _Names:
 
     def _text(self, struct: Any, name: str, text: str) -> str:
         kind = type(struct).__name__
-        if text in ("", "*") or name in _KAFKAS_WORDS or (name == "name" and _NAMES_NO_ONE.search(kind)):
+        if text in ("", "*") or name in _KAFKAS_WORDS or (name == "name" and _STRUCTS_WITH_KAFKA_NAMES.search(kind)):
             return text
         if "host" in name:
             return self.given.of("host", text)

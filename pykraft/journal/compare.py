@@ -24,7 +24,7 @@ VARYING: Final = re.compile(
 """Matches the names of fields that differ in every run: ids, addresses, times, offsets and epochs."""
 GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before the response"})
 """The reasons for a missing response that only mean that the run ended first. Comparisons ignore them."""
-_NEVER: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
+_NEVER_COMPARED: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
@@ -44,7 +44,7 @@ def comparable(value: object, version: int, ignored: Collection[str] = ()) -> An
         for field in layout(type(value))
         if version in field.versions
         and field.kind not in ("uuid", "records")
-        and field.attr not in _NEVER
+        and field.attr not in _NEVER_COMPARED
         and field.name not in ignored
         and not VARYING.fullmatch(field.attr)
     }
@@ -102,8 +102,8 @@ def summarize(requests: Iterable[Request], ignored: Collection[str] = ()) -> Run
         # Clients have another port in each run.
         who = sender(request) if request.is_readable and request.broker is not None else "a client"
         try:
-            asked = _encode(comparable(request.message, request.version, ignored))
-            key = who, request.sent.is_incoming, request.api, request.version, asked
+            request_json = _encode(comparable(request.message, request.version, ignored))
+            key = who, request.sent.is_incoming, request.api, request.version, request_json
         except ProtocolError as error:
             key = who, request.sent.is_incoming, "undecodable", -1, _encode(str(error))
         run.setdefault(key, {})[_encode(_answer(request, ignored))] = None
@@ -121,13 +121,13 @@ def compare(first: Run, second: Run) -> Iterator[Difference]:
     """Yield the differences between two runs in the first run's order, and then the requests only in the second."""
     decode = msgspec.json.decode
     for key in first | second:
-        answers, others = first.get(key), second.get(key)
-        only_in = 0 if others is None else 1 if answers is None else None
-        answers, others = answers or {}, others or {}
-        if only_in is None and answers.keys() == others.keys():
+        responses, others = first.get(key), second.get(key)
+        only_in = 0 if others is None else 1 if responses is None else None
+        responses, others = responses or {}, others or {}
+        if only_in is None and responses.keys() == others.keys():
             continue
         sides = (
-            [decode(each) for each in answers if each not in others],
-            [decode(each) for each in others if each not in answers],
+            [decode(each) for each in responses if each not in others],
+            [decode(each) for each in others if each not in responses],
         )
         yield Difference(*key[:4], decode(key[4]), only_in, sides)

@@ -146,19 +146,21 @@ class Journal:
         sent = message if frame is message.frame else replace(message, frame=frame)
         request: Request = Request(sent, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
         self._kept.begin(request)
-        around = current_request.set(request)
+        token = current_request.set(request)
         try:
-            answer: bytes = await deliver(message)
+            response: bytes = await deliver(message)
             kept = (
-                blank_response(frame, answer) if topic_ids is None else blank_brokers_response(frame, answer, topic_ids)
+                blank_response(frame, response)
+                if topic_ids is None
+                else blank_brokers_response(frame, response, topic_ids)
             )
         except BaseException as error:
             request.unanswered = "cancelled" if isinstance(error, trio.Cancelled) else str(error) or repr(error)
             raise
         else:
-            return answer
+            return response
         finally:
-            current_request.reset(around)
+            current_request.reset(token)
             self._kept.end(request, kept, real_time.monotonic() - begun_s)
 
 

@@ -177,12 +177,12 @@ class Replay:
         """
         if not request.sent.is_incoming or not request.is_readable or request.header.request_api_key in NOT_SENT:
             return None
-        recorded, answer = self._forwarded.pop(request.sent.peer, (None, None))
+        recorded, response = self._forwarded.pop(request.sent.peer, (None, None))
         if request.sent.frame != recorded:
             if self._must_learn_epoch(request):
                 self._compared(request, await self._exchange(request.sent.peer, self._adapted(request)))
-            answer = await self._exchange(request.sent.peer, self._adapted(request))
-        return Replayed(request, self._compared(request, answer))
+            response = await self._exchange(request.sent.peer, self._adapted(request))
+        return Replayed(request, self._compared(request, response))
 
     def _must_learn_epoch(self, request: Request) -> bool:
         """Return whether a Fetch needs the new controller's leader epoch, which no response has revealed yet.
@@ -219,32 +219,32 @@ class Replay:
         """Send a frame and return the response, or None if the connection closes or ANSWER_TIMEOUT_S passes."""
         stream = self._streams.pop(peer, None) or await open_stream(*self._address, self._security)
         frames = FrameStream(stream)
-        answer = None
+        response = None
         with trio.move_on_after(ANSWER_TIMEOUT_S):
             try:
                 await frames.write(frame)
-                answer = await frames.read()
+                response = await frames.read()
             except (FrameError, trio.BrokenResourceError):
                 pass
-        if answer is None:
+        if response is None:
             await trio.aclose_forcefully(stream)
             return None
         self._streams[peer] = stream
         if len(self._streams) > CONNECTIONS_MAX:
             await trio.aclose_forcefully(self._streams.popitem(last=False)[1])
-        return answer
+        return response
 
     def _compared(self, request: Request, answer: bytes | None) -> list[str]:
         if answer is None:
             return [] if request.answer is None else ["no response: the connection closed or the request timed out"]
         try:
-            answered: Any = decode_response_to(request.header, answer)
+            response: Any = decode_response_to(request.header, answer)
         except ProtocolError as error:
             return [f"the new response cannot be decoded: {error}"]
-        if isinstance(answered, FetchResponseData):
-            self._position(request).advance(answered)
+        if isinstance(response, FetchResponseData):
+            self._position(request).advance(response)
         if request.header.request_api_key == ApiKey.ENVELOPE:
-            self._forwarded[request.sent.peer] = request.message.request_data, answered.response_data
+            self._forwarded[request.sent.peer] = request.message.request_data, response.response_data
         if request.answer is None:
             return (
                 []
@@ -255,7 +255,7 @@ class Replay:
             recorded = request.response
         except ProtocolError:
             return ["the response in the journal cannot be decoded"]
-        self._substitutes.learn(recorded, answered)
+        self._substitutes.learn(recorded, response)
         version = request.version
-        old, new = (comparable(each, version, self._ignored) for each in (recorded, answered))
+        old, new = (comparable(each, version, self._ignored) for each in (recorded, response))
         return list(differences(old, new))

@@ -96,19 +96,19 @@ def blank_response(request: bytes, frame: bytes) -> bytes:
             return frame
         header = decode_request_header(request)[0]
         key, version = header.request_api_key, header.request_api_version
-        answered, header_version, body = decode_response(frame, key, version)
+        response_header, header_version, body = decode_response(frame, key, version)
         if key == ApiKey.ENVELOPE:
             message: Any = body
             if message.response_data is None:
                 return frame
-            asked: Any = decode_request(request).body
-            inner = blank_response(asked.request_data, message.response_data)
+            envelope: Any = decode_request(request).body
+            inner = blank_response(envelope.request_data, message.response_data)
             if inner is message.response_data:
                 return frame
             message.response_data = inner
         elif not _blank(body):
             return frame
-        return answered.encode(header_version) + body.encode(version)
+        return response_header.encode(header_version) + body.encode(version)
     except ProtocolError:
         return _blanked_whole(frame)
 

@@ -61,7 +61,7 @@ def one_line(request: Request) -> str:
 
 def as_json(request: Request) -> dict[str, Any]:
     """Return a request and its decoded response as a dict for JSON. If decoding fails, `error` has the reason."""
-    found: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "time": utc(request.time_ms),
         "direction": "in" if request.sent.is_incoming else "out",
         "peer": request.sent.peer,
@@ -72,14 +72,14 @@ def as_json(request: Request) -> dict[str, Any]:
         "unanswered": request.unanswered,
     }
     try:
-        found |= {"broker": request.broker, "client_id": request.client_id}
-        found |= {"api": request.api, "version": request.version}
-        found["request"] = to_json(request.message, request.version, records=is_at_broker(request))
-        found["response"] = response_json(request)
-        found["errors"] = request.errors
+        fields |= {"broker": request.broker, "client_id": request.client_id}
+        fields |= {"api": request.api, "version": request.version}
+        fields["request"] = to_json(request.message, request.version, records=is_at_broker(request))
+        fields["response"] = response_json(request)
+        fields["errors"] = request.errors
     except ProtocolError as error:
-        found["error"] = str(error)
-    return found
+        fields["error"] = str(error)
+    return fields
 
 
 def response_json(request: Request) -> dict[str, Any] | None:
