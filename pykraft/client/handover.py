@@ -211,7 +211,10 @@ def _remove(facts: ClusterFacts, node_id: int) -> Step:
 
 
 def _blocks_upgrades(image: MetadataImage, node_id: int) -> bool:
-    """Before an upgrade Kafka checks the registration of every controller, even of one that is long gone."""
+    """Return whether a controller's registration would block upgrades of metadata.version.
+
+    Before an upgrade Kafka checks the registration of every controller, even of one that is long gone.
+    """
     registration = image.controllers.get(node_id)
     return registration is not None and not any(
         feature.name == FEATURE_NAME and feature.max_version == LEVEL_MAX for feature in registration.features

@@ -20,7 +20,7 @@ from pykraft.common.polling import async_poll
 from pykraft.security.client import ClientSecurity
 
 TIMEOUT_S: Final = 5.0
-"""For the fetches of the voters, which come twice a second, and for the response of another controller."""
+"""The timeout for a controller's response, and for a majority of voters to fetch, which they do twice a second."""
 
 
 async def proven_leader(addresses: Sequence[str], security: ClientSecurity | None) -> str:

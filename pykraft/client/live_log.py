@@ -23,11 +23,11 @@ from pykraft.security.client import ClientSecurity
 
 RESPONSE_TIMEOUT_S: Final = 10.0
 TRANSFER_TIMEOUT_S: Final = 300.0
-"""For a step while the copy is behind, which may load a whole snapshot."""
+"""The timeout of one fetch while the local copy is behind, which may include downloading a whole snapshot."""
 LEADER_WAIT_S_MAX: Final = 20.0
 """How long a copy that is not yet current waits for a leader."""
 PAUSE_S: Final = 0.1
-"""Between requests at the end of the log. A leader responds at once while it has uncommitted records."""
+"""The pause between fetches at the end of the log, since a leader with uncommitted records responds at once."""
 SEARCH_PAUSE_S: Final = 0.5
 SILENCE_S: Final = 10.0
 """After this time without a commit the other controllers are tried: before Kafka 3.7 an isolated leader stays one."""
@@ -50,9 +50,10 @@ class LeaderlessQuorumError(NodeRequestError):
 
 
 class LiveLog:
-    """The quorum at `addresses`, each HOST:PORT, as the source of `copy`. `leader` is the last leader's address.
+    """Fetches the metadata log into `copy` from the leader among `addresses`, each HOST:PORT.
 
-    `on_trouble` is called with the reason when no leader is found, and with None when there is one again.
+    `leader` is the last leader's address. `on_trouble` is called with the reason when no leader is found, and with None
+    when there is one again.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class LiveLog:
     ) -> None:
         self.copy, self.leader, self.on_trouble = copy, "", on_trouble
         self.failure: Exception | None = None
-        """The error that ended `following`."""
+        """The error that ended the background thread of `following`, if any."""
         self._addresses, self._security = list(addresses), security
         self._has_trouble = False
         self._may_describe = True
@@ -167,7 +168,10 @@ class LiveLog:
         self._addresses.sort(key=lambda address: address in tried)
 
     async def _read(self, node: NodeClient, is_done: Callable[[], bool]) -> bool:
-        """Read until `is_done` and return True, or until the leader commits nothing. Raises NodeRequestError."""
+        """Fetch from a node until `is_done`, and return True. Raises NodeRequestError.
+
+        Returns False if the copy is current and the leader has committed nothing for SILENCE_S.
+        """
         copy, since = self.copy, trio.current_time()
         epoch = copy.last_fetched_epoch  # Not that of another node: an isolated candidate's exceeds the leader's.
         describe_at = since + DESCRIBE_INTERVAL_S

@@ -33,7 +33,7 @@ from pykraft.protocol.messages.fetch_response import PartitionData
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB
 SEGMENT_BYTES: Final = 64 * MIB
 EPOCHS_TRIED: Final = 16
-"""How many epochs are tried for the leader's oldest snapshot, whose epoch no response names."""
+"""The number of epochs to try when requesting the leader's oldest snapshot, whose epoch is in no response."""
 _NOTHING: Final = OffsetAndEpoch(0, 0)
 
 

@@ -38,7 +38,7 @@ from pykraft.protocol.uuids import METADATA_TOPIC_ID
 FETCH_BYTES: Final = 8 << 20
 FETCH_WAIT_MS: Final = 500
 SNAPSHOT_BYTES_MAX: Final = 1 << 30
-"""Larger snapshots are not read."""
+"""The size limit of a snapshot. Downloading a larger one fails."""
 SNAPSHOT_RESTARTS_MAX: Final = 5
 """Attempts to read the log, if the leader deletes the snapshot while it is being read."""
 REPLICA_STATE_SINCE: Final = 15
@@ -158,7 +158,7 @@ async def fetch(
 
 
 async def save_snapshot(node: NodeClient, leader_epoch: int, snapshot: OffsetAndEpoch, directory: Path) -> Path:
-    """Download a snapshot to a file with mode 600, which is named once it is whole. Raises FetchError, LogError."""
+    """Download a snapshot to a file with mode 600, renamed into place when complete. Raises FetchError, LogError."""
 
     async def fetch_chunk(position: int) -> PartitionSnapshot:
         request = fetch_snapshot_request(leader_epoch, SnapshotId(*snapshot), position)

@@ -35,16 +35,16 @@ if TYPE_CHECKING:
 
 CLIENT_ID: Final = "pykraft"
 API_VERSIONS_VERSION: Final = 3
-"""Supported since Kafka 2.4, so that one request is enough."""
+"""The version of ApiVersions to send. Kafka supports it since 2.4, so no fallback request is needed."""
 CONTROLLERS: Final = 2
 """The endpoint type of DescribeCluster that names controllers."""
 CONTROLLERS_SINCE_VERSION: Final = 1
 SEARCH_TIMEOUT_S_MAX: Final = 60.0
 """The longest time that a controller gets to say whether it leads, however long its log may take to read."""
 CLOSE_TIMEOUT_S: Final = 1.0
-"""The time for the last message of TLS."""
+"""The timeout for closing a connection, which includes sending TLS's close_notify."""
 RECHECK_TIMEOUT_S: Final = 0.5
-"""The time for a controller that has been silent for a full limit, and cannot have been elected since."""
+"""The short timeout for a controller that timed out in the last search, and cannot have been elected since."""
 
 T = TypeVar("T", bound=Message)
 Found = TypeVar("Found")
@@ -82,7 +82,7 @@ class QuorumFacts(NamedTuple):
 
 
 class Controllers(NamedTuple):
-    """The cluster of a controller, and the addresses of all controllers that it knows of."""
+    """A controller's DescribeCluster result: the cluster id, and the addresses of all controllers that it knows."""
 
     error_code: int
     cluster_id: str
@@ -95,7 +95,7 @@ class NodeClient:
     def __init__(self, connection: Connection, address: str) -> None:
         self.address = address
         self.timeout_s = math.inf
-        """The time that `limited_to` or `extend_deadline` last gave."""
+        """The current timeout, as last set by `limited_to` or `extend_deadline`."""
         self._scope: trio.CancelScope | None = None
         self.zk_migration_ready = False
         self.feature_levels_max: dict[str, int] = {}
@@ -238,9 +238,9 @@ class LeaderSearch:
         self._given, self._security = list(dict.fromkeys(addresses)), security
         self.last_leader: str | None = None
         self.are_all_stopped = False
-        """Set by a caller that has its own evidence that no controller runs. Any response disproves it."""
+        """Whether the caller has its own evidence that no controller runs. Any response overrides it."""
         self.voter_count: int | None = None
-        """Set by a caller that knows the size of the quorum. The addresses alone may be those of only some voters."""
+        """The size of the quorum, if the caller knows it. The addresses may be those of only some voters."""
         self._silent: set[str] = set()
         """The addresses that were silent in the last search, if it found no leader."""
 

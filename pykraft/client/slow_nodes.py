@@ -1,4 +1,4 @@
-"""Keeps a node that does not respond from holding up a command: tries other addresses meanwhile, and names the wait."""
+"""Keeps an unresponsive node from stalling a command: tries other addresses meanwhile, and logs long waits."""
 
 from __future__ import annotations
 

@@ -22,7 +22,10 @@ _TIMESTAMPS_SINCE_VERSION: Final = 1
 
 
 async def watch_voters(leader: str, security: ClientSecurity | None) -> PartitionData:
-    """Return the last response. Raises NodeRequestError."""
+    """Poll DescribeQuorum until each voter is clearly following or silent, and return the last result.
+
+    Raises NodeRequestError.
+    """
     async with connected(leader, TIMEOUT_S, security) as node:
         if not node.supports(ApiKey.DESCRIBE_QUORUM, _TIMESTAMPS_SINCE_VERSION):
             raise NodeRequestError(f"{leader} does not say when its voters last fetched")

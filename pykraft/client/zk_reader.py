@@ -1,6 +1,6 @@
-"""Reads ZooKeeper for the migration: thousands of znodes at a time, typed.
+"""Reads and decodes Kafka's znodes for the migration, thousands at a time.
 
-Which znodes, and how they are converted: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
+Source for the znodes and their conversion: core kafka.zk.ZkMigrationClient and kafka.zk.migration.* (Kafka 3.9).
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from pykraft.zookeeper.port import ChildrenResult, DataResult, GetData, ReadResu
 from pykraft.zookeeper.znodes import ZnodeError
 
 TOPICS_PER_READ_MAX: Final = 500
-"""Topics whose znodes and configs are read at once."""
+"""The maximum number of topics whose znodes and configs are read in one batch."""
 
 PARTITIONS_PER_READ_MAX: Final = 1_000
-"""Partition states read at once, except where one topic has more; also the size of one step of the copy."""
+"""The maximum number of partition states per read and per step of the copy, unless a single topic has more."""
 
 ZNODES_PER_TURN: Final = 1_000
-"""Znodes of users or ACLs that are decoded before other tasks run."""
+"""The number of config or ACL znodes to decode before yielding to other tasks."""
 
 K = TypeVar("K")
 _Unreadable: TypeAlias = dict[str, ZnodeError] | None
@@ -69,7 +69,7 @@ async def topic_names(port: ZooKeeperPort) -> tuple[list[str], list[str]]:
 async def read_topics(
     port: ZooKeeperPort, names: Sequence[str], passwords: PasswordEncoder, *, strict: bool
 ) -> AsyncGenerator[dict[str, ZkTopic], None]:
-    """The topics called `names` with configs and partitions, about a thousand partitions at a time, in this order.
+    """Yield the named topics with their configs and partitions, in order, in chunks of about a thousand partitions.
 
     A missing topic is included without partitions. With `strict`, raises ZnodeError for a znode that cannot be read.
     """
@@ -84,7 +84,7 @@ async def read_topics(
 async def read_assignments(
     port: ZooKeeperPort, names: Sequence[str], passwords: PasswordEncoder
 ) -> AsyncIterator[dict[str, ZkTopic]]:
-    """The topics called `names` without the states of partitions. Raises ZnodeError for a znode that cannot be read."""
+    """Yield the named topics in chunks, without partition states. Raises ZnodeError for an unreadable znode."""
     for start in range(0, len(names), TOPICS_PER_READ_MAX):
         yield await _read_assignments(port, names[start : start + TOPICS_PER_READ_MAX], passwords, strict=True)
 
@@ -157,9 +157,9 @@ async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, stri
 async def read_again(
     port: ZooKeeperPort, passwords: PasswordEncoder, contents: ZkContents, outdated: Collection[str]
 ) -> None:
-    """Renew the znodes at the `outdated` paths in a result of `read_contents` that is not strict.
+    """Read the znodes at the `outdated` paths again, and update `contents` in place.
 
-    All znodes of a topic are read together.
+    `contents` must come from a non-strict `read_contents`. All znodes of a topic are read together.
     """
 
     def below(*parents: str) -> list[str]:
