@@ -29,7 +29,7 @@ async def proven_leader(addresses: Sequence[str], security: ClientSecurity | Non
     No other node can have been elected before that. All controllers are asked at once: one that is off costs no time.
     """
     proven: list[str] = []
-    asked = set(addresses)
+    contacted = set(addresses)
 
     async def prove(address: str) -> None:
         with suppress(NodeRequestError):
@@ -41,8 +41,8 @@ async def proven_leader(addresses: Sequence[str], security: ClientSecurity | Non
         with suppress(NodeRequestError):
             async with connected(address, TIMEOUT_S, security) as node:
                 named = await describe_controllers(node)
-            for other in set(() if named is None else named.addresses) - asked:
-                asked.add(other)
+            for other in set(() if named is None else named.addresses) - contacted:
+                contacted.add(other)
                 nursery.start_soon(prove, other)
 
     async with trio.open_nursery() as nursery:

@@ -80,17 +80,17 @@ class LogCopy:
         """Send one Fetch, and load a snapshot if necessary. Raises FetchError, LogError, CopyError."""
         claimed = self.last_fetched_epoch
         wait_ms = FETCH_WAIT_MS if self.is_current else 0
-        found = await fetch(node, leader_epoch, self.end.offset, claimed, wait_ms, self.cluster_id)
-        self.high_watermark, self._leaders_start = found.high_watermark, found.log_start_offset
-        if found.diverging_epoch.epoch >= 0:
+        partition = await fetch(node, leader_epoch, self.end.offset, claimed, wait_ms, self.cluster_id)
+        self.high_watermark, self._leaders_start = partition.high_watermark, partition.log_start_offset
+        if partition.diverging_epoch.epoch >= 0:
             raise CopyError(
                 f"the log of {node.address} lacks records before offset {self.end.offset} that were committed: the"
                 " quorum was recovered or replaced; run the command again"
             )
-        if found.snapshot_id.epoch < 0:
-            self._append(found)
-        elif found.high_watermark >= 0:
-            self._newest = OffsetAndEpoch(found.snapshot_id.end_offset, found.snapshot_id.epoch)
+        if partition.snapshot_id.epoch < 0:
+            self._append(partition)
+        elif partition.high_watermark >= 0:
+            self._newest = OffsetAndEpoch(partition.snapshot_id.end_offset, partition.snapshot_id.epoch)
             if self.last_fetched_epoch <= claimed:
                 await self._begin(node, leader_epoch)
         if self._lacks_newest and self.end.offset >= self._newest.offset:

@@ -307,14 +307,14 @@ def _no_leader(failures: Sequence[NodeRequestError]) -> NodeRequestError:
 async def described_quorum(node: NodeClient) -> QuorumFacts | None:
     """Send DescribeQuorum, and return None if the node is not the leader. Raises NodeRequestError."""
     response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
-    found = [partition for topic in response.topics for partition in topic.partitions]
-    if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in (response.error_code, *(each.error_code for each in found)):
+    partitions = [partition for topic in response.topics for partition in topic.partitions]
+    if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in (response.error_code, *(each.error_code for each in partitions)):
         raise RejectedError(f"{node.address} rejects DescribeQuorum with CLUSTER_AUTHORIZATION_FAILED")
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
         raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
-    if response.error_code or not found or found[0].error_code:
+    if response.error_code or not partitions or partitions[0].error_code:
         return None
-    partition = found[0]
+    partition = partitions[0]
     return QuorumFacts(
         partition.leader_id,
         partition.leader_epoch,

@@ -32,11 +32,11 @@ async def watch_voters(leader: str, security: ClientSecurity | None) -> Partitio
         deadline_s = trio.current_time() + VOTER_SILENCE_MS / 1000
         while True:
             response = await node.ask(describe_quorum(), DescribeQuorumResponseData)
-            found = next((partition for topic in response.topics for partition in topic.partitions), None)
-            if (code := response.error_code or (found.error_code if found else 0)) or found is None:
+            quorum = next((partition for topic in response.topics for partition in topic.partitions), None)
+            if (code := response.error_code or (quorum.error_code if quorum else 0)) or quorum is None:
                 raise NodeRequestError(f"{leader} rejects DescribeQuorum with {error_name(code)}")
-            silences = [silence_ms(found, each) for each in found.current_voters]
-            is_open = any(each is None or FOLLOWING_MS < each <= VOTER_SILENCE_MS for each in silences)
-            if not is_open or trio.current_time() > deadline_s:
-                return found
+            silences = [silence_ms(quorum, each) for each in quorum.current_voters]
+            is_undecided = any(each is None or FOLLOWING_MS < each <= VOTER_SILENCE_MS for each in silences)
+            if not is_undecided or trio.current_time() > deadline_s:
+                return quorum
             await trio.sleep(PAUSE_S)

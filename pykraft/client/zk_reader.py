@@ -351,17 +351,17 @@ async def read_assigned(port: ZooKeeperPort, passwords: PasswordEncoder) -> Assi
     """Scan the assignments of all topics."""
     names, deleting = await topic_names(port)
     gone = set(deleting)
-    found = Assigned({}, [], [])
+    assigned = Assigned({}, [], [])
     async for chunk in read_assignments(port, [name for name in names if name not in gone], passwords):
         for name, topic in chunk.items():
             if topic.assignment is None:
                 continue
             if topic.assignment.topic_id is None:
-                found.topics_without_id.append(name)
+                assigned.topics_without_id.append(name)
             for number, brokers in topic.assignment.partitions.items():
                 for broker in brokers:
-                    if broker not in found.replicas:
-                        found.replicas[broker] = f"{name}-{number}"
+                    if broker not in assigned.replicas:
+                        assigned.replicas[broker] = f"{name}-{number}"
             moving = {**topic.assignment.adding_replicas, **topic.assignment.removing_replicas}
-            found.reassigning.extend(f"{name}-{number}" for number, changing in sorted(moving.items()) if changing)
-    return found
+            assigned.reassigning.extend(f"{name}-{number}" for number, changing in sorted(moving.items()) if changing)
+    return assigned
