@@ -309,7 +309,7 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 class RequestFaults:
     """The interceptor that applies `rules` to the requests of a node.
 
-    A FULL LeaderAndIsr request and its follow-up request (the sequel) count as one: the sequel neither uses up a rule
+    A FULL control request and its follow-up request (the sequel) count as one: the sequel neither uses up a rule
     nor undoes a fault.
     """
 
@@ -366,7 +366,7 @@ class RequestFaults:
         return request.answer
 
     async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
-        """Apply the rule that fired on a FULL LeaderAndIsr request to its follow-up, if the rule matches that too.
+        """Apply the rule that fired on a FULL control request to its follow-up, if the rule matches that too.
 
         The follow-up is neither counted nor delayed.
         """
