@@ -19,7 +19,7 @@ _NEED_SECURITY = ("{java_properties}", "{librdkafka_properties}")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `chaos`."""
+    """Add the arguments of `pykraft chaos`."""
     parser.usage = "%(prog)s [options] [--seed N | --schedule FILE_OR_NAME] -- COMMAND [ARGUMENT ...]"
     parser.description = (
         "Start a cluster, run COMMAND against it, and put the cluster through a schedule of faults. Then heal the"

@@ -27,7 +27,7 @@ class Topic(NamedTuple):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `cluster`."""
+    """Add the arguments of `pykraft cluster`."""
     parser.description = (
         "Run a Kafka cluster for tests in one process, without Java, until SIGTERM or SIGINT. Real clients produce,"
         " consume in groups and administer it. Without arguments it has three brokers, from 127.0.0.1:9092 on.\n"

@@ -35,7 +35,7 @@ TOKEN_BYTES_MAX = 16 * 1024
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `controller`."""
+    """Add the arguments of `pykraft controller`."""
     parser.description = (
         "Run a KRaft controller until SIGTERM or SIGINT. Without arguments the controller has node id 1, listens on"
         " 127.0.0.1:9093 and keeps its data in ./pykraft-data.\n"

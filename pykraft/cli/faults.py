@@ -91,7 +91,7 @@ COMMANDS: Final = {
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `faults`; its subcommands set `func`."""
+    """Add the arguments of `pykraft faults`; its subcommands set `func`."""
     parser.description = (
         "Inject faults into a running controller, inspect its requests and state, and fence brokers. Start the"
         " controller with --control."

@@ -58,7 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_migrate(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `migrate`."""
+    """Add the arguments of `pykraft lab migrate`."""
     parser.description = (
         "Start a ZooKeeper cluster with a producer and a consumer, migrate it to KRaft, and kill a broker in dual-write"
         " mode. Then report lost or duplicated messages, and differences between ZooKeeper and the metadata log."
@@ -96,7 +96,7 @@ def add_migrate(parser: argparse.ArgumentParser) -> None:
 
 
 def add_up(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `up`."""
+    """Add the arguments of `pykraft lab up`."""
     parser.epilog = (
         "examples:\n  pykraft lab up --release 4.4.0 --brokers 1\n  pykraft lab up --controllers pykraft,3.9.1,4.4.0"
     )
@@ -126,7 +126,7 @@ def add_up(parser: argparse.ArgumentParser) -> None:
 
 
 def add_down(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `down`."""
+    """Add the arguments of `pykraft lab down`."""
     parser.epilog = "example: pykraft lab down --data /tmp/pykraft-lab-x"
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory that `lab up` printed")
     alias(parser, "--data", "--folder")
@@ -135,7 +135,7 @@ def add_down(parser: argparse.ArgumentParser) -> None:
 
 
 def add_launcher(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `launcher`."""
+    """Add the arguments of `pykraft lab launcher`."""
     parser.description = (
         "Write a small jar. With that jar first in CLASSPATH, kafka-server-start.sh runs pykraft for a node with"
         " process.roles=controller, and Kafka for any other node. The controller logs through Kafka's logging, and its"

@@ -47,7 +47,7 @@ class LineError(PykraftError, ValueError):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `protocol`."""
+    """Add the arguments of `pykraft protocol`."""
     parser.description = (
         "Read JSON objects from stdin, one per line, and print one JSON object for each. `name` is Kafka's class name"
         " (FetchRequestData, PartitionRecord), and messages are in the format of Kafka's JSON converters. An invalid"

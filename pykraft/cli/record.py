@@ -37,7 +37,7 @@ LINES_QUEUED_MAX: Final = 10_000
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `record`."""
+    """Add the arguments of `pykraft record`."""
     parser.description = (
         "Proxy the requests of brokers and clients to a pykraft or Apache Kafka controller until SIGTERM or SIGINT,"
         " and record them with their responses. Point the brokers at the --listen address instead of the controller, in"

@@ -31,14 +31,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_list(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `list`."""
+    """Add the arguments of `pykraft scenario list`."""
     parser.epilog = "example: pykraft scenario list"
     json_option(parser, "print a JSON object for each scenario")
     parser.set_defaults(func=show_list)
 
 
 def add_run(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `run`."""
+    """Add the arguments of `pykraft scenario run`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft scenario run remigrate-with-stale-znode\n"

@@ -14,7 +14,7 @@ SEEDS: Final = range(1, 1001)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `simulate`."""
+    """Add the arguments of `pykraft simulate`."""
     parser.description = (
         "Simulate quorums of one to five controllers on a virtual clock, with crashes, pauses, slow disks and network"
         " partitions, and check after every step that no committed record is lost. A seed always reproduces the same"

@@ -19,7 +19,7 @@ from pykraft.journal.compare import Difference, compare, differences, summarize
 
 
 def add_diff(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `diff`."""
+    """Add the arguments of `pykraft journal diff`."""
     parser.description = (
         "Compare each broker's requests and responses in two journals. Order and repetitions are ignored, and so are"
         " values that differ in every run: random ids, epochs, offsets, times, addresses and records."

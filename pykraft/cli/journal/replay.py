@@ -21,7 +21,7 @@ from pykraft.journal.text import one_line, sender, utc
 
 
 def add_replay(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `replay`."""
+    """Add the arguments of `pykraft journal replay`."""
     parser.description = (
         "Send the recorded requests of brokers and clients to another controller, in order per connection, and print"
         " where its responses differ. Use a new, disposable controller: the requests change its metadata. Broker"

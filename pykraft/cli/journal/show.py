@@ -16,7 +16,7 @@ from pykraft.journal.text import as_json, line_parts
 
 
 def add_show(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `show`."""
+    """Add the arguments of `pykraft journal show`."""
     parser.epilog = (
         "example: pykraft journal show --broker 2 --error any --from 2024-05-01T12:00:00Z controller.journal\n"
         "→ marks a request to the controller, ← a request from the controller."
@@ -26,7 +26,7 @@ def add_show(parser: argparse.ArgumentParser) -> None:
 
 
 def add_follow(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `follow`."""
+    """Add the arguments of `pykraft journal follow`."""
     parser.epilog = "example: pykraft journal follow --api BrokerRegistration controller.journal"
     _arguments(parser)
     parser.set_defaults(func=only_prints(run_show), follow=True)
@@ -52,7 +52,7 @@ def run_show(options: argparse.Namespace) -> int:
 
 
 def add_stats(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `stats`."""
+    """Add the arguments of `pykraft journal stats`."""
     parser.epilog = (
         "example: pykraft journal stats --from 2024-05-01T12:00:00Z controller.journal\n"
         "Latencies are rounded to two significant digits. Fetch latency includes the wait for new records."

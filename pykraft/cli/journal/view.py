@@ -13,7 +13,7 @@ from pykraft.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `view`."""
+    """Add the arguments of `pykraft journal view`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft journal view --broker 2 controller.journal\n"

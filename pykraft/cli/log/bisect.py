@@ -24,7 +24,7 @@ IMAGE_VARIABLE = "PYKRAFT_IMAGE"
 
 
 def add_bisect(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `bisect`."""
+    """Add the arguments of `pykraft log bisect`."""
     parser.usage = "%(prog)s [--from OFFSET|TIME] [--until OFFSET|TIME] [-v] [--skip-unknown] [--json] LOG -- COMMAND"
     parser.epilog = (
         "example: pykraft log bisect /var/kafka/metadata -- jq -e '.topics.orders' {}\n"

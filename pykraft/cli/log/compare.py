@@ -21,7 +21,7 @@ _TONES: Final = {"most-advanced": "good", "behind": "", "unknown": WARN, "diverg
 
 
 def add_compare(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `compare`."""
+    """Add the arguments of `pykraft log compare`."""
     parser.epilog = (
         "example: pykraft log compare controller-1 controller-2 controller-3\n"
         "With --bootstrap-controller, the committed log of the running quorum is one more copy.\n"

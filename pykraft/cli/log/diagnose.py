@@ -26,7 +26,7 @@ PARTITIONS_SHOWN_MAX: Final = 12
 
 
 def add_diagnose(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `diagnose`."""
+    """Add the arguments of `pykraft log diagnose`."""
     parser.epilog = (
         "example: pykraft log diagnose /var/kafka/metadata --topic orders\n"
         f"Problems: {', '.join(name for name, kind in KINDS.items() if kind.level == PROBLEM)}. Risks, leftovers and"

@@ -28,7 +28,7 @@ CHUNK_CHARACTERS: Final = 1 << 15
 
 
 def add_dump(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `dump`."""
+    """Add the arguments of `pykraft log dump`."""
     parser.epilog = (
         "example: pykraft log dump --release 4.1 __cluster_metadata-0/00000000000000000000.log\n"
         "The output is identical to that of `kafka-dump-log --cluster-metadata-decoder`. Quotas above 2^53 are printed"

@@ -22,7 +22,7 @@ from pykraft.transport import NODE_ID_MAX
 
 
 def add_edit(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `edit`."""
+    """Add the arguments of `pykraft log edit`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log edit /var/kafka/metadata copy --anonymise\n"

@@ -17,7 +17,7 @@ _OFFSET: Final = re.compile(r"[-+]?[0-9]{1,30}")
 
 
 def add_explain(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `explain`."""
+    """Add the arguments of `pykraft log explain`."""
     parser.epilog = (
         "example: pykraft log explain /var/kafka/metadata 42\n"
         "Prints every field of the batch that contains the offset: position in the file, bytes, name, value."

@@ -13,7 +13,7 @@ from pykraft.log_tools.export import export_parquet
 
 
 def add_export(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `export`."""
+    """Add the arguments of `pykraft log export`."""
     parser.epilog = (
         "example: pykraft log export --parquet tables /var/kafka/metadata\n"
         "Query the tables, for example with\n"

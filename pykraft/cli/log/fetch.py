@@ -17,7 +17,7 @@ from pykraft.log_tools.reader import DamagedLogError, StoredLog
 
 
 def add_fetch(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `fetch`."""
+    """Add the arguments of `pykraft log fetch`."""
     parser.epilog = (
         "example: pykraft log fetch --bootstrap-controller localhost:9093 --to copy\n"
         "Saves the committed records and the leader's oldest and newest snapshot. The copy holds secrets, so only its"

@@ -24,7 +24,7 @@ LOOK_INTERVAL_S: Final = 0.1
 
 
 def add_follow(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `follow`."""
+    """Add the arguments of `pykraft log follow`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log follow --bootstrap-controller localhost:9093 --topic orders\n"

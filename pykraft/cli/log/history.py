@@ -23,7 +23,7 @@ _ENCODER: Final = msgspec.json.Encoder()
 
 
 def add_history(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `history`."""
+    """Add the arguments of `pykraft log history`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log history /var/kafka/metadata --topic orders --partition 7\n"

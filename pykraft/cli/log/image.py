@@ -30,7 +30,7 @@ _NOT_IN_SNAPSHOTS: Final = (("producerIds", "brokerId"), ("producerIds", "broker
 
 
 def add_image(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `image`."""
+    """Add the arguments of `pykraft log image`."""
     parser.epilog = (
         "example: pykraft log image --until 2024-05-01T12:00:00Z /var/kafka/metadata | jq .topics.orders\n"
         "Secrets are not redacted."
@@ -76,7 +76,7 @@ def _formatted(content: object, *, compact: bool) -> str:
 
 
 def add_diff(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `diff`."""
+    """Add the arguments of `pykraft log diff`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log diff /var/kafka/metadata@1200 /var/kafka/metadata@1300\n"

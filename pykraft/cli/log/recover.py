@@ -25,7 +25,7 @@ from pykraft.transport import NODE_ID_MAX
 
 
 def add_recover(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `recover`."""
+    """Add the arguments of `pykraft log recover`."""
     parser.epilog = (
         "example: pykraft log recover node-1.survey node-4.survey node-5.survey --to /var/kafka/recovered\n"
         "Use it only if a majority of the controllers has lost its disks for good. Stop all controllers and brokers"

@@ -20,7 +20,7 @@ from pykraft.testing.from_log.source import recorded_image
 
 
 def add_schedule(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `schedule`."""
+    """Add the arguments of `pykraft log schedule`."""
     parser.epilog = (
         "example: pykraft log schedule /var/kafka/metadata --from 03:10:00 --until 03:40:00 > night.toml\n"
         "Run it with `pykraft chaos --from-log LOG --until 03:10:00 --schedule night.toml -- COMMAND`. It has the"

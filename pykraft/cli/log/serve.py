@@ -11,7 +11,7 @@ from pykraft.cli.log.edit import mapping_options
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `serve`."""
+    """Add the arguments of `pykraft log serve`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log serve /var/kafka/metadata --isolate --listen 127.0.0.1:9093\n"

@@ -20,7 +20,7 @@ TOPICS_SHOWN_MAX: Final = 20
 
 
 def add_stats(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `stats`."""
+    """Add the arguments of `pykraft log stats`."""
     parser.epilog = (
         "example: pykraft log stats /var/kafka/metadata --from -1h\n"
         "Bytes include batch headers. A broker's records are its registrations, state changes, configs and producer"

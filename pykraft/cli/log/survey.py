@@ -16,7 +16,7 @@ from pykraft.log_tools.recovery.survey_file import write_survey
 
 
 def add_survey(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `survey`."""
+    """Add the arguments of `pykraft log survey`."""
     parser.epilog = (
         "example: pykraft log survey /data/kafka-1 /data/kafka-2 --config server.properties --to node-4.survey\n"
         "Run it on each stopped node, and give the files to `pykraft log recover`. The directories are not changed."

@@ -14,7 +14,7 @@ from pykraft.log_tools.verify import Verifier
 
 
 def add_verify(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `verify`."""
+    """Add the arguments of `pykraft log verify`."""
     parser.epilog = (
         "example: pykraft log verify /var/kafka/metadata\n"
         "Prints a line for each error: file, offset, byte position, reason.\n"

@@ -22,7 +22,7 @@ from pykraft.ui.page import Reading
 
 
 def add_view(parser: argparse.ArgumentParser) -> None:
-    """Arguments of `view`."""
+    """Add the arguments of `pykraft log view`."""
     parser.epilog = (
         "examples:\n"
         "  pykraft log view /var/kafka/metadata\n"
