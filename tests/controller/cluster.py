@@ -39,7 +39,7 @@ ResultT = TypeVar("ResultT")
 
 
 class Cluster:
-    """Runs operations and applies their records, each through its bytes, as the writer and the log would."""
+    """Runs controller operations, then encodes, decodes and applies their records, as the writer and log would."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class Cluster:
         seed: int = 0,
         **config: Any,
     ) -> None:
-        """`config`: Kafka's keys with `_` for `.`."""
+        """Create a controller without brokers. `config` takes Kafka's config keys, with `_` in place of `.`."""
         properties = {"node.id": "3000", "inter.broker.protocol.version": version.text}
         if migration:
             properties |= {"zookeeper.metadata.migration.enable": "true", "zookeeper.connect": "zk:2181"}
@@ -63,7 +63,7 @@ class Cluster:
         self.log: list[ApiMessageAndVersion] = []
         self.written: list[ApiMessageAndVersion] = []
         self.parts: list[list[ApiMessageAndVersion]] = []
-        """The records of each part of the last operation."""
+        """The records that the last operation wrote, grouped by time slice."""
         start: list[Any] = [FeatureLevelRecord(name=FEATURE_NAME, feature_level=version.value)]
         if state is not ZkMigrationState.NONE:
             start.append(ZkMigrationStateRecord(zk_migration_state=state.value))
@@ -82,7 +82,7 @@ class Cluster:
         )
 
     def stand_for(self, release: str) -> None:
-        """Go on as the controller of another release, whatever the metadata.version."""
+        """Switch the Kafka release that the controller emulates, without changing metadata.version."""
         self.config = replace(self.config, release=Release.from_text(release))
 
     def apply(self, records: list[ApiMessageAndVersion]) -> None:
@@ -178,7 +178,10 @@ class Cluster:
         validate_only: bool = False,
         api_version: int = 7,
     ) -> CreatableTopicResult:
-        """Create one topic, which must succeed, with the replicas of each partition or as many of both as wanted."""
+        """Create a topic from a replica assignment, or from a partition count and replication factor.
+
+        Assert success.
+        """
         topic = CreatableTopic(
             name,
             partitions,

@@ -105,7 +105,7 @@ def test_which_acls_can_be_created(cluster: Cluster, fields: dict[str, Any], cod
 
 
 def test_an_acl_that_was_created_has_an_empty_message(cluster: Cluster) -> None:
-    """Kafka leaves the field at its default; null would be another answer."""
+    """Kafka leaves the error message at its default, the empty string, and does not send null."""
     created = cluster.run(lambda ctx: create_acls(ctx, CreateAclsRequestData([acl()])))
     assert [(result.error_code, result.error_message) for result in created.results] == [(0, "")]
 
@@ -384,7 +384,7 @@ def test_filters_are_not_compared_with_each_acl() -> None:
 def test_the_filters_of_a_request_match_a_limited_number_of_acls(
     stocked: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also when one filter is repeated: its answer is."""
+    """A repeated filter counts against the limit each time, because the response repeats its matches."""
     count = len(stocked.image.acls)
     monkeypatch.setattr(acl_filters, "MATCHES_MAX", 2 * count)
     with pytest.raises(TooManyRecordsError):

@@ -1,4 +1,4 @@
-"""What a new leader writes first, by what it finds."""
+"""The records that a new leader writes on activation, depending on the content of the log."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def test_c50_a_log_with_metadata_is_led_on(
 
 
 def test_a_migration_is_not_finalized_over_a_broker_in_zookeeper_mode_unless_forced() -> None:
-    """It cannot be undone: Kafka takes this step without looking."""
+    """Finalizing cannot be undone, and Kafka does it without checking the brokers."""
     brokers = [
         ApiMessageAndVersion(RegisterBrokerRecord(broker_id=id_, is_migrating_zk_broker=id_ == 1), 3) for id_ in (0, 1)
     ]
@@ -152,7 +152,7 @@ def quota(value: float | None, *entity: tuple[str, str | None]) -> ClientQuotaRe
 
 
 def test_quotas_that_3_4_copied_under_names_of_znodes_are_put_right() -> None:
-    """A dual write from such a log would delete them in ZooKeeper."""
+    """Without the repair, dual write would delete these quotas from ZooKeeper."""
     copied = [
         quota(1.0, ("users", "a%40b")),
         quota(2.0, ("users", "u"), ("clients", "<default>")),
@@ -186,7 +186,7 @@ def test_quotas_that_3_4_copied_under_names_of_znodes_are_put_right() -> None:
 def test_a_block_of_producer_ids_that_a_broker_holds_since_before_the_copy_is_not_given_out_again(
     version: MetadataVersion, found: Z, record: ProducerIdsRecord, next_id: int
 ) -> None:
-    """KAFKA-15552: 3.4 and 3.5 before 3.5.2 copied the first id of that block as the next."""
+    """KAFKA-15552: before 3.5.2, the migration stored the start of the last allocated block as the next producer id."""
     cluster = controller(version, found is Z.MIGRATION, level(version), state(found), record)
     cluster.stand_for(version.release)
     activate(cluster)

@@ -32,7 +32,7 @@ E = ErrorCode
 
 
 def ready(**options: Any) -> Cluster:
-    """Partition a-0 on 1, 2, 3 at leader epoch 1 and partition epoch 2, with the ISR 1, 2."""
+    """Return a cluster with partition a-0 on brokers 1, 2, 3: leader epoch 1, partition epoch 2, ISR 1, 2."""
     cluster = Cluster(**options)
     cluster.start(1, 2, 3)
     cluster.create("a", [1, 2, 3])
@@ -53,7 +53,7 @@ def send(
     epochs: dict[int, int] | None = None,
     **changes: Any,
 ) -> answers.PartitionData:
-    """The answer for partition 0 (or another given) of one topic; the request goes through its bytes."""
+    """Encode, decode and run an AlterPartition request for one partition (0 by default); return its result."""
     known = cluster.image.topics_by_name.get(topic)
     fields: dict[str, Any] = {"partition_index": 0, "leader_epoch": 1, "partition_epoch": 2} | changes
     if version >= 3:

@@ -1,4 +1,4 @@
-"""Administrative operations put their records into one batch: all of a request comes to be, or nothing."""
+"""Admin operations write their records in one batch, so a request is applied completely or not at all."""
 
 from __future__ import annotations
 

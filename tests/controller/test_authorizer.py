@@ -1,4 +1,4 @@
-"""The authorizer: the rules one by one, its index against a look at every entry, and what operations make of it."""
+"""The authorizer's rules, its ACL index compared with a linear scan, and authorization in each operation."""
 
 from __future__ import annotations
 
@@ -228,7 +228,7 @@ ENTRIES = st.builds(
 @pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), ENTRIES | st.none()), max_size=6), max_size=6), st.booleans())
 def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None]]], default: bool) -> None:
-    """Entries come, are replaced and go, several in a commit; each answer is that of a look at all entries."""
+    """After ACLs are added, replaced and removed, each decision equals that of a linear scan of all ACLs."""
     image = MetadataImage()
     made = Authorizer(config(allow_everyone_if_no_acl_found=default))
     made.load(image)
@@ -283,7 +283,7 @@ def _decided(acls: Iterable[Acl], operation: AclOperation, name: str, default: b
 
 
 class Rights:
-    """An Authorize that knows a set of (operation, type, name), and remembers nothing else."""
+    """An `Authorize` callback that allows only the given (operation, resource type, name) tuples."""
 
     def __init__(self, *rights: tuple[AclOperation, AclResourceType, str]) -> None:
         self._rights = rights

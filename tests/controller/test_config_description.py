@@ -1,4 +1,4 @@
-"""DescribeConfigs: values, where they come from, and what other names they have."""
+"""DescribeConfigs: values, sources and synonyms."""
 
 from __future__ import annotations
 
@@ -78,8 +78,11 @@ def value_of(found: DescribeConfigsResourceResult) -> tuple[str | None, int]:
 RECORDED: dict[str, Any] = json.loads(
     (Path(__file__).parents[1] / "data" / "admin" / "described-configs.json").read_text()
 )
-"""What Kafka 3.9.1's controller with these properties answered after these changes. An entry: name, value, source, read
-only, sensitive; described configs also type and synonyms, each with name, value, source."""
+"""Recorded responses of Kafka 3.9.1's controller, with its properties and the config changes made before.
+
+An entry holds name, value, source, read-only and sensitive. DescribeConfigs entries add the type and the synonyms, each
+with name, value and source.
+"""
 
 
 @pytest.mark.parametrize(
@@ -143,7 +146,7 @@ def test_internal_configs_show_only_where_they_are_set() -> None:
 
 
 def test_a_topics_value_comes_from_the_nearest_place(cluster: Cluster) -> None:
-    """The topic's, the node's, the cluster's, the start-up configs, the default; another broker's never."""
+    """The precedence is topic, this node, cluster-wide, static, default. Other brokers' configs never apply."""
     key = "min.insync.replicas"
     put(cluster, BROKER, "1", min_insync_replicas="9")
     assert value_of(entry(cluster, TOPIC, "t", key)) == ("2", STATIC)
@@ -184,7 +187,7 @@ def test_times_of_brokers_are_turned_into_milliseconds(cluster: Cluster) -> None
 
 
 def test_new_topics_are_described_from_the_same_places(cluster: Cluster) -> None:
-    """But with values as they were given, and hours by their source."""
+    """Unlike DescribeConfigs, CreateTopics leaves values unnormalized and reports the source of settings in hours."""
     put(cluster, BROKER, "", log_cleanup_policy="compact", log_flush_interval_messages=" 5 ")
     described = describe_topic_configs(cluster.image, cluster.config, {"segment.ms": " 8 "})
     shown = {found.name: (found.value, found.config_source) for found in described}
@@ -242,7 +245,7 @@ def test_a_dynamic_config_puts_its_other_names_aside(cluster: Cluster) -> None:
 
 
 def test_the_cluster_wide_configs(cluster: Cluster) -> None:
-    """Only what a node may take over for the whole cluster; values as they were given."""
+    """Read-only and per-broker configs are omitted, and values are not normalized."""
     put(cluster, BROKER, "", log_cleaner_threads=" 2 ", num_partitions="9", ssl_keystore_type="PEM", own_config="x")
     put(cluster, BROKER, "", listener_name_a_ssl_keystore_type="PEM", listener_name_a_max_connections="5")
     found = {one.name: one for one in describe(cluster, BROKER, "").configs}
@@ -295,7 +298,7 @@ def test_client_metrics_show_what_was_set(cluster: Cluster) -> None:
 
 
 def test_client_metrics_show_their_defaults_from_4_1_on() -> None:
-    """As a 4.4.0 controller answers."""
+    """The expected response is that of a Kafka 4.4.0 controller."""
     cluster = Cluster(MetadataVersion.IBP_4_1_IV1)
     put(cluster, CLIENT_METRICS, "m", interval_ms="200")
     entries = describe(cluster, CLIENT_METRICS, "m").configs

@@ -1,4 +1,4 @@
-"""The controller's configuration beside Kafka's definitions of its keys."""
+"""Parsing of the controller's configuration, compared with Kafka's config definitions."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def cluster() -> Cluster:
 
 
 def report(cluster: Cluster, *cordoned: Uuid, **fields: Any) -> list[bytes]:
-    """A heartbeat with the whole list; gives the records as written."""
+    """Send a heartbeat with the complete list of cordoned directories, and return the encoded records."""
     broker = cluster.image.brokers[1]
     others: dict[str, Any] = {"cordoned_log_dirs": list(cordoned), **fields}
     request = BrokerHeartbeatRequestData(

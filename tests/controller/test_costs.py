@@ -1,4 +1,4 @@
-"""What operations may cost: CPU time, the best of a few runs, at ten times what is measured on a slow core."""
+"""CPU time limits for operations. The best of a few runs must stay below ten times the time on a slow core."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ def test_a_preferred_replica_that_is_in_sync_again_takes_over() -> None:
 
 
 def from_two_to_one(cluster: Cluster) -> None:
-    """Broker 1 goes and comes back, and the leaders take it into their ISRs again."""
+    """Fence and unfence broker 1, then put every replica back into its ISR."""
     cluster.expire(1)
     cluster.heartbeat(1)
     for topic in cluster.image.topics_by_id.values():

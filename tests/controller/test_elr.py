@@ -1,6 +1,6 @@
-"""Eligible leader replicas (KIP-966): a partition's way down to nobody in sync and back, and the feature itself.
+"""Eligible leader replicas (KIP-966): the feature flag, and partitions whose ISR empties and recovers.
 
-The rules themselves are compared with Kafka's own in tests/with_kafka/oracle.
+The election rules are compared with Kafka's in tests/with_kafka/oracle.
 """
 
 from __future__ import annotations

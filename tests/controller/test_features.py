@@ -108,7 +108,7 @@ def test_every_broker_must_support_a_level_fenced_ones_too() -> None:
 
 
 def test_every_controller_must_have_registered_its_support() -> None:
-    """From metadata.version 15 on, where controllers register; before, nobody knows."""
+    """The check applies from metadata.version 15 on, because controllers do not register before that."""
     for version, code in ((V37, REFUSED), (V34, NONE)):
         cluster = Cluster(version)
         ctx = cluster.ctx()

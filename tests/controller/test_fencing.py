@@ -1,4 +1,4 @@
-"""Brokers come and go, and partitions follow."""
+"""How fencing, unfencing and shutting down brokers change partition leaders and ISRs."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_the_end_of_a_session_moves_leaders_and_shrinks_isrs() -> None:
 
 
 def test_a_leader_from_zookeeper_that_dies_before_it_is_unfenced_is_replaced() -> None:
-    """The brokers of ZooKeeper lead what they led there, and are fenced until they have read the copy."""
+    """Migrated brokers keep their leaderships from ZooKeeper, but are fenced until they have read the migrated log."""
     cluster = Cluster()
     for broker_id in (1, 2):
         cluster.register(broker_id)
@@ -354,7 +354,6 @@ def test_before_3_7_iv2_lost_directories_are_not_written() -> None:
 
 @pytest.mark.parametrize("change", ["expiry", "fence", "shut down"])
 def test_many_partitions_change_in_parts(monkeypatch: pytest.MonkeyPatch, change: str) -> None:
-    """With the same result as at once."""
 
     def changed(at_once: int) -> Cluster:
         monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", at_once)
@@ -411,7 +410,7 @@ def test_a_heartbeat_that_renews_a_session_depends_on_nothing_under_way() -> Non
 
 @pytest.fixture
 def fenced_leader(monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """Broker 1 is fenced and leads more partitions than change at once, as after the copy from ZooKeeper."""
+    """A cluster as after a migration: fenced broker 1 leads more partitions than one time slice can change."""
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
     cluster = Cluster()
     cluster.start(1, 2)

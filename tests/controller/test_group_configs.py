@@ -149,7 +149,7 @@ def test_who_may_change_and_see_them() -> None:
 
 
 def test_from_4_3_on_the_broker_configs_behind_them_are_shown() -> None:
-    """As a 4.4.0 controller answers; internal ones only where they are set."""
+    """As on a Kafka 4.4.0 controller, internal configs are shown only if they are set."""
     cluster = Cluster(MetadataVersion.IBP_4_4_IV2, group_share_session_timeout_ms=46_000)
     assert alter(cluster, "g", ("share.session.timeout.ms", "47000")) is ErrorCode.NONE
     found = {each.name: [(s.name, s.value) for s in each.synonyms] for each in describe(cluster, "g").configs}

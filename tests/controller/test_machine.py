@@ -1,4 +1,4 @@
-"""Any sequence of operations keeps what must always hold of a cluster, its image and its deltas."""
+"""Random sequences of operations preserve the invariants of the cluster, its image and its deltas."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ ISR = st.lists(BROKERS, min_size=1, max_size=3, unique=True)
 
 
 class Watched(Cluster):
-    """Looks at every record as it is applied, and at operations: they may not change the image."""
+    """A cluster that checks epochs after every record, and that operations do not mutate the image."""
 
     def apply(self, records: list[ApiMessageAndVersion]) -> None:
         for record in records:
@@ -245,7 +245,7 @@ class Machine(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from("ab"), replicas=st.permutations([1, 2, 3]))
     def reassign_among_first_brokers(self, name: str, replicas: list[int]) -> None:
-        """Most requests of `reassign` are invalid."""
+        """Request a reassignment among brokers 1 to 3, since most of the random ones from `reassign` are invalid."""
         self.reassign(name, 0, replicas[1:])
 
     @rule(name=TOPICS, broker_id=BROKERS, directory=st.integers(0, 2))

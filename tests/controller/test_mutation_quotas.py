@@ -1,4 +1,4 @@
-"""Controller mutation quotas: whose bucket it is, how it fills, who is refused and who is told to wait."""
+"""Controller mutation quotas: selecting and refilling token buckets, and rejecting or throttling requests."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.controller.cluster import Cluster
 NOW_MS = 1_700_000_000_000
 RATE = 5.0
 BURST = 50
-"""What RATE gives in ten windows of a second."""
+"""The tokens that `RATE` accumulates in ten windows of one second."""
 Entity = dict[str, str | None]
 THROTTLED = ErrorCode.THROTTLING_QUOTA_EXCEEDED
 
@@ -54,7 +54,7 @@ class Harness:
     def draw(
         self, partitions: int, principal: str = "User:alice", client_id: str | None = "c", *, strict: bool = True
     ) -> int | None:
-        """Draw at once: the time to wait when it is too much."""
+        """Charge `partitions` mutations to the quota. Return the throttle time in ms, or None if not throttled."""
         quota = self.quotas.quota_for(principal, client_id, strict=strict)
         try:
             quota.record(partitions, self.now_ms)
@@ -245,7 +245,7 @@ def test_buckets_do_not_pile_up() -> None:
 
 
 class Counted:
-    """A quota that notes what is drawn and refuses what is more than it has."""
+    """A fake quota that records each charge and rejects one that exceeds the remaining budget."""
 
     def __init__(self, left: int) -> None:
         self.left = left

@@ -1,4 +1,4 @@
-"""What becomes of a partition: leader, ISR, epochs, reassignment, directories, in one minimal record."""
+"""Building the minimal PartitionChangeRecord for changes of leader, ISR, epochs, replicas and directories."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def cluster_of(*brokers: int, version: MetadataVersion = V.IBP_3_9_IV0, migratio
 def change(
     partition: PartitionRegistration, election: Election = ONLINE, *, cluster: Cluster | None = None, **targets: Any
 ) -> dict[str, Any] | None:
-    """The fields that the record sets, None for no record."""
+    """Build a partition change and return the record's non-default fields, or None if no record is needed."""
     builder = PartitionChangeBuilder((cluster or cluster_of(1, 2, 3)).ctx())
     built = builder.build(TOPIC, 0, partition, election, **targets)
     return None if built is None else fields(built.message)

@@ -1,4 +1,4 @@
-"""Striped placement: what always holds, and that it spreads."""
+"""Striped replica placement: its invariants and its balance across brokers."""
 
 from __future__ import annotations
 

@@ -133,7 +133,7 @@ def test_only_changes_are_written() -> None:
 
 
 def test_not_a_number_is_taken_once() -> None:
-    """Kafka's comparisons let it through, and find it equal to itself."""
+    """NaN passes Kafka's range checks, and Kafka compares it as equal to itself."""
     cluster = Cluster()
     wanted = request((USER, [("producer_byte_rate", math.nan)]))
     [record] = alter_client_quotas(cluster.ctx(), wanted).records

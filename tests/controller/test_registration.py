@@ -28,7 +28,7 @@ INCARNATION = bytes([7]) * 16
 
 
 def answer(cluster: Cluster, request: BrokerRegistrationRequestData, release: str = "3.9") -> ErrorCode:
-    """The error code of a registration; its records are applied."""
+    """Run a registration as `release` would, apply its records and return its error code."""
     cluster.stand_for(release)
     try:
         cluster.run(lambda ctx: register_broker(ctx, request))
@@ -268,7 +268,10 @@ def test_the_record_holds_what_the_metadata_version_has_room_for(version: Metada
 @pytest.mark.parametrize("migrating", [True, False])
 @pytest.mark.parametrize("version", [V.IBP_3_4_IV0, V.IBP_3_7_IV1, V.IBP_3_9_IV0])
 def test_c1_request_and_record_say_that_a_broker_is_in_zookeeper_mode(version: V, migrating: bool) -> None:
-    """KAFKA-14304: from version 1 of the request and 2 of the record on; its epoch is the log's, not ZooKeeper's."""
+    """KAFKA-14304: the flag exists from request version 1 and record version 2 on.
+
+    The broker epoch comes from the log, not from ZooKeeper.
+    """
     cluster = Cluster(version, migration=True, state=ZkMigrationState.MIGRATION)
     sent = cluster.registration(1, is_migrating_zk_broker=migrating, features=levels(version, version))
     sent.log_dirs, sent.previous_broker_epoch = [], -1
@@ -306,7 +309,7 @@ def test_c1_versions_before_the_flag_cannot_say_it() -> None:
 def test_c63_a_broker_in_zookeeper_mode_names_the_listener_it_is_reached_at(
     release: str, migrating: bool, listener: str, expected: ErrorCode
 ) -> None:
-    """KAFKA-16468; controllers of earlier releases take it, and the migration waits before the claim instead."""
+    """KAFKA-16468: earlier releases accept such a broker, and the migration then waits before claiming ZooKeeper."""
     cluster = Cluster(migration=True, state=ZkMigrationState.MIGRATION, inter_broker_listener_name="INTERNAL")
     request = cluster.registration(1, is_migrating_zk_broker=migrating, listeners=[Listener(listener, "h", 1, 0)])
     assert answer(cluster, request, release) is expected
@@ -314,7 +317,7 @@ def test_c63_a_broker_in_zookeeper_mode_names_the_listener_it_is_reached_at(
 
 @pytest.mark.parametrize(("release", "version"), [("3.7", V.IBP_3_7_IV4), ("3.8", V.IBP_3_8_IV0)])
 def test_c70_a_newer_broker_registers_with_the_controller_of_an_older_release(release: str, version: V) -> None:
-    """KAFKA-17497: a broker of 3.9 in the version that such a controller offers, with all features it knows."""
+    """KAFKA-17497: a 3.9 broker sends all its features, in the request version that the older controller offers."""
     cluster = Cluster(version, migration=True, state=ZkMigrationState.PRE_MIGRATION)
     newer = [Feature("group.version", 0, 1), Feature("kraft.version", 0, 1), Feature("transaction.version", 0, 2)]
     sent = cluster.registration(1, is_migrating_zk_broker=True, features=[*levels(version, version), *newer])

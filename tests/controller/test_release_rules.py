@@ -1,4 +1,4 @@
-"""What the releases stood for answer differently, one release on each side of the change."""
+"""Behavior that differs between Kafka releases, tested with the release before and after each change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Standing for a release: which metadata.version goes with it, how its logs begin, what it refuses."""
+"""Emulating a Kafka release: its metadata versions, its bootstrap records and the requests that it rejects."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ supports_several_log_dirs                  -    -    -    -  yes  yes  yes  yes 
 drops_markers_of_offline_partitions        -    -    -    -    -    -    -    -    -  yes  yes
 """
 OTHER_PROPERTIES = {"apis", "features", "metadata_versions", "migration_version_min"}
-"""Those that are more than yes or no; test_api_versions.py has the first three of each release."""
+"""The properties of `Release` that are not booleans. test_api_versions.py checks the first three."""
 
 
 def test_every_difference_between_the_releases() -> None:
@@ -148,7 +148,7 @@ def level(value: int, name: str = FEATURE_NAME) -> FeatureLevelRecord:
 
 
 def cluster_of(release: str, version: MetadataVersion | None = None, *, migration: bool = False) -> Cluster:
-    """A cluster under a controller that stands for a release, without a log."""
+    """Return a cluster whose controller emulates `release`."""
     cluster = Cluster(version or metadata_version_from_text(release), migration=migration)
     cluster.stand_for(release)
     return cluster

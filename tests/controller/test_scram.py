@@ -73,7 +73,7 @@ def test_what_may_be_set(name: str, mechanism: int, iterations: int, code: Error
     ],
 )
 def test_error_messages_are_exactly_those_of_kafka(level: MetadataVersion, iterations: int, message: str) -> None:
-    """Kafka's tests of clients compare them as a whole."""
+    """Kafka's client tests compare the complete error messages."""
     request = AlterUserScramCredentialsRequestData([], [ScramCredentialUpsertion("a", 1, iterations, b"salt", b"s")])
     cluster = Cluster(level)
     response = cluster.run(lambda ctx: alter_user_scram_credentials(ctx, request))

@@ -1,4 +1,4 @@
-"""Long operations in parts: others change metadata between these, and what is written is written at once."""
+"""Long operations run in time slices. Metadata may change between slices, and all records are written together."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ NAMES = ("a", "x", "y", "b", "z")
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """Two entries make a part."""
+    """A cluster with topics `a` and `b`, in which a time slice validates two request entries."""
     monkeypatch.setattr(time_slices, "PART_US", 2 * time_slices.JUDGED_US)
     cluster = Cluster()
     cluster.start(1)
@@ -140,7 +140,7 @@ OPERATIONS: dict[str, Callable[[OperationContext, Any], ControllerResult[Any]]] 
 
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_no_part_of_a_large_request_does_much(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """Counted in function calls. What goes over all entries at once, such as a Counter, does less than all the rest."""
+    """Work is counted in function calls. A single pass over all entries, such as a Counter, is a small share of it."""
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 50_000)
     monkeypatch.setattr(large_requests, "PARTITIONS_NAMED_MAX", 5_000)
     monkeypatch.setattr(time_slices, "PART_US", 200)
@@ -152,7 +152,7 @@ def test_no_part_of_a_large_request_does_much(monkeypatch: pytest.MonkeyPatch, n
 
 
 def calls(cluster: Cluster, operation: Callable[[OperationContext], ControllerResult[Any]]) -> list[int]:
-    """How many functions each part of an operation calls."""
+    """Run an operation and return the number of function calls in each of its time slices."""
     steps = []
     rest: Callable[[OperationContext], ControllerResult[Any]] | None = operation
     while rest is not None:

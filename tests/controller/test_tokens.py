@@ -203,7 +203,6 @@ def test_expiry_is_brought_forward(cluster: Cluster) -> None:
 
 
 def test_the_order_of_checks(cluster: Cluster) -> None:
-    """Renewing asks first whether the token has expired, expiring first whose it is."""
     token = create(cluster)
     assert renew(cluster, token.hmac, CAROL, after_ms=2000)[0] is EXPIRED
     assert renew(cluster, token.hmac, CAROL)[0] is MISMATCH

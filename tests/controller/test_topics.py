@@ -227,7 +227,7 @@ def test_more_records_than_a_request_may_write_refuse_it_whole() -> None:
 
 
 def test_too_many_partitions_in_all_refuse_a_request_with_the_message_of_kafka() -> None:
-    """A test of Kafka's compares it as a whole. The topics that exist count too."""
+    """A Kafka test compares the complete message. Partitions of topics that already exist count towards the limit."""
     wanted = [topic("old", 5_000), topic("x", 5_001)]
     with pytest.raises(TooManyRecordsError) as caught:
         create_topics(ready().ctx(), CreateTopicsRequestData(topics=wanted), 7)

@@ -27,7 +27,11 @@ TOPIC = ApiMessageAndVersion(TopicRecord(name="copied", topic_id=bytes([3]) * 16
 
 
 def copying() -> Cluster:
-    """Brokers 1 to 3 registered before the copy began; while it runs 1 is replaced, 2 comes up, 3 leaves, 4 comes."""
+    """Return a cluster with an open migration transaction.
+
+    Brokers 1 to 3 registered before it began. Inside it, 1 registered again, 2 was unfenced, 3 was unregistered and 4
+    joined.
+    """
     cluster = Cluster(migration=True, state=ZkMigrationState.PRE_MIGRATION)
     for broker_id in (1, 2, 3):
         cluster.register(broker_id, is_migrating_zk_broker=True)
