@@ -99,7 +99,7 @@ def delete(cluster: Cluster, *filters: DeleteAclsFilter) -> list[tuple[ErrorCode
         ({"host": ""}, NONE),
     ],
 )
-def test_which_acls_can_be_created(cluster: Cluster, fields: dict[str, Any], code: ErrorCode) -> None:
+def test_create_acls_validates_each_acl_separately(cluster: Cluster, fields: dict[str, Any], code: ErrorCode) -> None:
     assert create(cluster, acl(**fields), acl("other")) == [code, NONE]
     assert len(cluster.image.acls) == (2 if code is NONE else 1)
 
@@ -126,7 +126,7 @@ def test_two_phase_commit_can_be_allowed_since_4_1() -> None:
         {"resource_pattern_type": MATCH},
     ],
 )
-def test_codes_of_filters_spoil_the_whole_request(cluster: Cluster, fields: dict[str, Any]) -> None:
+def test_a_filter_only_code_in_create_acls_fails_the_whole_request(cluster: Cluster, fields: dict[str, Any]) -> None:
     with pytest.raises(ApiError) as refused:
         create(cluster, acl("other"), acl(**fields))
     assert refused.value.code is SERVER_ERROR
@@ -180,7 +180,9 @@ FILTERS: list[tuple[dict[str, Any], list[str]]] = [
 
 
 @pytest.mark.parametrize(("fields", "names"), FILTERS)
-def test_filters(stocked: Cluster, fields: dict[str, Any], names: list[str]) -> None:
+def test_a_filter_describes_and_deletes_exactly_the_matching_acls(
+    stocked: Cluster, fields: dict[str, Any], names: list[str]
+) -> None:
     wanted = one_filter(**fields)
     request = DescribeAclsRequestData(
         wanted.resource_type_filter,
@@ -206,7 +208,9 @@ def test_filters(stocked: Cluster, fields: dict[str, Any], names: list[str]) -> 
         {"permission_type": 4},
     ],
 )
-def test_unknown_codes_of_filters(stocked: Cluster, fields: dict[str, Any]) -> None:
+def test_a_filter_with_an_unknown_code_is_invalid_for_delete_and_describes_nothing(
+    stocked: Cluster, fields: dict[str, Any]
+) -> None:
     assert delete(stocked, one_filter(**fields), one_filter("t")) == [(BAD_REQUEST, []), (NONE, ["t"])]
     wanted = one_filter(**fields)
     request = DescribeAclsRequestData(
@@ -221,7 +225,7 @@ def test_unknown_codes_of_filters(stocked: Cluster, fields: dict[str, Any]) -> N
     assert describe_acls(stocked.image.acls.values(), stocked.config, request).resources == []
 
 
-def test_filters_that_overlap_both_answer(stocked: Cluster) -> None:
+def test_overlapping_delete_filters_each_list_the_shared_acl(stocked: Cluster) -> None:
     both = one_filter("t", pattern_type_filter=MATCH)
     assert delete(stocked, one_filter("t"), both) == [(NONE, ["t"]), (NONE, ["*", "t"])]
     assert len(stocked.messages) == 2
@@ -237,7 +241,7 @@ def test_acls_of_a_resource_are_described_together(cluster: Cluster) -> None:
     ]
 
 
-def test_without_an_authorizer_there_are_no_acls() -> None:
+def test_acl_requests_without_an_authorizer_get_security_disabled() -> None:
     bare = Cluster()
     for attempt in (
         lambda: create(bare, acl(operation=ANY)),
@@ -263,7 +267,7 @@ def test_too_many_records_are_refused_as_a_whole(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("field", ["resource_type", "resource_pattern_type", "operation", "permission_type"])
-def test_acls_that_kafka_does_not_parse(field: str) -> None:
+def test_an_acl_with_enum_code_0_is_a_decode_error(field: str) -> None:
     unknown = acl()
     setattr(unknown, field, 77)
     check_create_acls_body(CreateAclsRequestData([unknown]))
@@ -273,7 +277,7 @@ def test_acls_that_kafka_does_not_parse(field: str) -> None:
 
 
 @pytest.mark.parametrize("field", ["resource_type_filter", "pattern_type_filter", "operation", "permission_type"])
-def test_filters_that_kafka_does_not_parse(field: str) -> None:
+def test_a_filter_with_enum_code_0_is_a_decode_error(field: str) -> None:
     unknown, describe = one_filter(), DescribeAclsRequestData(ANY, None, ANY, None, None, ANY, ANY)
     for value in (77, 0):
         setattr(unknown, field, value)
@@ -287,7 +291,7 @@ def test_filters_that_kafka_does_not_parse(field: str) -> None:
         check_describe_acls_body(describe, 3)
 
 
-def test_version_0_knows_no_pattern_types() -> None:
+def test_version_0_filters_support_only_literal_patterns() -> None:
     request = DeleteAclsRequestData([one_filter(), one_filter(pattern_type_filter=LITERAL)])
     check_delete_acls_body(request, 0)
     assert [wanted.pattern_type_filter for wanted in request.filters] == [LITERAL, LITERAL]
@@ -311,7 +315,9 @@ def test_version_0_knows_no_pattern_types() -> None:
         ("*", NONE, NONE, NONE),
     ],
 )
-def test_hosts_that_are_ranges(host: str, at_3_9: ErrorCode, at_4_4_iv0: ErrorCode, at_4_4_iv1: ErrorCode) -> None:
+def test_cidr_hosts_are_validated_according_to_the_metadata_version(
+    host: str, at_3_9: ErrorCode, at_4_4_iv0: ErrorCode, at_4_4_iv1: ErrorCode
+) -> None:
     versions = (MetadataVersion.IBP_3_9_IV0, MetadataVersion.IBP_4_4_IV0, MetadataVersion.IBP_4_4_IV1)
     for version, expected in zip(versions, (at_3_9, at_4_4_iv0, at_4_4_iv1), strict=True):
         assert create(Cluster(version, authorizer_class_name=AUTHORIZER), acl(host=host)) == [expected]
@@ -414,7 +420,7 @@ def test_one_filter_matches_a_limited_number_of_acls(stocked: Cluster, monkeypat
     assert len(stocked.image.acls) == count
 
 
-def test_a_deletion_in_many_parts_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_time_sliced_deletion_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     count = len(stocked.image.acls)
     monkeypatch.setattr(time_slices, "PART_US", 1)
     (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results

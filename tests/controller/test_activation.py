@@ -102,7 +102,7 @@ def test_an_aborted_bootstrap_leaves_an_empty_log() -> None:
         (V.IBP_3_3_IV3, False, Z.NONE, []),
     ],
 )
-def test_c50_a_log_with_metadata_is_led_on(
+def test_c50_activation_on_an_existing_log_writes_only_the_needed_migration_state(
     version: MetadataVersion, migration: bool, found: ZkMigrationState, records: list[Any]
 ) -> None:
     log = [level(version)] if found is Z.NONE else [level(version), state(found)]
@@ -130,14 +130,14 @@ COPIED = TopicRecord(name="a", topic_id=bytes([1]) * 16)
 
 
 @pytest.mark.parametrize(("copied", "found"), [([COPIED], Z.MIGRATION), ([], Z.PRE_MIGRATION)])
-def test_the_state_that_a_snapshot_of_3_4_leaves_out_is_written_again(copied: list[Any], found: Z) -> None:
+def test_activation_restores_the_migration_state_that_a_3_4_snapshot_omits(copied: list[Any], found: Z) -> None:
     cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), *copied)
     cluster.apply([ApiMessageAndVersion(ZK_BROKER, 2)])
     assert activate(cluster)[0] == [state(found)]
     assert activate(cluster)[0] == []
 
 
-def test_a_migration_that_a_snapshot_of_3_4_does_not_tell_of_is_finalized_by_force_only() -> None:
+def test_finalizing_from_a_3_4_snapshot_with_a_zookeeper_broker_requires_force() -> None:
     cluster = controller(V.IBP_3_4_IV0, False, level(V.IBP_3_4_IV0), COPIED)
     cluster.apply([ApiMessageAndVersion(ZK_BROKER, 2)])
     with pytest.raises(ActivationError, match="broker 1 is still registered in ZooKeeper mode"):
@@ -151,7 +151,7 @@ def quota(value: float | None, *entity: tuple[str, str | None]) -> ClientQuotaRe
     return ClientQuotaRecord(entity=named, key="producer_byte_rate", value=value or 0.0, remove=value is None)
 
 
-def test_quotas_that_3_4_copied_under_names_of_znodes_are_put_right() -> None:
+def test_activation_repairs_quotas_that_3_4_migrated_under_znode_names() -> None:
     """Without the repair, dual write would delete these quotas from ZooKeeper."""
     copied = [
         quota(1.0, ("users", "a%40b")),
@@ -183,7 +183,7 @@ def test_quotas_that_3_4_copied_under_names_of_znodes_are_put_right() -> None:
         (V.IBP_3_6_IV2, Z.MIGRATION, ProducerIdsRecord(broker_id=2, broker_epoch=-1, next_producer_id=5000), 5000),
     ],
 )
-def test_a_block_of_producer_ids_that_a_broker_holds_since_before_the_copy_is_not_given_out_again(
+def test_activation_skips_a_producer_id_block_allocated_before_the_migration(
     version: MetadataVersion, found: Z, record: ProducerIdsRecord, next_id: int
 ) -> None:
     """KAFKA-15552: before 3.5.2, the migration stored the start of the last allocated block as the next producer id."""
@@ -193,7 +193,7 @@ def test_a_block_of_producer_ids_that_a_broker_holds_since_before_the_copy_is_no
     assert cluster.image.producer_ids.next_producer_id == next_id
 
 
-def test_a_log_without_any_metadata_version_is_treated_as_the_first() -> None:
+def test_a_log_without_a_metadata_version_is_treated_as_3_0_iv1() -> None:
     cluster = controller(LATEST, False, TopicRecord(name="a", topic_id=bytes([1]) * 16))
     assert activate(cluster)[0] == []
     assert cluster.image.metadata_version is V.IBP_3_0_IV1
@@ -201,9 +201,7 @@ def test_a_log_without_any_metadata_version_is_treated_as_the_first() -> None:
 
 @pytest.mark.parametrize("migration", [True, False])
 @pytest.mark.parametrize("last", [[], [state(Z.MIGRATION)]])
-def test_c35_a_copy_from_zookeeper_that_was_not_finished_is_taken_back_and_not_finalized(
-    migration: bool, last: list[Any]
-) -> None:
+def test_c35_an_unfinished_copy_from_zookeeper_is_aborted_and_not_finalized(migration: bool, last: list[Any]) -> None:
     copy = [BeginTransactionRecord(name="ZK Migration"), TopicRecord(name="a", topic_id=bytes([1]) * 16), *last]
     cluster = controller(LATEST, migration, level(LATEST), state(Z.PRE_MIGRATION), *copy)
     assert activate(cluster) == ([ABORT], True)
@@ -222,7 +220,7 @@ def test_c35_a_copy_from_zookeeper_that_was_not_finished_is_taken_back_and_not_f
         (V.IBP_3_6_IV0, False, [BEGIN], "no transactions to abort it"),
     ],
 )
-def test_c50_a_log_and_a_configuration_that_rule_each_other_out_are_fatal(
+def test_c50_activation_fails_if_the_config_conflicts_with_the_log(
     version: MetadataVersion, migration: bool, log: list[Any], reason: str
 ) -> None:
     with pytest.raises(ActivationError, match=reason):
@@ -230,7 +228,7 @@ def test_c50_a_log_and_a_configuration_that_rule_each_other_out_are_fatal(
 
 
 @pytest.mark.parametrize(("version", "records"), [(V.IBP_3_3_IV0, []), (V.IBP_3_3_IV1, [NoOpRecord()])])
-def test_no_op_records_are_written_where_they_are_known(version: MetadataVersion, records: list[Any]) -> None:
+def test_no_op_records_are_written_from_3_3_iv1_on(version: MetadataVersion, records: list[Any]) -> None:
     cluster = Cluster(version)
     cluster.run(no_op_record)
     assert cluster.messages == records

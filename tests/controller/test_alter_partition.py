@@ -96,7 +96,7 @@ RECOVERING: dict[str, Any] = {"leader_recovery_state": 1}
         ([1], {}, E.NONE, None),
     ],
 )
-def test_the_first_check_that_fails_is_answered(
+def test_the_first_failed_check_determines_the_error_code(
     version: int, isr: list[int], changes: dict[str, Any], code: ErrorCode, code_before_2: ErrorCode | None
 ) -> None:
     cluster = ready()
@@ -112,7 +112,9 @@ def test_the_first_check_that_fails_is_answered(
     [(1, [1, 2], E.INVALID_REQUEST), (0, [1], E.INVALID_REQUEST), (1, [1], E.NONE)],
     ids=["more than the leader", "recovered cannot recover", "still recovering"],
 )
-def test_recovery_goes_one_way_and_alone(version: int, stored: int, isr: list[int], code: ErrorCode) -> None:
+def test_recovering_is_accepted_only_from_a_still_recovering_leader_alone_in_the_isr(
+    version: int, stored: int, isr: list[int], code: ErrorCode
+) -> None:
     cluster = ready()
     topic_id = cluster.image.topics_by_name["a"].id
     change = PartitionChangeRecord(topic_id=topic_id, partition_id=0, leader_recovery_state=stored)
@@ -151,7 +153,7 @@ def test_an_unknown_broker_epoch_is_not_checked() -> None:
     assert send(ready(), [1, 2, 3], epochs={3: -1}).error_code == E.NONE
 
 
-def test_a_sender_of_an_earlier_registration_is_refused_whole() -> None:
+def test_a_stale_broker_epoch_fails_the_whole_request() -> None:
     cluster = ready()
     with pytest.raises(ApiError) as caught:
         alter_partition(cluster.ctx(), AlterPartitionRequestData(broker_id=1, broker_epoch=0), 3)
@@ -166,7 +168,7 @@ def test_a_sender_of_an_earlier_registration_is_refused_whole() -> None:
         ({"migration": True, "state": ZkMigrationState.MIGRATION}, 2),
     ],
 )
-def test_the_answer_holds_the_partition_after_the_change(options: dict[str, Any], leader_epoch: int) -> None:
+def test_the_response_has_the_partition_state_after_the_change(options: dict[str, Any], leader_epoch: int) -> None:
     cluster = Cluster(**options)
     cluster.start(1, 2, 3)
     cluster.create("a", [1, 2, 3])
@@ -183,7 +185,7 @@ def test_an_unchanged_isr_is_accepted_without_a_record() -> None:
     assert (answer.error_code, answer.partition_epoch, answer.isr) == (0, 2, [1, 2])
 
 
-def test_one_partition_s_refusal_leaves_the_others_alone() -> None:
+def test_an_error_for_one_partition_does_not_affect_the_others() -> None:
     cluster = ready()
     cluster.create("b", [1, 2])
     topics = []
@@ -207,7 +209,7 @@ def reassign(cluster: Cluster, replicas: list[int]) -> None:
     ("version", "code"),
     [(0, E.FENCED_LEADER_EPOCH), (1, E.FENCED_LEADER_EPOCH), (2, E.NEW_LEADER_ELECTED), (3, E.NEW_LEADER_ELECTED)],
 )
-def test_completing_a_reassignment_that_drops_the_sender_tells_it_so(version: int, code: ErrorCode) -> None:
+def test_a_leader_removed_by_the_completed_reassignment_gets_a_leadership_error(version: int, code: ErrorCode) -> None:
     cluster = ready()
     reassign(cluster, [2, 3])
     epoch = cluster.partition("a").partition_epoch

@@ -44,7 +44,7 @@ def assign(cluster: Cluster, placed: dict[bytes, list[int]], topic_id: bytes | N
     return [ErrorCode(p.error_code) for d in response.directories for t in d.topics for p in t.partitions]
 
 
-def test_directories_are_written_in_full_and_once() -> None:
+def test_an_assignment_writes_all_directories_and_repeating_it_writes_nothing() -> None:
     cluster = ready()
     assert assign(cluster, {FIRST: [0], SECOND: [1]}) == [E.NONE, E.NONE]
     assert cluster.partition("a", 0).directories == (FIRST, directory_of(2))
@@ -54,7 +54,7 @@ def test_directories_are_written_in_full_and_once() -> None:
     assert cluster.messages == []
 
 
-def test_what_is_not_the_broker_s_to_assign() -> None:
+def test_unknown_partitions_and_those_of_other_brokers_are_rejected() -> None:
     cluster = ready()
     assert assign(cluster, {FIRST: [0, 2, 7]}) == [E.NONE, E.NOT_LEADER_OR_FOLLOWER, E.UNKNOWN_TOPIC_OR_PARTITION]
     assert assign(cluster, {FIRST: [0]}, UNKNOWN_TOPIC) == [E.UNKNOWN_TOPIC_ID]
@@ -69,7 +69,7 @@ def test_replicas_in_an_offline_directory_leave_their_isr(directory: bytes) -> N
     assert (kept.leader, kept.isr) == (1, (1, 2))
 
 
-def test_requests_that_are_refused_whole() -> None:
+def test_an_old_metadata_version_or_stale_broker_epoch_fails_the_whole_request() -> None:
     with pytest.raises(ApiError) as caught:
         assign(ready(MetadataVersion.IBP_3_7_IV1), {FIRST: [0]})
     assert caught.value.code is E.UNSUPPORTED_VERSION

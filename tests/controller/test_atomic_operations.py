@@ -65,11 +65,11 @@ def cluster() -> Cluster:
 
 
 @pytest.mark.parametrize("name", ATOMIC)
-def test_atomic(cluster: Cluster, name: str) -> None:
+def test_admin_operations_return_atomic_results(cluster: Cluster, name: str) -> None:
     assert ATOMIC[name](cluster.ctx()).atomic
 
 
-def test_not_atomic(cluster: Cluster) -> None:
+def test_producer_id_allocation_and_token_sweeps_are_not_atomic(cluster: Cluster) -> None:
     epoch = cluster.image.brokers[1].epoch
     assert not producer_ids.allocate_producer_ids(cluster.ctx(), AllocateProducerIdsRequestData(1, epoch)).atomic
     assert not tokens.sweep_expired_tokens(cluster.ctx()).atomic

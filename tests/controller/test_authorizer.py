@@ -143,7 +143,7 @@ RULES: dict[str, tuple[list[Acl], AclOperation, bool]] = {
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_rule(rule: str) -> None:
+def test_each_acl_rule_gives_the_expected_decision_in_either_acl_order(rule: str) -> None:
     acls, operation, allowed = RULES[rule]
     for order in (acls, acls[::-1]):
         assert authorizer(*order).authorize(ALICE, HOST, operation, TOPIC, "orders") is allowed
@@ -161,7 +161,7 @@ def test_rule(rule: str) -> None:
         (entry(resource_type=AclResourceType.GROUP, principal="User:bob"), True),
     ],
 )
-def test_everyone_is_allowed_where_there_are_no_entries(acl: Acl | None, allowed: bool) -> None:
+def test_allow_everyone_if_no_acl_found_applies_only_to_resources_without_acls(acl: Acl | None, allowed: bool) -> None:
     made = authorizer(*([] if acl is None else [acl]), allow_everyone_if_no_acl_found="TRUE")
     assert made.authorize(ALICE, HOST, Op.WRITE, TOPIC, "orders") is allowed
 
@@ -178,7 +178,7 @@ def test_super_users_may_do_anything() -> None:
         assert made.authorize(principal, HOST, Op.WRITE, TOPIC, "orders") is allowed
 
 
-def test_without_a_class_everyone_may_do_anything() -> None:
+def test_everything_is_allowed_without_an_authorizer_class() -> None:
     made = authorizer(entry(permission=DENY), authorizer_class_name="")
     assert made.authorize(ALICE, HOST, Op.WRITE, TOPIC, "orders")
 
@@ -186,13 +186,13 @@ def test_without_a_class_everyone_may_do_anything() -> None:
 @pytest.mark.parametrize(
     ("key", "text"), [("super_users", "User:a;root"), ("authorizer_class_name", "com.example.Authorizer")]
 )
-def test_settings_that_cannot_be_kept(key: str, text: str) -> None:
+def test_a_malformed_super_user_or_custom_authorizer_class_is_a_config_error(key: str, text: str) -> None:
     with pytest.raises(ConfigError, match=r"give (it|that)"):
         config(**{key: text})
 
 
 @pytest.mark.parametrize("text", ["false", "", "yes", "1"])
-def test_only_true_allows_everyone(text: str) -> None:
+def test_allow_everyone_if_no_acl_found_is_off_for_values_other_than_true(text: str) -> None:
     assert not authorizer(allow_everyone_if_no_acl_found=text).authorize(ALICE, HOST, Op.WRITE, TOPIC, "orders")
 
 
@@ -206,7 +206,7 @@ def test_only_true_allows_everyone(text: str) -> None:
         ("fe80::1%eth0", "fe80:0:0:0:0:0:0:1%eth0"),
     ],
 )
-def test_hosts_are_those_of_java(address: str, text: str) -> None:
+def test_host_addresses_are_formatted_as_in_java(address: str, text: str) -> None:
     assert host_text(address) == text
     assert authorizer(entry(host=text)).authorize(ALICE, address, Op.WRITE, TOPIC, "orders")
 
@@ -250,7 +250,7 @@ def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None
             assert made.authorize(ALICE, HOST, Op.READ, TOPIC, name) is expected, name
 
 
-def test_a_prefix_that_goes_leaves_others_of_its_length() -> None:
+def test_removing_a_prefixed_acl_keeps_other_prefixes_of_the_same_length() -> None:
     image = image_of([entry(name="pay", pattern=PREFIXED), entry(name="ord", pattern=PREFIXED)])
     made = Authorizer(config())
     made.load(image)
@@ -302,7 +302,9 @@ def cluster() -> Cluster:
 
 
 @pytest.mark.parametrize("right", [(Op.CREATE, TOPIC, "new"), (Op.CREATE, CLUSTER, CLUSTER_NAME)])
-def test_create_topics(cluster: Cluster, right: tuple[AclOperation, AclResourceType, str]) -> None:
+def test_create_topics_needs_create_permission_on_the_topic_or_cluster(
+    cluster: Cluster, right: tuple[AclOperation, AclResourceType, str]
+) -> None:
     names = ("new", "bad name", "twice", "twice", "__cluster_metadata")
     topics = [CreatableTopic(name=name, num_partitions=2, replication_factor=1) for name in names]
     request = CreateTopicsRequestData(topics=topics, validate_only=True)
@@ -320,7 +322,7 @@ def test_create_topics(cluster: Cluster, right: tuple[AclOperation, AclResourceT
     assert new.topic_id != ZERO_UUID
 
 
-def test_create_topics_tells_those_who_may_describe_configs(cluster: Cluster) -> None:
+def test_create_topics_returns_configs_with_describe_configs_permission(cluster: Cluster) -> None:
     rights = Rights((Op.CREATE, TOPIC, "new"), (Op.DESCRIBE_CONFIGS, TOPIC, "new"))
     topic = CreatableTopic(name="new", num_partitions=2, replication_factor=1)
     request = CreateTopicsRequestData(topics=[topic])
@@ -329,7 +331,7 @@ def test_create_topics_tells_those_who_may_describe_configs(cluster: Cluster) ->
     assert new.configs
 
 
-def test_delete_topics_hides_what_may_not_be_seen(cluster: Cluster) -> None:
+def test_delete_topics_hides_topics_without_describe_permission(cluster: Cluster) -> None:
     ids = {name: topic.id for name, topic in cluster.image.topics_by_name.items()}
     rights = Rights(
         (Op.DESCRIBE, TOPIC, "seen"),
@@ -357,14 +359,14 @@ def test_delete_topics_hides_what_may_not_be_seen(cluster: Cluster) -> None:
     assert cluster.messages == []
 
 
-def test_delete_topics_with_the_right_to_delete_all(cluster: Cluster) -> None:
+def test_delete_permission_on_the_cluster_allows_deleting_any_topic(cluster: Cluster) -> None:
     request = DeleteTopicsRequestData(topics=[DeleteTopicState(name="hidden")])
     rights = Rights((Op.DELETE, CLUSTER, CLUSTER_NAME))
     [result] = cluster.run(lambda ctx: delete_topics(ctx, request, 6, rights)).responses
     assert result.error_code == 0
 
 
-def test_create_partitions(cluster: Cluster) -> None:
+def test_create_partitions_needs_alter_permission_on_the_topic(cluster: Cluster) -> None:
     topics = [CreatePartitionsTopic(name=name, count=2, assignments=None) for name in ("owned", "seen", "absent")]
     request = CreatePartitionsRequestData(topics=topics)
     results = cluster.run(lambda ctx: create_partitions(ctx, request, Rights((Op.ALTER, TOPIC, "owned")))).results
@@ -383,7 +385,7 @@ CONFIG_CODES = {
 
 
 @pytest.mark.parametrize("rights", CONFIG_CODES)
-def test_alter_configs(cluster: Cluster, rights: Rights) -> None:
+def test_alter_configs_authorizes_each_resource(cluster: Cluster, rights: Rights) -> None:
     expected = dict(zip(RESOURCES, [*CONFIG_CODES[rights], ErrorCode.UNSUPPORTED_VERSION], strict=True))
     changed = [incremental.AlterConfigsResource(resource_type=kind, resource_name=name) for kind, name in RESOURCES]
     request = incremental.IncrementalAlterConfigsRequestData(resources=changed)
@@ -397,7 +399,7 @@ def test_alter_configs(cluster: Cluster, rights: Rights) -> None:
 
 
 @pytest.mark.parametrize("rights", CONFIG_CODES)
-def test_describe_configs(cluster: Cluster, rights: Rights) -> None:
+def test_describe_configs_authorizes_each_resource(cluster: Cluster, rights: Rights) -> None:
     described = [
         DescribeConfigsResource(resource_type=kind, resource_name="3000" if name == "1" else name)
         for kind, name in RESOURCES[:-1]
@@ -408,7 +410,7 @@ def test_describe_configs(cluster: Cluster, rights: Rights) -> None:
     assert not any(result.configs for result in results if result.error_code)
 
 
-def test_describe_cluster(cluster: Cluster) -> None:
+def test_describe_cluster_needs_alter_permission_and_reports_the_authorized_operations(cluster: Cluster) -> None:
     request = DescribeClusterRequestData(endpoint_type=2, include_cluster_authorized_operations=True)
 
     def operations(*allowed: AclOperation) -> int:
@@ -433,7 +435,9 @@ def test_describe_cluster(cluster: Cluster) -> None:
         ("User:bob", Rights((Op.CREATE_TOKENS, USER, "User:bob")), 0),
     ],
 )
-def test_tokens_of_others(cluster: Cluster, owner: str, rights: Rights, code: int) -> None:
+def test_creating_a_token_for_another_owner_needs_permission(
+    cluster: Cluster, owner: str, rights: Rights, code: int
+) -> None:
     kind, _, name = owner.partition(":")
     request = CreateDelegationTokenRequestData(owner_principal_type=kind, owner_principal_name=name)
     requester = Requester(principal=ALICE, forwarded=True)
@@ -455,7 +459,7 @@ def test_tokens_of_others(cluster: Cluster, owner: str, rights: Rights, code: in
         ("10.0.0.0/99", "10.0.0.0", False),
     ],
 )
-def test_a_range_of_hosts_counts_from_4_4_on(host: str, wanted: str, allowed: bool) -> None:
+def test_cidr_hosts_match_from_4_4_on(host: str, wanted: str, allowed: bool) -> None:
     acl = entry(host=host)
     for release, expected in (("4.3", False), ("4.4", allowed)):
         made = authorizer(acl, inter_broker_protocol_version=release)

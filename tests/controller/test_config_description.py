@@ -93,7 +93,7 @@ with name, value and source.
         ("cluster", BROKER, ""),
     ],
 )
-def test_what_kafka_describes(answer: str, resource_type: int, name: str) -> None:
+def test_described_configs_equal_kafkas_recorded_response(answer: str, resource_type: int, name: str) -> None:
     described = describe(recorded_cluster(), resource_type, name).configs
     assert [
         [
@@ -109,7 +109,7 @@ def test_what_kafka_describes(answer: str, resource_type: int, name: str) -> Non
     ] == RECORDED["answers"][answer]
 
 
-def test_what_kafka_tells_of_a_new_topic() -> None:
+def test_the_configs_of_a_new_topic_equal_kafkas_recorded_response() -> None:
     cluster = recorded_cluster()
     described = describe_topic_configs(cluster.image, cluster.config, {"segment.ms": " 8 "})
     assert [
@@ -145,7 +145,7 @@ def test_internal_configs_show_only_where_they_are_set() -> None:
     assert entry(cluster, TOPIC, "t", key).value == "200"
 
 
-def test_a_topics_value_comes_from_the_nearest_place(cluster: Cluster) -> None:
+def test_a_topic_config_comes_from_the_most_specific_source(cluster: Cluster) -> None:
     """The precedence is topic, this node, cluster-wide, static, default. Other brokers' configs never apply."""
     key = "min.insync.replicas"
     put(cluster, BROKER, "1", min_insync_replicas="9")
@@ -167,7 +167,7 @@ def test_a_topics_value_comes_from_the_nearest_place(cluster: Cluster) -> None:
     assert value_of(entry(cluster, TOPIC, "t", "flush.messages")) == ("9223372036854775807", DEFAULT)
 
 
-def test_values_show_as_they_were_read(cluster: Cluster) -> None:
+def test_described_values_are_normalized_by_their_type(cluster: Cluster) -> None:
     put(cluster, TOPIC, "t", max_message_bytes=" 7 ", cleanup_policy=" compact , delete ", preallocate="TRUE")
     put(cluster, TOPIC, "t", min_cleanable_dirty_ratio="1e-5")
     shown = {found.name: found.value for found in describe(cluster, TOPIC, "t").configs}
@@ -178,7 +178,7 @@ def test_values_show_as_they_were_read(cluster: Cluster) -> None:
     assert shown["segment.bytes"] == "1000"
 
 
-def test_times_of_brokers_are_turned_into_milliseconds(cluster: Cluster) -> None:
+def test_broker_retention_hours_are_described_as_topic_retention_ms(cluster: Cluster) -> None:
     """log.retention.hours is no synonym that shows, because log.retention.ms comes first and has no value."""
     found = entry(cluster, TOPIC, "t", "retention.ms")
     assert (value_of(found), found.synonyms) == ((str(72 * 3_600_000), DEFAULT), [])
@@ -186,7 +186,7 @@ def test_times_of_brokers_are_turned_into_milliseconds(cluster: Cluster) -> None
     assert value_of(entry(cluster, TOPIC, "t", "retention.ms")) == ("-1", CLUSTER)
 
 
-def test_new_topics_are_described_from_the_same_places(cluster: Cluster) -> None:
+def test_a_new_topic_inherits_cluster_wide_static_and_default_configs(cluster: Cluster) -> None:
     """Unlike DescribeConfigs, CreateTopics leaves values unnormalized and reports the source of settings in hours."""
     put(cluster, BROKER, "", log_cleanup_policy="compact", log_flush_interval_messages=" 5 ")
     described = describe_topic_configs(cluster.image, cluster.config, {"segment.ms": " 8 "})
@@ -201,7 +201,7 @@ def test_new_topics_are_described_from_the_same_places(cluster: Cluster) -> None
     assert not any(found.read_only or found.is_sensitive for found in described)
 
 
-def test_hours_that_cannot_be_read_count_as_none(cluster: Cluster) -> None:
+def test_an_unparsable_log_roll_hours_gives_a_new_topic_segment_ms_0(cluster: Cluster) -> None:
     cluster = Cluster(log_roll_hours="soon")
     described = describe_topic_configs(cluster.image, cluster.config, {})
     assert next(found.value for found in described if found.name == "segment.ms") == "0"
@@ -221,7 +221,7 @@ def test_unclean_election_goes_by_the_effective_config() -> None:
     assert unclean_leader_election_enabled(other.image, other.config, "t")
 
 
-def test_the_controllers_own_configs(cluster: Cluster) -> None:
+def test_the_controller_describes_its_own_static_dynamic_and_default_configs(cluster: Cluster) -> None:
     put(cluster, BROKER, "3000", log_cleaner_threads="2", num_partitions="9", log_cleaner_backoff_ms="bad")
     shown = {found.name: found for found in describe(cluster, BROKER, "3000").configs}
     assert shown.keys() == {name for name, definition in BROKER_CONFIGS.items() if not definition.internal} | {
@@ -238,13 +238,13 @@ def test_the_controllers_own_configs(cluster: Cluster) -> None:
     assert (shown["ssl.key.password"].value, shown["ssl.key.password"].is_sensitive) == (None, True)
 
 
-def test_a_dynamic_config_puts_its_other_names_aside(cluster: Cluster) -> None:
+def test_a_dynamic_config_hides_the_static_values_of_its_synonyms(cluster: Cluster) -> None:
     put(cluster, BROKER, "", log_retention_ms="5")
     shown = {found.name: found.value for found in describe(cluster, BROKER, "3000").configs}
     assert (shown["log.retention.ms"], shown["log.retention.hours"]) == ("5", "168")
 
 
-def test_the_cluster_wide_configs(cluster: Cluster) -> None:
+def test_the_default_broker_resource_lists_only_configs_that_may_be_cluster_wide(cluster: Cluster) -> None:
     """Read-only and per-broker configs are omitted, and values are not normalized."""
     put(cluster, BROKER, "", log_cleaner_threads=" 2 ", num_partitions="9", ssl_keystore_type="PEM", own_config="x")
     put(cluster, BROKER, "", listener_name_a_ssl_keystore_type="PEM", listener_name_a_max_connections="5")
@@ -275,14 +275,16 @@ def test_the_cluster_wide_configs(cluster: Cluster) -> None:
         (CLIENT_METRICS, "m", ErrorCode.NONE),
     ],
 )
-def test_which_resources_are_described(cluster: Cluster, resource_type: int, name: str, code: ErrorCode) -> None:
+def test_unknown_or_invalid_resources_get_an_error_and_no_configs(
+    cluster: Cluster, resource_type: int, name: str, code: ErrorCode
+) -> None:
     result = describe(cluster, resource_type, name)
     assert result.error_code == code
     assert code == ErrorCode.NONE or result.configs == []
 
 
 @pytest.mark.parametrize("resource_type", [-1, 0, 5, ResourceType.GROUP])
-def test_an_unexpected_type_spoils_the_whole_request(cluster: Cluster, resource_type: int) -> None:
+def test_an_unexpected_resource_type_fails_the_whole_request(cluster: Cluster, resource_type: int) -> None:
     request = DescribeConfigsRequestData(
         [DescribeConfigsResource(TOPIC, "t", None), DescribeConfigsResource(resource_type, "x", None)]
     )
@@ -315,7 +317,7 @@ def test_client_metrics_show_their_defaults_from_4_1_on() -> None:
     assert [each.name for each in describe(cluster, CLIENT_METRICS, "m", ["match", "other"]).configs] == ["match"]
 
 
-def test_keys_and_synonyms_are_given_when_wanted(cluster: Cluster) -> None:
+def test_the_request_can_select_keys_and_omit_synonyms(cluster: Cluster) -> None:
     names = ["retention.ms", "no.such.config", "min.insync.replicas"]
     plain = describe(cluster, TOPIC, "t", names, synonyms=False).configs
     assert [(found.name, found.synonyms) for found in plain] == [("min.insync.replicas", []), ("retention.ms", [])]

@@ -100,13 +100,15 @@ def configs(cluster: Cluster, resource_type: int, name: str) -> dict[str, str]:
         (5, "x", ErrorCode.UNSUPPORTED_VERSION),
     ],
 )
-def test_which_resources_may_be_altered(cluster: Cluster, resource_type: int, name: str, code: ErrorCode) -> None:
+def test_both_alter_apis_validate_the_resource_type_and_name(
+    cluster: Cluster, resource_type: int, name: str, code: ErrorCode
+) -> None:
     assert incremental(cluster, (resource_type, name, [])) == [(resource_type, name, code)]
     assert replace(cluster, (resource_type, name, {})) == [(resource_type, name, code)]
     assert cluster.messages == []
 
 
-def test_the_controllers_own_id_may_be_altered(cluster: Cluster) -> None:
+def test_the_configs_of_a_controller_id_may_be_altered(cluster: Cluster) -> None:
     ctx = cluster.ctx()
     ctx.controller_ids = frozenset({3000})
     request = IncrementalAlterConfigsRequestData(resources=[AlterConfigsResource(BROKER, "3000", [])])
@@ -121,7 +123,7 @@ def test_values_are_checked_before_existence(cluster: Cluster) -> None:
     assert incremental(cluster, (TOPIC, "a b", append)) == [(TOPIC, "a b", BAD_CONFIG)]
 
 
-def test_a_resource_that_comes_twice_is_refused_once(cluster: Cluster) -> None:
+def test_a_duplicate_resource_gets_a_single_error(cluster: Cluster) -> None:
     change = [("retention.ms", SET, "1")]
     twice = ((TOPIC, "t", change), (TOPIC, "t", change), (TOPIC, "u", change), (TOPIC, "t", change))
     assert incremental(cluster, *twice) == [(TOPIC, "t", BAD_REQUEST), (TOPIC, "u", NONE)]
@@ -129,12 +131,12 @@ def test_a_resource_that_comes_twice_is_refused_once(cluster: Cluster) -> None:
     assert configs(cluster, TOPIC, "t") == {}
 
 
-def test_unknown_types_are_refused_each_time(cluster: Cluster) -> None:
+def test_each_duplicate_of_an_unknown_resource_type_gets_its_own_error(cluster: Cluster) -> None:
     unknown = (9, "x", ErrorCode.UNSUPPORTED_VERSION)
     assert incremental(cluster, (9, "x", []), (9, "x", [])) == [unknown, unknown]
 
 
-def test_operations_on_a_topic(cluster: Cluster) -> None:
+def test_set_delete_append_and_subtract_change_topic_configs(cluster: Cluster) -> None:
     steps: list[tuple[list[Change], dict[str, str]]] = [
         ([("retention.ms", SET, "5"), ("flush.ms", SET, "7")], {"retention.ms": "5", "flush.ms": "7"}),
         ([("flush.ms", DELETE, None)], {"retention.ms": "5"}),
@@ -167,7 +169,7 @@ def test_operations_on_a_topic(cluster: Cluster) -> None:
         (("min.insync.replicas", SET, "0"), BAD_CONFIG),
     ],
 )
-def test_one_bad_change_spoils_its_resource_only(cluster: Cluster, change: Change, code: ErrorCode) -> None:
+def test_an_invalid_change_fails_only_its_own_resource(cluster: Cluster, change: Change, code: ErrorCode) -> None:
     good = ("segment.bytes", SET, "100")
     answers = incremental(cluster, (TOPIC, "t", [good, change]), (TOPIC, "u", [good]))
     assert answers == [(TOPIC, "t", code), (TOPIC, "u", NONE)]
@@ -175,20 +177,20 @@ def test_one_bad_change_spoils_its_resource_only(cluster: Cluster, change: Chang
     assert configs(cluster, TOPIC, "u") == {"segment.bytes": "100"}
 
 
-def test_existing_configs_count_in_the_check(cluster: Cluster) -> None:
+def test_an_incremental_change_is_validated_together_with_existing_configs(cluster: Cluster) -> None:
     assert incremental(cluster, (TOPIC, "t", [("max.compaction.lag.ms", SET, "10")]))[0][2] == NONE
     assert incremental(cluster, (TOPIC, "t", [("min.compaction.lag.ms", SET, "11")]))[0][2] == BAD_CONFIG
     assert replace(cluster, (TOPIC, "t", {"min.compaction.lag.ms": "11"}))[0][2] == NONE
     assert configs(cluster, TOPIC, "t") == {"min.compaction.lag.ms": "11"}
 
 
-def test_broker_defaults_count_in_the_check(cluster: Cluster) -> None:
+def test_topic_configs_are_validated_together_with_broker_defaults(cluster: Cluster) -> None:
     assert incremental(cluster, (BROKER, "", [("log.cleaner.max.compaction.lag.ms", SET, "10")]))[0][2] == NONE
     assert incremental(cluster, (TOPIC, "t", [("min.compaction.lag.ms", SET, "11")]))[0][2] == BAD_CONFIG
 
 
 @pytest.mark.parametrize(("enabled", "code"), [("true", NONE), ("false", BAD_CONFIG)])
-def test_tiered_storage_needs_its_switch(enabled: str, code: ErrorCode) -> None:
+def test_remote_storage_on_a_topic_needs_remote_log_storage_system_enable(enabled: str, code: ErrorCode) -> None:
     cluster = Cluster(remote_log_storage_system_enable=enabled)
     cluster.start(1)
     cluster.create("t", [1])
@@ -196,7 +198,7 @@ def test_tiered_storage_needs_its_switch(enabled: str, code: ErrorCode) -> None:
     assert incremental(cluster, (TOPIC, "t", change)) == [(TOPIC, "t", code)]
 
 
-def test_only_changes_are_written_but_for_brokers(cluster: Cluster) -> None:
+def test_unchanged_values_are_written_only_for_broker_resources(cluster: Cluster) -> None:
     for resource, count in (((TOPIC, "t"), 0), ((BROKER, ""), 1), ((BROKER, "1"), 1), ((CLIENT_METRICS, "m"), 0)):
         key = "interval.ms" if resource[0] == CLIENT_METRICS else "min.insync.replicas"
         for records in (1, count):
@@ -206,23 +208,23 @@ def test_only_changes_are_written_but_for_brokers(cluster: Cluster) -> None:
         assert len(cluster.messages) == count
 
 
-def test_values_of_brokers_are_not_checked(cluster: Cluster) -> None:
+def test_broker_config_values_are_not_validated(cluster: Cluster) -> None:
     assert incremental(cluster, (BROKER, "1", [("num.io.threads", SET, "many"), ("any.thing", SET, "x")]))[0][2] == NONE
     assert configs(cluster, BROKER, "1") == {"num.io.threads": "many", "any.thing": "x"}
 
 
-def test_lists_of_brokers_start_from_their_default(cluster: Cluster) -> None:
+def test_appending_to_an_unset_broker_config_starts_from_its_default(cluster: Cluster) -> None:
     assert incremental(cluster, (BROKER, "", [("log.cleanup.policy", APPEND, "compact")]))[0][2] == NONE
     assert incremental(cluster, (BROKER, "", [("num.io.threads", APPEND, "1")]))[0][2] == BAD_CONFIG
     assert configs(cluster, BROKER, "") == {"log.cleanup.policy": "delete,compact"}
 
 
-def test_deleting_what_a_broker_does_not_have_is_written(cluster: Cluster) -> None:
+def test_deleting_an_unset_broker_config_writes_a_record(cluster: Cluster) -> None:
     assert incremental(cluster, (BROKER, "1", [("num.io.threads", DELETE, None)]))[0][2] == NONE
     assert cluster.messages == [ConfigRecord(BROKER, "1", "num.io.threads", None)]
 
 
-def test_replacing_drops_what_is_not_listed(cluster: Cluster) -> None:
+def test_legacy_alter_configs_deletes_unlisted_configs(cluster: Cluster) -> None:
     replace(cluster, (TOPIC, "t", {"retention.ms": "5", "flush.ms": "7"}))
     replace(cluster, (TOPIC, "t", {"flush.ms": "8", "segment.ms": None}))
     assert cluster.messages == [
@@ -235,7 +237,7 @@ def test_replacing_drops_what_is_not_listed(cluster: Cluster) -> None:
     assert configs(cluster, TOPIC, "t") == {}
 
 
-def test_checking_only_writes_nothing(cluster: Cluster) -> None:
+def test_validate_only_writes_no_records(cluster: Cluster) -> None:
     good, bad = (TOPIC, "t", [("retention.ms", SET, "5")]), (TOPIC, "u", [("retention.ms", SET, "x")])
     assert incremental(cluster, good, bad, validate_only=True) == [(TOPIC, "t", NONE), (TOPIC, "u", BAD_CONFIG)]
     assert replace(cluster, (TOPIC, "t", {"retention.ms": "5"}), validate_only=True) == [(TOPIC, "t", NONE)]
@@ -266,7 +268,9 @@ def test_too_many_records_are_refused_as_a_whole(cluster: Cluster, validate_only
         ("3000", [("root", APPEND, "INFO")], BAD_REQUEST),
     ],
 )
-def test_loggers_of_this_process(cluster: Cluster, name: str, changes: list[Change], code: ErrorCode) -> None:
+def test_logger_changes_are_validated_and_need_the_incremental_api(
+    cluster: Cluster, name: str, changes: list[Change], code: ErrorCode
+) -> None:
     assert incremental(cluster, (LOGGER, name, changes)) == [(LOGGER, name, code)]
     assert replace(cluster, (LOGGER, name, {})) == [(LOGGER, name, BAD_REQUEST)]
 
@@ -291,7 +295,7 @@ def test_loggers_of_this_process(cluster: Cluster, name: str, changes: list[Chan
         ("match", "", BAD_CONFIG),
     ],
 )
-def test_client_metrics(cluster: Cluster, key: str, value: str, code: ErrorCode) -> None:
+def test_client_metrics_configs_are_validated(cluster: Cluster, key: str, value: str, code: ErrorCode) -> None:
     assert incremental(cluster, (CLIENT_METRICS, "m", [(key, SET, value)])) == [(CLIENT_METRICS, "m", code)]
     assert incremental(cluster, (CLIENT_METRICS, "m", [("metrics", APPEND, "x")]))[0][2] == BAD_CONFIG
 

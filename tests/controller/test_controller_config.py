@@ -42,7 +42,7 @@ def test_defaults_have_the_types_of_their_fields() -> None:
         ("create.topic.policy.class.name", "org.example.Policy", "a policy is a Java class"),
     ],
 )
-def test_what_would_not_be_obeyed_is_refused(key: str, value: str, reason: str) -> None:
+def test_an_unsupported_setting_is_a_config_error(key: str, value: str, reason: str) -> None:
     with pytest.raises(ConfigError, match=f"^{key}={value}: {reason}"):
         ControllerConfig.from_properties({key: value})
     for harmless in ("", "false"):
@@ -61,7 +61,7 @@ def test_a_setting_without_effect_gets_a_warning_that_has_no_secret(caplog) -> N
     ]
 
 
-def test_numbers_of_connections_by_host() -> None:
+def test_per_ip_connection_overrides_are_parsed_as_host_and_limit() -> None:
     key = "max.connections.per.ip.overrides"
     config = ControllerConfig.from_properties({key: "127.0.0.1:5, ::1:6,kafka.example:0"})
     assert config.max_connections_per_ip_overrides == (("127.0.0.1", 5), ("::1", 6), ("kafka.example", 0))
@@ -69,13 +69,13 @@ def test_numbers_of_connections_by_host() -> None:
         ControllerConfig.from_properties({key: "127.0.0.1"})
 
 
-def test_at_least_one_host_may_connect() -> None:
+def test_max_connections_per_ip_0_requires_overrides() -> None:
     with pytest.raises(ConfigError, match="can be set to zero only if"):
         ControllerConfig.from_properties({"max.connections.per.ip": "0"})
     ControllerConfig.from_properties({"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "::1:1"})
 
 
-def test_the_security_protocol_between_brokers_names_their_listener() -> None:
+def test_the_inter_broker_listener_name_defaults_to_the_inter_broker_protocol() -> None:
     protocol = {"security.inter.broker.protocol": "SSL"}
     config = ControllerConfig.from_properties(protocol)
     assert (config.inter_broker_listener_name, config.inter_broker_protocol) == ("SSL", SecurityProtocol.SSL)

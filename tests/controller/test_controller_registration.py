@@ -40,7 +40,9 @@ def test_c44_a_controller_s_registration_is_written_as_sent() -> None:
         (MetadataVersion.IBP_3_7_IV0, 4, ErrorCode.INVALID_REGISTRATION),
     ],
 )
-def test_what_is_refused(version: MetadataVersion, protocol: int, code: ErrorCode) -> None:
+def test_an_old_metadata_version_or_unknown_security_protocol_is_rejected(
+    version: MetadataVersion, protocol: int, code: ErrorCode
+) -> None:
     cluster = Cluster(version)
     request = ControllerRegistrationRequestData(3001, listeners=[Listener("CONTROLLER", "h", 9093, protocol)])
     with pytest.raises(ApiError) as caught:
@@ -48,7 +50,7 @@ def test_what_is_refused(version: MetadataVersion, protocol: int, code: ErrorCod
     assert caught.value.code is code
 
 
-def test_c44_our_own_registration_is_written_when_it_is_news() -> None:
+def test_c44_the_controller_writes_its_own_registration_only_when_it_changed() -> None:
     cluster = Cluster(migration=True, state=ZkMigrationState.PRE_MIGRATION)
 
     def registers(incarnation: bytes = INCARNATION) -> bool:

@@ -49,7 +49,7 @@ def report(cluster: Cluster, *cordoned: Uuid, **fields: Any) -> list[bytes]:
     return [encode_record(record.message, record.version) for record in cluster.written]
 
 
-def test_a_changed_list_is_written_once(cluster: Cluster) -> None:
+def test_cordoned_directories_are_written_only_when_they_change(cluster: Cluster) -> None:
     [first] = report(cluster)
     # As a 4.4.0 controller writes it, but for the epoch.
     epoch = cluster.image.brokers[1].epoch
@@ -62,7 +62,7 @@ def test_a_changed_list_is_written_once(cluster: Cluster) -> None:
     assert report(cluster, ONE, TWO) == []
 
 
-def test_the_list_stays_in_snapshots(cluster: Cluster) -> None:
+def test_cordoned_directories_survive_a_snapshot(cluster: Cluster) -> None:
     report(cluster, TWO)
     loaded = MetadataImage()
     for offset, (message, version) in enumerate(snapshot_records(cluster.image)):
@@ -82,7 +82,7 @@ def test_a_broker_gets_replicas_as_long_as_one_directory_is_left(cluster: Cluste
     assert refused.value.code is ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
 
-def test_earlier_levels_have_no_such_list() -> None:
+def test_cordoned_directories_are_ignored_before_metadata_version_4_3() -> None:
     cluster = Cluster(MetadataVersion.IBP_4_2_IV1)
     cluster.start(1)
     assert report(cluster, ONE) == []
@@ -95,7 +95,7 @@ def configure(cluster: Cluster, value: str | None, *, forwarded: bool, operation
     return ErrorCode(answer.error_code)
 
 
-def test_only_through_its_broker_a_directory_is_cordoned(cluster: Cluster) -> None:
+def test_only_a_forwarded_request_may_cordon_another_directory(cluster: Cluster) -> None:
     assert configure(cluster, "/a", forwarded=False) is ErrorCode.INVALID_CONFIG
     assert configure(cluster, "/a, /b", forwarded=True) is ErrorCode.NONE
     assert configure(cluster, "/b,/c", forwarded=False) is ErrorCode.INVALID_CONFIG
@@ -106,7 +106,7 @@ def test_only_through_its_broker_a_directory_is_cordoned(cluster: Cluster) -> No
     assert answer.error_code == ErrorCode.INVALID_CONFIG
 
 
-def test_the_config_is_a_list(cluster: Cluster) -> None:
+def test_cordoned_log_dirs_supports_append_and_subtract(cluster: Cluster) -> None:
     for directory in ("/a", "/b"):
         assert configure(cluster, directory, forwarded=True, operation=OpType.APPEND) is ErrorCode.NONE
     assert configure(cluster, "/a", forwarded=False, operation=OpType.SUBTRACT) is ErrorCode.NONE
@@ -114,7 +114,7 @@ def test_the_config_is_a_list(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.2", ErrorCode.NONE), ("4.3", ErrorCode.INVALID_CONFIG)])
-def test_the_config_needs_its_metadata_version(release: str, code: ErrorCode) -> None:
+def test_release_4_3_rejects_cordoned_log_dirs_at_an_older_metadata_version(release: str, code: ErrorCode) -> None:
     cluster = Cluster(MetadataVersion.IBP_4_2_IV1)
     cluster.stand_for(release)
     cluster.start(1)

@@ -70,7 +70,7 @@ def test_a_broker_in_no_isr_costs_no_scan() -> None:
     assert len(seen) == 2, "it stops when it has found all there are"
 
 
-def test_what_brokers_can_lead_is_worked_out_once_per_operation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_active_brokers_are_computed_once_per_operation(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     cluster.apply(create_topics(cluster.ctx(), request("a"), 7).records)

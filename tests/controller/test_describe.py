@@ -58,11 +58,11 @@ def test_controllers_with_the_listener_are_described() -> None:
 
 
 @pytest.mark.parametrize("leader_id", [-1, 2, 9])
-def test_a_leader_that_is_not_described_is_not_named(leader_id: int) -> None:
+def test_the_controller_id_is_minus_1_if_the_leader_is_not_listed(leader_id: int) -> None:
     assert ask(registered((1, "CONTROLLER"), (2, "OTHER")), leader_id).controller_id == -1
 
 
-def test_authorized_operations_are_all() -> None:
+def test_all_cluster_operations_are_authorized_by_default() -> None:
     assert ask(registered((1, "CONTROLLER")), operations=True).cluster_authorized_operations == 0b1_1111_1010_0000
 
 
@@ -75,12 +75,12 @@ def test_authorized_operations_are_all() -> None:
         (3, 1, ErrorCode.UNSUPPORTED_ENDPOINT_TYPE),
     ],
 )
-def test_other_endpoints_are_refused(endpoint_type: int, version: int, code: ErrorCode) -> None:
+def test_endpoint_types_other_than_controller_are_rejected(endpoint_type: int, version: int, code: ErrorCode) -> None:
     answer = ask(registered((1, "CONTROLLER")), endpoint_type=endpoint_type, version=version)
     assert (answer.error_code, answer.brokers, answer.cluster_id) == (code, [], "")
 
 
-def test_metadata_versions_without_registered_controllers() -> None:
+def test_describe_cluster_is_unsupported_before_metadata_version_3_7() -> None:
     for endpoint_type in (BROKERS, CONTROLLERS):
         with pytest.raises(ApiError) as refused:
             ask(Cluster(MetadataVersion.IBP_3_6_IV2), endpoint_type=endpoint_type)

@@ -29,7 +29,7 @@ def elect(cluster: Cluster, kind: int, *topics: TopicPartitions) -> dict[tuple[s
     }
 
 
-def test_preferred_and_unclean_elections_one_by_one() -> None:
+def test_preferred_and_unclean_elections_return_a_result_per_partition() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     cluster.create("a", [1, 2], [2, 1], [3, 2])
@@ -59,7 +59,7 @@ def test_preferred_and_unclean_elections_one_by_one() -> None:
     assert (led.leader, led.isr, led.leader_recovery_state) == (2, (2,), 1)
 
 
-def test_all_partitions_means_those_that_need_it() -> None:
+def test_an_election_for_all_partitions_omits_those_that_need_none() -> None:
     cluster = Cluster()
     cluster.start(1, 2)
     cluster.create("a", [1, 2], [2, 1])
@@ -94,7 +94,7 @@ def test_an_unknown_election_type_refuses_the_request() -> None:
     assert caught.value.code is E.INVALID_REQUEST
 
 
-def test_balancing_gives_back_what_can_be_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leader_balancing_restores_available_preferred_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     cluster.create("a", *[[1, 2]] * 5)

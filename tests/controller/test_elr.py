@@ -56,7 +56,7 @@ def shape(cluster: Cluster) -> tuple[tuple[int, ...], tuple[int, ...], tuple[int
     return partition.isr, partition.elr, partition.last_known_elr, partition.leader
 
 
-def test_brokers_that_were_shut_down_in_order_come_back_as_leaders() -> None:
+def test_an_elr_member_is_elected_after_a_clean_restart() -> None:
     cluster = elr_cluster(1, 2)
     cluster.create("a", [1, 2], configs={MIN_ISR: "2"})
     cluster.expire(2)
@@ -112,7 +112,7 @@ def test_without_the_feature_the_last_member_stays_in_the_isr() -> None:
     assert shape(cluster) == ((1,), (), (), -1)
 
 
-def test_a_change_of_min_insync_replicas_clears_what_was_found_by_the_old_value() -> None:
+def test_changing_min_insync_replicas_clears_the_elr() -> None:
     cluster = elr_cluster(1, 2)
     cluster.create("a", [1, 2], configs={MIN_ISR: "2"})
     assert [type(message).__name__ for message in cluster.messages] == [
@@ -146,7 +146,7 @@ def replace_all(cluster: Cluster, name: str, configs: dict[str, str]) -> int:
     return cluster.run(lambda ctx: alter_configs(ctx, request)).responses[0].error_code
 
 
-def test_min_insync_replicas_has_one_value_for_all_brokers() -> None:
+def test_elr_forbids_per_broker_min_isr_and_deleting_the_cluster_wide_value() -> None:
     cluster = elr_cluster(1)
     assert alter(cluster, ResourceType.BROKER, "", "2") == ErrorCode.NONE
     for refused in (alter(cluster, ResourceType.BROKER, "1", "2"), alter(cluster, ResourceType.BROKER, "1", None)):
@@ -160,7 +160,7 @@ def test_min_insync_replicas_has_one_value_for_all_brokers() -> None:
     assert cluster.image.configs[ConfigResource(ResourceType.BROKER, "")][MIN_ISR] == "2"
 
 
-def test_without_the_feature_brokers_may_have_their_own() -> None:
+def test_per_broker_min_isr_is_allowed_without_elr() -> None:
     cluster = Cluster(V.IBP_4_1_IV1)
     back(cluster, 1)
     assert alter(cluster, ResourceType.BROKER, "1", "2") == ErrorCode.NONE
@@ -175,7 +175,7 @@ def enable(cluster: Cluster, level: int = 1, kind: UpgradeType = UpgradeType.UPG
     cluster.run(lambda ctx: update_features(ctx, request))
 
 
-def test_switching_it_on_sets_min_insync_replicas_for_the_cluster_and_for_no_broker() -> None:
+def test_enabling_elr_sets_a_cluster_wide_min_isr_and_removes_per_broker_values() -> None:
     cluster = Cluster(V.IBP_4_1_IV1, min_insync_replicas=3)
     for broker_id in (1, 2):
         back(cluster, broker_id)
@@ -195,7 +195,7 @@ def test_switching_it_on_sets_min_insync_replicas_for_the_cluster_and_for_no_bro
     assert cluster.messages == [FeatureLevelRecord(name=ELR_VERSION, feature_level=1)], "the cluster has its value"
 
 
-def test_it_depends_on_the_metadata_version() -> None:
+def test_enabling_elr_requires_metadata_version_4_0_iv1() -> None:
     cluster = Cluster(V.IBP_4_0_IV0)
     back(cluster, 1)
     with pytest.raises(ApiError, match=r"depends on metadata.version 4\.0-IV1") as caught:

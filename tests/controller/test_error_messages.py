@@ -65,14 +65,14 @@ def cluster() -> Cluster:
         ({"configs": [CreatableTopicConfig("retention.ms", None)]}, "Null value not supported for topic configs: re"),
     ],
 )
-def test_topics_that_cannot_be_created(cluster: Cluster, fields: dict[str, Any], message: str) -> None:
+def test_create_topics_errors_begin_with_kafkas_message(cluster: Cluster, fields: dict[str, Any], message: str) -> None:
     defaults: dict[str, Any] = {"name": "new", "num_partitions": -1, "replication_factor": -1}
     topic = CreatableTopic(**(defaults | fields))
     [result] = cluster.run(lambda ctx: create_topics(ctx, CreateTopicsRequestData(topics=[topic]), 7)).topics
     assert (result.error_message or "").startswith(message)
 
 
-def test_where_kafka_has_only_the_text_of_the_code(cluster: Cluster) -> None:
+def test_delete_topics_and_elect_leaders_errors_have_kafkas_messages(cluster: Cluster) -> None:
     def authorize(operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
         return name == "no-such"
 
@@ -90,7 +90,7 @@ def test_where_kafka_has_only_the_text_of_the_code(cluster: Cluster) -> None:
     ]
 
 
-def test_partitions_that_cannot_be_changed(cluster: Cluster) -> None:
+def test_create_partitions_and_reassignment_errors_have_kafkas_messages(cluster: Cluster) -> None:
     growth = [CreatePartitionsTopic(name="orders.eu", count=1, assignments=None)]
     [grown] = cluster.run(lambda ctx: create_partitions(ctx, CreatePartitionsRequestData(topics=growth))).results
     assert grown.error_message == "Topic already has 1 partition(s)."

@@ -64,7 +64,9 @@ def update(
         (MetadataVersion.IBP_3_6_IV0, 10, SAFE, REFUSED),
     ],
 )
-def test_moves_of_metadata_version(current: MetadataVersion, level: int, kind: int, code: ErrorCode) -> None:
+def test_metadata_version_changes_only_for_valid_upgrades_and_downgrades(
+    current: MetadataVersion, level: int, kind: int, code: ErrorCode
+) -> None:
     cluster = Cluster(current)
     assert update(cluster, (FEATURE_NAME, level, kind), validate_only=True) == [(FEATURE_NAME, code)]
     assert cluster.messages == []
@@ -73,7 +75,7 @@ def test_moves_of_metadata_version(current: MetadataVersion, level: int, kind: i
     assert cluster.image.metadata_version == (level if code is NONE else current)
 
 
-def test_an_upgrade_that_would_go_down_is_refused_in_kafkas_words() -> None:
+def test_an_upgrade_to_a_lower_level_is_rejected_with_kafkas_message() -> None:
     request = UpdateFeaturesRequestData(feature_updates=[FeatureUpdateKey(FEATURE_NAME, 18, upgrade_type=UP)])
     [result] = Cluster(V39).run(lambda ctx: update_features(ctx, request)).results
     assert (result.error_message or "").endswith("setting the upgrade type to either safe or unsafe downgrade.")
@@ -88,7 +90,7 @@ def test_an_upgrade_that_would_go_down_is_refused_in_kafkas_words() -> None:
         (ZkMigrationState.POST_MIGRATION, NONE),
     ],
 )
-def test_metadata_version_stays_during_a_migration(state: ZkMigrationState, code: ErrorCode) -> None:
+def test_metadata_version_cannot_change_during_a_migration(state: ZkMigrationState, code: ErrorCode) -> None:
     cluster = Cluster(V34, state=state)
     answers = update(cluster, (FEATURE_NAME, 9, UP), (KRAFT_VERSION, 1, UP))
     assert answers == [(KRAFT_VERSION, NONE), (FEATURE_NAME, code)]
@@ -122,7 +124,7 @@ def test_every_controller_must_have_registered_its_support() -> None:
         assert update(cluster, (FEATURE_NAME, 18, UP), validate_only=True) == [(FEATURE_NAME, code)]
 
 
-def test_other_features() -> None:
+def test_kraft_version_and_unknown_features_accept_only_supported_levels() -> None:
     cluster = Cluster()
     for level, kind, code in (
         (0, UP, NONE),
@@ -141,7 +143,7 @@ def test_other_features() -> None:
         assert update(cluster, (name, 0, SAFE)) == [(name, NONE)]
 
 
-def test_features_are_taken_one_by_one() -> None:
+def test_each_feature_update_succeeds_or_fails_independently() -> None:
     cluster = Cluster(V34)
     assert update(cluster, ("z", 1, UP), (FEATURE_NAME, 9, UP), ("a", 1, UP)) == [
         ("a", REFUSED),
@@ -153,13 +155,13 @@ def test_features_are_taken_one_by_one() -> None:
     assert update(cluster) == []
 
 
-def test_allow_downgrade_of_version_0_counts_for_nothing() -> None:
+def test_allow_downgrade_in_a_version_0_request_is_ignored() -> None:
     request = UpdateFeaturesRequestData(feature_updates=[FeatureUpdateKey(FEATURE_NAME, 20, allow_downgrade=True)])
     request = UpdateFeaturesRequestData.decode(request.encode(0), 0)
     assert update_features(Cluster().ctx(), request).response.results[0].error_code == REFUSED
 
 
-def test_what_this_controller_supports() -> None:
+def test_release_3_9_supports_metadata_version_1_to_21_and_kraft_version_0_to_1() -> None:
     assert {(found.name, found.min_version, found.max_version) for found in Release(3, 9).features} == {
         (FEATURE_NAME, 1, 21),
         (KRAFT_VERSION, 0, 1),

@@ -101,7 +101,7 @@ def test_partition_changes_come_before_the_fencing() -> None:
     assert cluster.written[-1].version == 0
 
 
-def test_one_session_ends_at_a_time() -> None:
+def test_expired_brokers_are_fenced_one_per_operation() -> None:
     cluster = three_brokers()
     cluster.monotonic_ms += SESSION_MS + 1
     cluster.heartbeat(3)
@@ -109,7 +109,7 @@ def test_one_session_ends_at_a_time() -> None:
     assert shape(cluster) == [(3, (3,))] * 3
 
 
-def test_a_session_left_over_from_records_that_were_taken_back_fences_nobody() -> None:
+def test_a_session_left_over_from_aborted_records_expires_without_writing_records() -> None:
     cluster = three_brokers()
     cluster.heartbeats.apply(SessionStarted(9, fenced=False), 0)
     cluster.heartbeat(3, fence=True)
@@ -137,7 +137,7 @@ def test_unfencing_elects_for_partitions_that_wait_for_this_broker_only() -> Non
     assert shape(cluster)[0] == (3, (3,)), "the ISR grows only when the leader says so"
 
 
-def test_an_unclean_topic_is_led_by_whoever_comes_first() -> None:
+def test_unclean_election_picks_the_first_replica_that_is_unfenced() -> None:
     cluster = three_brokers()
     cluster.create("unclean", [1, 2], configs={"unclean.leader.election.enable": "true"})
     cluster.expire(1)
@@ -162,7 +162,7 @@ def test_until_3_8_an_unclean_topic_waits_for_its_last_leader() -> None:
     assert shape(cluster, "unclean") == [(-1, (2,))]
 
 
-def test_partitions_in_the_same_state_change_alike_but_for_their_configs() -> None:
+def test_fencing_changes_identical_partitions_alike_unless_their_election_configs_differ() -> None:
     cluster = three_brokers()
     unclean = "unclean.leader.election.enable"
     for name, configs in (("a1", {}), ("unclean", {unclean: "true"}), ("a2", {}), ("kept", {"retention.ms": "1"})):
@@ -201,7 +201,7 @@ def test_how_fencing_is_written_depends_on_the_metadata_version(
     assert [type(m) for m in cluster.messages] == [fence]
 
 
-def test_a_controlled_shutdown_moves_leaders_and_ends_when_the_others_know() -> None:
+def test_a_controlled_shutdown_moves_leaders_and_ends_when_other_brokers_have_caught_up() -> None:
     cluster = three_brokers()
 
     entered = cluster.heartbeat(1, shut_down=True)
@@ -257,7 +257,7 @@ def test_a_new_active_controller_gives_every_broker_a_fresh_session() -> None:
     assert cluster.heartbeat(2, shut_down=True).should_shut_down, "it leads nothing any more"
 
 
-def test_c25_a_heartbeat_that_waited_too_long_keeps_the_session_and_nothing_more() -> None:
+def test_c25_a_timed_out_heartbeat_only_renews_the_session() -> None:
     cluster = three_brokers()
     broker = cluster.image.brokers[1]
     cluster.monotonic_ms += SESSION_MS
@@ -269,7 +269,7 @@ def test_c25_a_heartbeat_that_waited_too_long_keeps_the_session_and_nothing_more
     assert cluster.image.brokers[1].fenced
 
 
-def test_a_broker_that_was_told_to_shut_down_and_goes_on_leads_what_nobody_else_can() -> None:
+def test_a_broker_unfenced_after_a_controlled_shutdown_leads_its_offline_partitions() -> None:
     cluster = three_brokers()
     cluster.heartbeat(1, shut_down=True)
     cluster.expire(1)
@@ -284,7 +284,7 @@ def test_a_broker_that_was_told_to_shut_down_and_goes_on_leads_what_nobody_else_
     assert [type(message) for message in cluster.messages] == [PartitionChangeRecord]
 
 
-def test_unregistering_takes_a_live_broker_out_of_everything() -> None:
+def test_unregistering_a_live_broker_removes_its_leaderships_isr_entries_and_session() -> None:
     cluster = three_brokers()
     epoch = cluster.image.brokers[1].epoch
     request = UnregisterBrokerRequestData(broker_id=1)
@@ -353,7 +353,9 @@ def test_before_3_7_iv2_lost_directories_are_not_written() -> None:
 
 
 @pytest.mark.parametrize("change", ["expiry", "fence", "shut down"])
-def test_many_partitions_change_in_parts(monkeypatch: pytest.MonkeyPatch, change: str) -> None:
+def test_time_sliced_fencing_gives_the_same_result_as_a_single_step(
+    monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
 
     def changed(at_once: int) -> Cluster:
         monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", at_once)
@@ -376,7 +378,7 @@ def test_many_partitions_change_in_parts(monkeypatch: pytest.MonkeyPatch, change
     assert together.image.brokers[1] == apart.image.brokers[1]
 
 
-def test_many_partitions_without_a_leader_get_one_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unfencing_elects_leaders_for_many_partitions_in_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
     cluster = three_brokers()
     cluster.create("many", *[[1], [2]] * 9)
@@ -386,7 +388,7 @@ def test_many_partitions_without_a_leader_get_one_in_parts(monkeypatch: pytest.M
     assert shape(cluster, "many") == [(1, (1,)), (-1, (2,))] * 9
 
 
-def test_a_heartbeat_that_renews_a_session_depends_on_nothing_under_way() -> None:
+def test_a_heartbeat_is_a_plain_renewal_only_if_uncommitted_changes_cannot_affect_it() -> None:
     cluster = three_brokers()
 
     def is_renewal(*, want_fence: bool = False, want_shut_down: bool = False) -> bool:
@@ -425,20 +427,20 @@ def test_a_fenced_leader_keeps_its_many_partitions_through_its_heartbeats(fenced
     assert shape(fenced_leader, "many") == [(1, (1, 2))] * 10
 
 
-def test_a_silent_leader_loses_its_many_partitions_in_parts(fenced_leader: Cluster) -> None:
+def test_a_fenced_leader_without_heartbeats_loses_its_partitions_in_time_slices(fenced_leader: Cluster) -> None:
     fenced_leader.monotonic_ms += SESSION_MS + 1
     assert fenced_leader.run(fencing.replace_silent_leaders)
     assert [len(part) for part in fenced_leader.parts] == [4, 4, 2]
     assert shape(fenced_leader, "many") == [(2, (2,))] * 10
 
 
-def test_a_silent_leader_stays_during_the_copy(fenced_leader: Cluster) -> None:
+def test_a_fenced_leader_without_heartbeats_is_not_replaced_in_pre_migration(fenced_leader: Cluster) -> None:
     fenced_leader.apply([ApiMessageAndVersion(ZkMigrationStateRecord(ZkMigrationState.PRE_MIGRATION.value), 0)])
     fenced_leader.monotonic_ms += SESSION_MS + 1
     assert (fenced_leader.run(fencing.replace_silent_leaders), fenced_leader.written) == (False, [])
 
 
-def test_a_broker_that_is_fenced_between_two_parts_gets_no_more_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_broker_fenced_between_time_slices_gets_no_more_leaderships(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
     cluster = three_brokers()
     cluster.create("many", *[[1]] * 10)
@@ -451,7 +453,7 @@ def test_a_broker_that_is_fenced_between_two_parts_gets_no_more_partitions(monke
     assert shape(cluster, "many") == [(-1, (1,))] * 10
 
 
-def test_a_broker_that_leads_nothing_leaves_its_many_partitions_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fenced_follower_leaves_many_isrs_in_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
     cluster = Cluster()
     cluster.start(1, 2)

@@ -83,7 +83,7 @@ BAD_4_1 = [
 @pytest.mark.parametrize(
     ("version", "good", "bad"), [(V_4_0, GOOD, [*BAD, *GOOD_4_1]), (V_4_1, GOOD + GOOD_4_1, BAD + BAD_4_1)]
 )
-def test_values_as_the_releases_check_them(
+def test_group_config_values_are_validated_according_to_the_release(
     version: MetadataVersion, good: list[tuple[str, str]], bad: list[tuple[str, str]]
 ) -> None:
     for change in good:
@@ -121,7 +121,7 @@ def test_groups_have_no_configs_before_4_0() -> None:
     assert refused.value.code is ErrorCode.INVALID_REQUEST
 
 
-def test_description() -> None:
+def test_describing_a_group_shows_its_overrides_and_defaults() -> None:
     cluster = Cluster(V_4_1, group_share_session_timeout_ms=46_000)
     alter(cluster, "g", ("consumer.session.timeout.ms", "50000"))
     result = describe(cluster, "g")
@@ -136,7 +136,7 @@ def test_description() -> None:
     assert describe(cluster, "").error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_who_may_change_and_see_them() -> None:
+def test_altering_and_describing_need_permission_on_the_group() -> None:
     cluster = Cluster(V_4_1)
 
     def may(operation: AclOperation, resource_type: AclResourceType, name: str) -> bool:
@@ -148,7 +148,7 @@ def test_who_may_change_and_see_them() -> None:
     assert describe(cluster, "other", authorize=may).error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
 
 
-def test_from_4_3_on_the_broker_configs_behind_them_are_shown() -> None:
+def test_broker_configs_are_shown_as_synonyms_from_4_3_on() -> None:
     """As on a Kafka 4.4.0 controller, internal configs are shown only if they are set."""
     cluster = Cluster(MetadataVersion.IBP_4_4_IV2, group_share_session_timeout_ms=46_000)
     assert alter(cluster, "g", ("share.session.timeout.ms", "47000")) is ErrorCode.NONE
@@ -166,7 +166,7 @@ def test_from_4_3_on_the_broker_configs_behind_them_are_shown() -> None:
     assert "share.assignor.offload.enable" in {each.name for each in describe(cluster, "g").configs}
 
 
-def test_an_internal_topic_takes_no_dead_letters() -> None:
+def test_an_internal_topic_is_rejected_as_dead_letter_queue() -> None:
     check_group_configs(Release(4, 4), {}, "g", {"errors.deadletterqueue.topic.name": "_dead"})
     with pytest.raises(ApiError, match="__dead"):
         check_group_configs(Release(4, 4), {}, "g", {"errors.deadletterqueue.topic.name": "__dead"})

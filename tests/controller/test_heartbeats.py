@@ -68,7 +68,7 @@ def manager(*unfenced: int, now: int = 0) -> BrokerHeartbeatManager:
         (UNFENCED, S, 101, False, SHUTDOWN_NOW),
     ],
 )
-def test_a_heartbeat_moves_a_broker(
+def test_a_heartbeat_moves_the_broker_to_the_expected_state(
     state: BrokerControlState, wish: Wish, offset: int, leads: bool, next_state: BrokerControlState
 ) -> None:
     heartbeats = BrokerHeartbeatManager(SESSION_MS)
@@ -89,7 +89,7 @@ def test_a_heartbeat_moves_a_broker(
         (False, None, SHUTDOWN_NOW),
     ],
 )
-def test_a_controlled_shutdown_ends_when_nothing_is_led_and_the_others_have_read_of_it(
+def test_a_controlled_shutdown_ends_once_leaderships_moved_and_other_brokers_caught_up(
     wish: Wish, leads: bool, other_offset: int | None, next_state: BrokerControlState
 ) -> None:
     heartbeats = manager(1)
@@ -113,7 +113,7 @@ def test_fenced_brokers_and_others_that_shut_down_are_not_waited_for() -> None:
     assert heartbeats.calculate_next_broker_state(broker(), S, 0, lambda: False).next is SHUTDOWN_NOW
 
 
-def test_every_state_a_broker_can_be_in_answers_every_heartbeat() -> None:
+def test_every_broker_state_has_a_transition_for_every_heartbeat() -> None:
     states = {move.state for move in HEARTBEAT_MOVES}
     assert states == {FENCED, UNFENCED, CONTROLLED_SHUTDOWN}
     for state, wish in itertools.product(states, Wish):
@@ -121,7 +121,7 @@ def test_every_state_a_broker_can_be_in_answers_every_heartbeat() -> None:
     assert set(EXPIRY_MOVES) == {UNFENCED, CONTROLLED_SHUTDOWN}
 
 
-def test_a_move_that_the_table_lacks_is_refused_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_transition_missing_from_the_table_raises_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pykraft.controller.heartbeats.HEARTBEAT_MOVES", HEARTBEAT_MOVES[:2])
     heartbeats = manager(1)
 
@@ -132,7 +132,7 @@ def test_a_move_that_the_table_lacks_is_refused_and_changes_nothing(monkeypatch:
     assert not heartbeats.is_shutting_down(1)
 
 
-def test_the_first_offset_of_a_controlled_shutdown_counts_and_fencing_ends_it() -> None:
+def test_a_controlled_shutdown_keeps_its_first_offset_and_ends_with_fencing() -> None:
     heartbeats = manager(1, 2)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=5), 0)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=9), 0)
@@ -165,7 +165,7 @@ def test_only_unfenced_brokers_have_a_session_and_the_oldest_ends_first() -> Non
     assert heartbeats.session(1) is None
 
 
-def test_a_new_registration_knows_nothing_of_the_one_before() -> None:
+def test_a_new_registration_resets_the_session_state() -> None:
     heartbeats = manager(1)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=50), 1)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=60), 0)

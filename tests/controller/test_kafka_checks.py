@@ -53,13 +53,13 @@ VALID = {
         ("4.0", "inter.broker.listener.name", "CONTROLLER", False),
     ],
 )
-def test_the_warning_names_the_setting(caplog, release, key, value, is_rejected):
+def test_a_setting_that_kafka_would_reject_is_named_in_a_warning(caplog, release, key, value, is_rejected):
     ControllerConfig.from_properties(VALID | {key: value}, release)
     warnings = [message for message in caplog.messages if "would reject" in message]
     assert [key in warning for warning in warnings] == ([True] if is_rejected else [])
 
 
-def test_a_strict_reading_refuses_an_invalid_value():
+def test_strict_mode_rejects_an_invalid_value():
     with pytest.raises(ConfigError, match=r"log\.retention\.ms"):
         ControllerConfig.from_properties(VALID | {"log.retention.ms": "0"}, strict=True)
 
@@ -76,7 +76,7 @@ SASL = {"security.inter.broker.protocol": "SASL_PLAINTEXT", "sasl.mechanism.inte
         (SASL | {"sasl.enabled.mechanisms": "GSSAPI,PLAIN"}, None),
     ],
 )
-def test_settings_that_contradict_each_other_get_a_warning_unless_that_is_off(caplog, changes, named):
+def test_conflicting_settings_get_a_warning_unless_warnings_are_off(caplog, changes, named):
     ControllerConfig.from_properties(VALID | changes, warn=False)
     ControllerConfig.from_properties(VALID | changes)
     assert [named in message for message in caplog.messages if "would reject" in message] == ([True] if named else [])
@@ -92,7 +92,7 @@ def test_a_group_setting_of_a_later_release_is_known_but_a_misspelt_one_is_not()
         check_keys(["group.consumer.regex.refresh.interval.ms", "group.consumer.misspelt"])
 
 
-def test_read_only_configs_among_dynamic_ones_are_named_together():
+def test_one_error_names_all_read_only_configs_in_a_dynamic_update():
     dynamic = {"log.cleaner.threads": "2"}
     assert dynamic_config_problem(dynamic, per_broker=True) is None
     problem = dynamic_config_problem(dynamic | {"node.id": "1", "log.dirs": "/a"}, per_broker=True)

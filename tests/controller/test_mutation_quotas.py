@@ -100,14 +100,14 @@ def test_a_bucket_holds_no_more_than_its_burst(harness: Harness) -> None:
     assert harness.draw(1) == 200
 
 
-def test_a_permissive_quota_lets_all_through_and_says_how_long_to_wait(harness: Harness) -> None:
+def test_a_permissive_quota_accepts_every_request_and_returns_a_throttle_time(harness: Harness) -> None:
     assert harness.draw(50, strict=False) is None
     assert harness.draw(5, strict=False) == 1_000
     assert harness.draw(5, strict=False) == 2_000
     assert harness.draw(1) == 2_000
 
 
-def test_the_wait_that_a_client_is_told_of_runs_from_the_refusal(harness: Harness) -> None:
+def test_the_throttle_time_counts_down_from_the_rejection(harness: Harness) -> None:
     harness.draw(60)
     quota = harness.quotas.quota_for("User:alice", "c", strict=True)
     with pytest.raises(ApiError, match="controller_mutation_rate allows nothing for another 2000 ms"):
@@ -116,18 +116,18 @@ def test_the_wait_that_a_client_is_told_of_runs_from_the_refusal(harness: Harnes
     assert quota.throttle_time_ms(harness.now_ms + 5_000) == 0
 
 
-def test_a_wait_that_rounds_to_nothing_is_a_refusal_nevertheless(harness: Harness) -> None:
+def test_a_request_is_rejected_even_if_its_throttle_time_rounds_to_0(harness: Harness) -> None:
     harness.set(10_000.0, {"user": "alice"})
     harness.draw(100_001)
     assert harness.draw(1) == 0
 
 
-def test_users_without_a_quota_draw_without_limit(harness: Harness) -> None:
+def test_users_without_a_quota_are_not_throttled(harness: Harness) -> None:
     assert harness.draw(1_000_000, "User:bob") is None
     assert harness.draw(1_000_000, "User:bob") is None
 
 
-def test_a_changed_rate_counts_for_the_bucket_that_is_there(harness: Harness) -> None:
+def test_a_changed_rate_applies_to_the_existing_bucket(harness: Harness) -> None:
     harness.draw(100)
     assert harness.draw(1) == 10_000
     harness.set(50.0, {"user": "alice"})
@@ -154,7 +154,7 @@ def test_a_changed_rate_counts_for_the_bucket_that_is_there(harness: Harness) ->
         ([{"user": "bob"}, {"user": None, "client-id": "c"}], [], [("User:carol", "c")]),
     ],
 )
-def test_whose_bucket_it_is(
+def test_the_quota_entity_determines_which_clients_share_a_bucket(
     entities: list[Entity], shares: list[tuple[str, str]], apart: list[tuple[str, str]]
 ) -> None:
     harness = Harness()
@@ -181,7 +181,7 @@ def test_whose_bucket_it_is(
         {"client-id": None},
     ],
 )
-def test_the_most_special_quota_sets_the_rate(entity: Entity) -> None:
+def test_the_most_specific_quota_sets_the_rate(entity: Entity) -> None:
     order: list[Entity] = [
         {"user": "alice", "client-id": "c"},
         {"user": "alice", "client-id": None},
@@ -199,7 +199,7 @@ def test_the_most_special_quota_sets_the_rate(entity: Entity) -> None:
     assert harness.draw(1) == 10_000
 
 
-def test_removed_quotas_bind_nobody(harness: Harness) -> None:
+def test_a_removed_quota_no_longer_throttles(harness: Harness) -> None:
     harness.draw(100)
     harness.set(None, {"user": "alice"})
     harness.now_ms += 1
@@ -274,7 +274,7 @@ def ready() -> Cluster:
     return cluster
 
 
-def test_topics_are_drawn_when_all_else_is_right() -> None:
+def test_create_topics_charges_the_quota_only_for_valid_topics() -> None:
     cluster, quota = ready(), Counted(6)
     topics = [
         CreatableTopic("three", 3, 1),
@@ -297,7 +297,7 @@ def test_topics_are_drawn_when_all_else_is_right() -> None:
     assert quota.drawn == [3, 2, 1]
 
 
-def test_partitions_are_drawn_before_their_replicas_are_looked_at() -> None:
+def test_create_partitions_charges_the_quota_even_with_validate_only() -> None:
     cluster, quota = ready(), Counted(2)
     wanted = [
         CreatePartitionsTopic("old", 5, None),
@@ -314,7 +314,7 @@ def test_partitions_are_drawn_before_their_replicas_are_looked_at() -> None:
     assert {each.error_code for each in response.results} == {THROTTLED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
 
 
-def test_deleted_topics_are_drawn() -> None:
+def test_delete_topics_charges_the_quota_per_partition() -> None:
     cluster, quota = ready(), Counted(3)
     cluster.create("small", [1])
     request = DeleteTopicsRequestData(topic_names=["old", "small", "nope"])
@@ -340,7 +340,7 @@ def test_unused_buckets_are_freed_once_there_are_many(monkeypatch: pytest.Monkey
     assert [user for user, _ in harness.quotas._buckets] == ["d", "e"]
 
 
-def test_a_client_that_no_quota_of_several_levels_names_is_not_throttled(harness: Harness) -> None:
+def test_a_client_that_matches_no_user_or_client_quota_is_not_throttled(harness: Harness) -> None:
     harness.set(RATE, {"client-id": "limited"})
     assert harness.draw(10 * BURST, "User:bob", "free", strict=False) is None
     assert harness.draw(10 * BURST, "User:bob", "limited", strict=False) is not None
@@ -349,6 +349,6 @@ def test_a_client_that_no_quota_of_several_levels_names_is_not_throttled(harness
 @pytest.mark.parametrize(
     ("rate", "wait_ms"), [(math.nan, None), (math.inf, None), (-math.inf, None), (0.0, 2**31 - 1), (1e-300, 2**31 - 1)]
 )
-def test_any_rate_that_the_copy_takes_gives_a_throttle_time_that_fits_a_response(harness, rate, wait_ms):
+def test_an_extreme_migrated_rate_gives_a_throttle_time_that_fits_int32(harness, rate, wait_ms):
     harness.set(rate, {"user": "alice"})
     assert harness.draw(1, strict=False) == wait_ms

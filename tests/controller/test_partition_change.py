@@ -78,7 +78,7 @@ def fields(record: Any) -> dict[str, Any]:
         (state(isr=(1,), leader=-1, leader_recovery_state=1), UNCLEAN, (3,), {"leader": 3, "isr": [3]}),
     ],
 )
-def test_who_becomes_leader(
+def test_the_election_type_and_active_brokers_determine_the_leader(
     partition: PartitionRegistration, election: Election, active: tuple[int, ...], expected: dict[str, Any] | None
 ) -> None:
     assert change(partition, election, cluster=cluster_of(*active)) == expected
@@ -146,7 +146,7 @@ def test_a_reassignment_completes_once_all_target_replicas_are_in_sync(
     assert completed_reassignment(replicas, removing, isr) == expected
 
 
-def test_completion_elects_where_the_leader_leaves() -> None:
+def test_completing_a_reassignment_that_removes_the_leader_elects_a_new_one() -> None:
     partition = state((2, 3, 1), isr=(1, 2), removing_replicas=(1,), adding_replicas=(3,))
     assert change(partition, isr=(1, 2, 3)) == {
         "leader": 2,
@@ -158,7 +158,7 @@ def test_completion_elects_where_the_leader_leaves() -> None:
     }
 
 
-def test_replicas_that_leave_start_a_leader_epoch() -> None:
+def test_removing_replicas_bumps_the_leader_epoch() -> None:
     record = change(state((1, 2, 3)), replicas=(1, 2), isr=(1, 2))
     assert record is not None
     assert (record["leader"], record["replicas"]) == (1, [1, 2])
@@ -203,7 +203,7 @@ def test_a_replica_in_a_lost_directory_cannot_lead(directory: bytes, leads: bool
     assert change(partition) == (None if leads else {"leader": 2})
 
 
-def test_a_directory_can_be_assigned_and_the_record_names_all() -> None:
+def test_assigning_one_directory_writes_the_directories_of_all_replicas() -> None:
     assert change(state((1, 2), (1, 2)), directories={2: directory_of(2)}) == {
         "directories": [DIRECTORY_MIGRATING, directory_of(2)]
     }
@@ -211,7 +211,7 @@ def test_a_directory_can_be_assigned_and_the_record_names_all() -> None:
     assert change(assigned, directories={2: directory_of(2)}) is None
 
 
-def test_a_given_leader_starts_a_leader_epoch_and_any_record_a_partition_epoch() -> None:
+def test_every_change_bumps_the_partition_epoch_and_a_leader_field_bumps_the_leader_epoch() -> None:
     before = state()
     same = merge_partition(before, PartitionChangeRecord(leader=1))
     assert (same.leader, same.leader_epoch, same.partition_epoch) == (1, 11, 21)
@@ -219,7 +219,7 @@ def test_a_given_leader_starts_a_leader_epoch_and_any_record_a_partition_epoch()
     assert (shrunk.isr, shrunk.leader_epoch, shrunk.partition_epoch) == ((1,), 10, 21)
 
 
-def test_the_election_of_a_topic_is_its_own_else_the_cluster_s() -> None:
+def test_the_topics_unclean_election_config_overrides_the_cluster_default() -> None:
     cluster = cluster_of(1)
     cluster.create("plain", [1])
     cluster.create("unclean", [1], configs={"unclean.leader.election.enable": "true"})
@@ -264,7 +264,7 @@ def test_c48_brokers_that_ignore_equal_leader_epochs_get_a_new_one_with_every_st
     assert found == (expected | {"leader": 1} if bumps else expected)
 
 
-def test_what_changes_nothing_bumps_nothing_for_them() -> None:
+def test_a_no_op_change_does_not_bump_the_leader_epoch_for_zookeeper_brokers() -> None:
     cluster = Cluster(V.IBP_3_4_IV0, migration=True, state=ZkMigrationState.MIGRATION)
     cluster.start(1, 2, 3)
     cluster.register(5, features=[Feature(FEATURE_NAME, 8, 8)], **ZK_BROKER)

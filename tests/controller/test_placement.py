@@ -31,7 +31,9 @@ def clusters(draw: st.DrawFn) -> list[UsableBroker]:
 @pytest.mark.reaches("a fenced replica", "more replicas than racks")
 @pytest.mark.integration
 @given(clusters(), st.data(), st.integers(0, 2**32))
-def test_what_always_holds(usable: list[UsableBroker], data: st.DataObject, seed: int) -> None:
+def test_random_placements_are_valid_and_balanced_across_racks(
+    usable: list[UsableBroker], data: st.DataObject, seed: int
+) -> None:
     factor = data.draw(st.integers(1, len(usable)))
     by_id = {broker.id: broker for broker in usable}
 
@@ -51,7 +53,7 @@ def test_what_always_holds(usable: list[UsableBroker], data: st.DataObject, seed
 
 
 @pytest.mark.parametrize(("count", "racks", "factor"), [(6, 0, 3), (6, 3, 3), (9, 3, 2), (5, 5, 1), (12, 4, 3)])
-def test_load_is_spread(count: int, racks: int, factor: int) -> None:
+def test_leaders_and_replicas_are_spread_over_all_brokers(count: int, racks: int, factor: int) -> None:
     placements = StripedReplicaPlacer(Random(1), brokers(count, racks)).place(count * 20, factor)
     assert {replicas[0] for replicas in placements} == set(range(count)), "everyone leads something"
     load = Counter(replica for replicas in placements for replica in replicas)
@@ -64,7 +66,7 @@ def test_fenced_brokers_of_a_rack_come_last() -> None:
     assert all(3 in replicas for replicas in StripedReplicaPlacer(Random(3), brokers(4, fenced=(3,))).place(5, 4))
 
 
-def test_the_stripe_as_offsets_give_it() -> None:
+def test_each_partition_starts_one_rack_and_one_broker_further() -> None:
     class First(Random):
         def randrange(self, *args: int) -> int:  # type: ignore[override]  # all that the placer calls
             return 0
@@ -83,13 +85,15 @@ def test_the_stripe_as_offsets_give_it() -> None:
         ([], 1, "fenced"),
     ],
 )
-def test_what_cannot_be_placed(usable: list[UsableBroker], factor: int, reason: str) -> None:
+def test_an_impossible_placement_raises_invalid_replication_factor(
+    usable: list[UsableBroker], factor: int, reason: str
+) -> None:
     with pytest.raises(ApiError, match=reason) as caught:
         StripedReplicaPlacer(Random(0), usable).place(1, factor)
     assert caught.value.code is ErrorCode.INVALID_REPLICATION_FACTOR
 
 
-def test_a_broker_on_its_way_out_is_not_usable_but_one_that_is_down_is() -> None:
+def test_placement_skips_a_broker_in_controlled_shutdown_but_not_a_fenced_one() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     cluster.create("a", [1, 2], [2, 1])

@@ -34,13 +34,13 @@ def test_blocks_follow_one_another(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(("broker_id", "epoch"), [(1, -1), (1, 10**6), (9, 0)])
-def test_brokers_of_another_epoch_get_none(cluster: Cluster, broker_id: int, epoch: int) -> None:
+def test_a_wrong_broker_epoch_gets_stale_broker_epoch(cluster: Cluster, broker_id: int, epoch: int) -> None:
     with pytest.raises(ApiError) as refused:
         allocate(cluster, broker_id, epoch)
     assert refused.value.code is ErrorCode.STALE_BROKER_EPOCH
 
 
-def test_the_ids_end(cluster: Cluster) -> None:
+def test_allocation_fails_when_producer_ids_are_exhausted(cluster: Cluster) -> None:
     epoch = cluster.image.brokers[1].epoch
     last = (1 << 63) - 1 - 1000
     cluster.apply([ApiMessageAndVersion(ProducerIdsRecord(1, epoch, last), 0)])

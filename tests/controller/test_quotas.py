@@ -75,7 +75,7 @@ def alter(
         ([("ip", "no.host")], [], BAD_REQUEST),
     ],
 )
-def test_which_entities_have_which_quotas(entity: Entity, ops: Ops, code: ErrorCode) -> None:
+def test_only_valid_combinations_of_entity_and_quota_key_are_stored(entity: Entity, ops: Ops, code: ErrorCode) -> None:
     cluster = Cluster()
     assert alter(cluster, (entity, ops), unresolvable=["no.host"]) == [(list(entity), code)]
     key = tuple(sorted(entity))
@@ -101,12 +101,12 @@ def test_which_entities_have_which_quotas(entity: Entity, ops: Ops, code: ErrorC
         ("no_such_rate", None, NONE),
     ],
 )
-def test_values(key: str, value: float | None, code: ErrorCode) -> None:
+def test_user_quota_values_are_validated(key: str, value: float | None, code: ErrorCode) -> None:
     assert alter(Cluster(), (USER, [(key, value)]))[0][1] is code
 
 
 @pytest.mark.parametrize(("value", "code"), [(2147483647.0, NONE), (2147483648.0, BAD_REQUEST), (0.5, BAD_REQUEST)])
-def test_values_of_addresses(value: float, code: ErrorCode) -> None:
+def test_an_ip_connection_rate_must_be_a_whole_int32(value: float, code: ErrorCode) -> None:
     assert alter(Cluster(), ([("ip", "::1")], [("connection_creation_rate", value)]))[0][1] is code
 
 
@@ -132,7 +132,7 @@ def test_only_changes_are_written() -> None:
         assert cluster.image.client_quotas.get((("user", "a"),), {}) == expected
 
 
-def test_not_a_number_is_taken_once() -> None:
+def test_a_nan_quota_is_accepted_and_not_written_twice() -> None:
     """NaN passes Kafka's range checks, and Kafka compares it as equal to itself."""
     cluster = Cluster()
     wanted = request((USER, [("producer_byte_rate", math.nan)]))
@@ -149,14 +149,14 @@ def test_4_3_takes_finite_numbers_only(value: float) -> None:
     assert alter(cluster, (USER, [("consumer_byte_rate", value)])) == [(list(USER), BAD_REQUEST)]
 
 
-def test_one_bad_change_spoils_its_entity_only() -> None:
+def test_an_invalid_change_fails_only_its_own_entity() -> None:
     cluster = Cluster()
     answers = alter(cluster, (USER, [*RATE, ("bad", 1.0)]), ([("user", "b")], RATE))
     assert [code for _, code in answers] == [BAD_REQUEST, NONE]
     assert list(cluster.image.client_quotas) == [(("user", "b"),)]
 
 
-def test_what_comes_twice_is_refused() -> None:
+def test_duplicate_keys_and_entities_are_rejected() -> None:
     cluster = Cluster()
     assert alter(cluster, (USER, [*RATE, *RATE])) == [(list(USER), BAD_REQUEST)]
     assert cluster.messages == []
@@ -165,7 +165,7 @@ def test_what_comes_twice_is_refused() -> None:
     assert alter(cluster, ([("user", "x"), ("user", "y")], RATE)) == [([("user", "y")], NONE)]
 
 
-def test_checking_only_writes_nothing() -> None:
+def test_validate_only_writes_no_records() -> None:
     cluster = Cluster()
     assert alter(cluster, (USER, RATE), ([], RATE), validate_only=True) == [(list(USER), NONE), ([], BAD_REQUEST)]
     assert cluster.messages == []
@@ -181,7 +181,7 @@ def test_too_many_records_are_refused_as_a_whole() -> None:
     assert len(alter(Cluster(), *entries[1:])) == 10_000
 
 
-def test_names_of_hosts_are_to_be_resolved() -> None:
+def test_only_host_names_of_ip_entities_are_collected_for_resolution() -> None:
     names = ["10.0.0.1", "::1", "host", "", None, "1.2", "a b"]
     wanted = request(*(([("ip", name)], IP_RATE) for name in names), ([("user", "someone")], RATE))
     assert host_names(wanted) == {"host", "a b"}

@@ -76,7 +76,7 @@ def shape(partition: PartitionRegistration) -> tuple[tuple[int, ...], ...]:
     return partition.replicas, partition.adding_replicas, partition.removing_replicas
 
 
-def test_a_move_adds_first_and_removes_when_all_are_in_sync() -> None:
+def test_a_reassignment_adds_the_new_replicas_before_removing_old_ones() -> None:
     cluster = ready()
     assert move(cluster, [4, 2]) is E.NONE
     partition = cluster.partition("a")
@@ -96,7 +96,9 @@ def test_a_move_adds_first_and_removes_when_all_are_in_sync() -> None:
     ],
     ids=["another order", "the same", "one less", "without the leader"],
 )
-def test_a_move_that_needs_no_catching_up_is_done_at_once(target: list[int], expected: Any, leader: int) -> None:
+def test_a_reassignment_that_needs_no_catch_up_completes_immediately(
+    target: list[int], expected: Any, leader: int
+) -> None:
     cluster = ready()
     assert move(cluster, target) is E.NONE
     assert shape(cluster.partition("a")) == expected
@@ -115,20 +117,22 @@ def test_a_move_that_needs_no_catching_up_is_done_at_once(target: list[int], exp
         ([1, 1], {}, E.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
-def test_what_cannot_be_moved(target: list[int] | None, where: dict[str, Any], code: ErrorCode) -> None:
+def test_an_invalid_reassignment_is_rejected_without_records(
+    target: list[int] | None, where: dict[str, Any], code: ErrorCode
+) -> None:
     cluster = ready()
     assert move(cluster, target, **where) is code
     assert cluster.messages == []
 
 
-def test_a_fenced_broker_can_be_moved_to() -> None:
+def test_a_fenced_broker_is_a_valid_reassignment_target() -> None:
     cluster = ready()
     cluster.expire(4)
     assert move(cluster, [4]) is E.NONE
     assert shape(cluster.partition("a")) == ((4, 1, 2, 3), (4,), (1, 2, 3))
 
 
-def test_cancelling_goes_back_to_the_replicas_of_before() -> None:
+def test_cancelling_restores_the_original_replicas() -> None:
     cluster = ready()
     move(cluster, [4, 2])
     in_sync(cluster, 1, 4)
@@ -160,7 +164,7 @@ def test_added_and_removed_replicas_are_listed_in_ascending_order() -> None:
     assert shape(cluster.partition("a")) == ((1,), (), ())
 
 
-def test_another_target_among_the_replicas_leaves_what_is_being_added_as_it_is() -> None:
+def test_a_new_target_among_the_current_replicas_keeps_adding_replicas() -> None:
     cluster = ready([1, 2])
     move(cluster, [3, 4])
     assert shape(cluster.partition("a")) == ((3, 4, 1, 2), (3, 4), (1, 2))
@@ -168,7 +172,7 @@ def test_another_target_among_the_replicas_leaves_what_is_being_added_as_it_is()
     assert shape(cluster.partition("a")) == ((1, 4, 2, 3), (3, 4), (2, 3))
 
 
-def test_wanting_all_replicas_there_are_leaves_what_is_being_removed_as_it_is() -> None:
+def test_a_new_target_with_all_current_replicas_keeps_removing_replicas() -> None:
     cluster = ready([1, 2])
     move(cluster, [2, 3])
     assert shape(cluster.partition("a")) == ((2, 3, 1), (3,), (1,))
@@ -176,7 +180,7 @@ def test_wanting_all_replicas_there_are_leaves_what_is_being_removed_as_it_is() 
     assert shape(cluster.partition("a")) == ((1, 2, 3), (3,), (1,))
 
 
-def test_one_partition_s_refusal_leaves_the_others_alone() -> None:
+def test_an_error_for_one_partition_does_not_affect_the_others() -> None:
     cluster = ready([1], [2])
     request = AlterPartitionReassignmentsRequestData(
         topics=[ReassignableTopic("a", [ReassignablePartition(0, [9]), ReassignablePartition(1, [3])])]
@@ -187,7 +191,7 @@ def test_one_partition_s_refusal_leaves_the_others_alone() -> None:
     assert len(result.records) == 1
 
 
-def test_moves_under_way_are_listed() -> None:
+def test_ongoing_reassignments_are_listed() -> None:
     cluster = ready([1], [2], [3])
     cluster.create("b", [1])
     move(cluster, [4], number=1)
@@ -206,7 +210,9 @@ def test_moves_under_way_are_listed() -> None:
 
 
 @pytest.mark.parametrize(("release", "replicas"), [("4.2", (1, 2, 4, 3)), ("4.3", (1, 2, 4))])
-def test_from_4_3_on_the_added_replicas_are_enough(release: str, replicas: tuple[int, ...]) -> None:
+def test_from_4_3_on_a_reassignment_completes_once_the_added_replicas_are_in_sync(
+    release: str, replicas: tuple[int, ...]
+) -> None:
     cluster = ready()
     cluster.stand_for(release)
     assert move(cluster, [1, 2, 4]) is E.NONE

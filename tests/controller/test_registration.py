@@ -79,7 +79,7 @@ MATRIX_3_9 = [
     ("release", "version", "migration", "migrating", "features", "expected"),
     [("3.4", *row) for row in MATRIX_3_4] + [("3.9", *row) for row in MATRIX_3_9],
 )
-def test_c4_which_brokers_may_register(
+def test_c4_registration_depends_on_migration_mode_and_metadata_version(
     release: str,
     version: MetadataVersion,
     migration: bool,
@@ -109,7 +109,9 @@ def test_c4_which_brokers_may_register(
 @pytest.mark.parametrize(
     ("release", "version"), [("3.4", V.IBP_3_4_IV0), ("3.7", V.IBP_3_7_IV4), ("3.9", V.IBP_3_9_IV0)]
 )
-def test_a_broker_s_life_as_observed_on_real_controllers(release: str, version: MetadataVersion) -> None:
+def test_the_broker_lifecycle_gets_the_responses_observed_on_kafka_controllers(
+    release: str, version: MetadataVersion
+) -> None:
     cluster = Cluster(version)
     own = levels(version, version)
 
@@ -172,7 +174,7 @@ BAD: dict[str, Any] = {
         (("cluster_id", "session", "listeners", "log_dirs", "features"), ZkMigrationState.MIGRATION, NONE),
     ],
 )
-def test_the_first_check_that_fails_is_answered(
+def test_the_first_failed_check_determines_the_error_code(
     mended: tuple[str, ...], state: ZkMigrationState, expected: ErrorCode
 ) -> None:
     cluster = Cluster(migration=True, state=state)
@@ -223,7 +225,7 @@ def test_before_3_7_log_directories_are_neither_checked_nor_written() -> None:
         ("3.7", [Feature("group.version", 2, 3)], UNSUPPORTED),
     ],
 )
-def test_features_are_held_against_their_finalized_levels(
+def test_broker_features_are_validated_against_the_finalized_levels(
     release: str, features: list[Feature], expected: ErrorCode
 ) -> None:
     cluster = Cluster()
@@ -244,7 +246,9 @@ def test_features_are_held_against_their_finalized_levels(
         (V.IBP_3_9_IV0, 3),
     ],
 )
-def test_the_record_holds_what_the_metadata_version_has_room_for(version: MetadataVersion, record_version: int) -> None:
+def test_the_metadata_version_determines_the_version_and_fields_of_the_record(
+    version: MetadataVersion, record_version: int
+) -> None:
     cluster = Cluster(version)
     request = cluster.registration(
         1, rack="r1", incarnation_id=INCARNATION, listeners=[Listener("A", "a", 1, 0), Listener("B", "b", 2, 3)]
@@ -288,7 +292,7 @@ def test_c1_request_and_record_say_that_a_broker_is_in_zookeeper_mode(version: V
     assert cluster.image.brokers[1].is_migrating_zk_broker is migrating
 
 
-def test_c1_versions_before_the_flag_cannot_say_it() -> None:
+def test_c1_old_versions_cannot_encode_is_migrating_zk_broker() -> None:
     cluster = Cluster(migration=True, state=ZkMigrationState.MIGRATION)
     with pytest.raises(EncodeError, match="isMigratingZkBroker"):
         BrokerRegistrationRequestData(is_migrating_zk_broker=True, cluster_id=CLUSTER_ID).encode(0)
@@ -306,7 +310,7 @@ def test_c1_versions_before_the_flag_cannot_say_it() -> None:
         ("3.8", True, "CLIENT", NONE),
     ],
 )
-def test_c63_a_broker_in_zookeeper_mode_names_the_listener_it_is_reached_at(
+def test_c63_a_zookeeper_broker_must_register_the_inter_broker_listener(
     release: str, migrating: bool, listener: str, expected: ErrorCode
 ) -> None:
     """KAFKA-16468: earlier releases accept such a broker, and the migration then waits before claiming ZooKeeper."""
@@ -331,7 +335,7 @@ def test_c14_since_3_5_brokers_in_kraft_mode_wait_for_the_migration(release: str
     assert answer(cluster, cluster.registration(1), release) is expected
 
 
-def test_the_mode_is_checked_before_the_listeners() -> None:
+def test_the_zookeeper_mode_flag_is_checked_before_the_listeners() -> None:
     cluster = Cluster()
     request = cluster.registration(1, is_migrating_zk_broker=True, listeners=[])
     assert answer(cluster, request) is NOT_REGISTERED
@@ -352,7 +356,7 @@ def test_a_broker_in_kraft_mode_replaces_its_registration_in_zookeeper_mode() ->
     assert not cluster.image.brokers[1].is_migrating_zk_broker
 
 
-def test_taking_over_an_id_whose_session_ended_unnoticed_fences_it_first() -> None:
+def test_reusing_the_id_of_an_expired_session_fences_the_old_broker_first() -> None:
     cluster = Cluster()
     cluster.start(1, 2)
     cluster.create("a", [1, 2])
@@ -379,7 +383,7 @@ def test_a_registration_starts_a_session_only_for_a_broker_that_stays_unfenced()
     assert cluster.heartbeats.next_expiry_ms() == cluster.monotonic_ms + SESSION_MS + 1
 
 
-def test_a_refusal_says_who_what_and_what_to_do() -> None:
+def test_the_error_message_explains_a_duplicate_broker_id_or_wrong_cluster_id() -> None:
     cluster = Cluster()
     cluster.start(1)
     with pytest.raises(ApiError) as caught:

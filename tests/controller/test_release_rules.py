@@ -56,7 +56,9 @@ def standing_for(release: str, version: MetadataVersion = MetadataVersion.IBP_3_
         ("3.7", BROKER_LOGGER, E.NONE),
     ],
 )
-def test_resource_types(release: str, resource_type: int, code: ErrorCode) -> None:
+def test_the_supported_config_resource_types_depend_on_the_release(
+    release: str, resource_type: int, code: ErrorCode
+) -> None:
     cluster = standing_for(release)
     resource = incremental.AlterConfigsResource(resource_type=resource_type, resource_name="3000")
     request = incremental.IncrementalAlterConfigsRequestData(resources=[resource])
@@ -69,7 +71,7 @@ def test_resource_types(release: str, resource_type: int, code: ErrorCode) -> No
 
 
 @pytest.mark.parametrize(("release", "code"), [("3.8", E.TOPIC_AUTHORIZATION_FAILED), ("3.9", E.INVALID_REQUEST)])
-def test_the_controllers_own_topic(release: str, code: ErrorCode) -> None:
+def test_the_error_code_for_creating_the_metadata_topic_changes_in_3_9(release: str, code: ErrorCode) -> None:
     cluster = standing_for(release)
     request = CreateTopicsRequestData(topics=[CreatableTopic("__cluster_metadata", 1, 1)])
     [answer] = cluster.run(lambda ctx: create_topics(ctx, request, 7)).topics
@@ -77,7 +79,7 @@ def test_the_controllers_own_topic(release: str, code: ErrorCode) -> None:
 
 
 @pytest.mark.parametrize(("release", "code"), [("3.6", E.INVALID_UPDATE_VERSION), ("3.7", E.NONE)])
-def test_level_0_of_a_feature_that_brokers_do_not_have(release: str, code: ErrorCode) -> None:
+def test_level_0_of_a_feature_unknown_to_brokers_is_accepted_from_3_7_on(release: str, code: ErrorCode) -> None:
     cluster = standing_for(release)
     update = FeatureUpdateKey("some.feature", 0, upgrade_type=1)
     request = UpdateFeaturesRequestData(feature_updates=[update], validate_only=True)
@@ -89,7 +91,9 @@ def test_level_0_of_a_feature_that_brokers_do_not_have(release: str, code: Error
     ("release", "alive", "expired"),
     [("3.6", (E.NONE, -5), E.DELEGATION_TOKEN_EXPIRED), ("3.7", (E.NONE, 1_700_000_000_000), E.NONE)],
 )
-def test_the_end_of_a_token(release: str, alive: tuple[ErrorCode, int], expired: ErrorCode) -> None:
+def test_expiring_an_already_expired_token_succeeds_from_3_7_on(
+    release: str, alive: tuple[ErrorCode, int], expired: ErrorCode
+) -> None:
     cluster = standing_for(release)
     alice = Requester(principal="User:alice", forwarded=True)
 
@@ -106,7 +110,9 @@ def test_the_end_of_a_token(release: str, alive: tuple[ErrorCode, int], expired:
 
 
 @pytest.mark.parametrize(("release", "removing"), [("3.7", ()), ("3.8", (3,))])
-def test_a_replica_that_stays_is_not_in_sync_when_another_shall_go(release: str, removing: tuple[int, ...]) -> None:
+def test_from_3_8_on_removing_a_replica_waits_until_the_remaining_ones_are_in_sync(
+    release: str, removing: tuple[int, ...]
+) -> None:
     cluster = standing_for(release)
     cluster.start(3)
     cluster.create("a", [1, 2, 3])
@@ -128,7 +134,7 @@ def alter(
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.2", E.BROKER_ID_NOT_REGISTERED), ("4.3", E.NONE)])
-def test_configs_of_a_controller_that_is_no_voter(release: str, code: ErrorCode) -> None:
+def test_a_registered_non_voter_controller_can_be_configured_from_4_3_on(release: str, code: ErrorCode) -> None:
     cluster = standing_for(release, MetadataVersion.IBP_3_9_IV0)
     cluster.run(lambda ctx: register_controller(ctx, ControllerRegistrationRequestData(3001)))
     assert alter(cluster, ResourceType.BROKER, "3001", "max.connections", "9")[0] is code
@@ -136,7 +142,7 @@ def test_configs_of_a_controller_that_is_no_voter(release: str, code: ErrorCode)
 
 
 @pytest.mark.parametrize(("release", "read_only"), [("4.2", True), ("4.3", False)])
-def test_throttled_rates_are_described(release: str, read_only: bool) -> None:
+def test_replication_throttle_rates_are_described_as_writable_from_4_3_on(release: str, read_only: bool) -> None:
     cluster, key = standing_for(release), "leader.replication.throttled.rate"
     own_id = str(cluster.config.node_id)
     assert alter(cluster, ResourceType.BROKER, "", key, "16800")[0] is E.NONE
@@ -145,7 +151,7 @@ def test_throttled_rates_are_described(release: str, read_only: bool) -> None:
     assert (entry.value, entry.read_only) == ("16800", read_only)
 
 
-def test_a_list_that_grows_too_long() -> None:
+def test_appending_beyond_the_maximum_config_length_is_rejected() -> None:
     cluster = standing_for("4.1")
     where = ResourceType.BROKER, "1", "metric.reporters"
     assert alter(cluster, *where, "x" * 32_765)[0] is E.NONE
@@ -156,7 +162,7 @@ def test_a_list_that_grows_too_long() -> None:
 @pytest.mark.parametrize(
     ("release", "begin"), [("4.2", "Unable to perform excessively"), ("4.3", "Excessively large number of additional")]
 )
-def test_too_many_more_partitions(release: str, begin: str) -> None:
+def test_the_message_for_too_many_additional_partitions_changes_in_4_3(release: str, begin: str) -> None:
     cluster = standing_for(release)
     cluster.create("t", [1])
     request = CreatePartitionsRequestData([CreatePartitionsTopic("t", 10_002, None)])
@@ -173,13 +179,15 @@ def test_too_many_more_partitions(release: str, begin: str) -> None:
         ("4.4", "streams.task.offset.interval.ms", "1", "greater than or equal to 15000"),
     ],
 )
-def test_the_words_for_bounds_of_group_configs(release: str, key: str, value: str, bound: str) -> None:
+def test_the_message_for_an_out_of_range_group_config_depends_on_the_release(
+    release: str, key: str, value: str, bound: str
+) -> None:
     answer = alter(standing_for(release), ResourceType.GROUP, "g", key, value)
     assert answer == (E.INVALID_CONFIG, f"{key} must be {bound}")
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.3", E.INVALID_CONFIG), ("4.4", E.NONE)])
-def test_a_default_of_groups_that_is_out_of_bounds(release: str, code: ErrorCode) -> None:
+def test_an_out_of_range_group_default_blocks_other_changes_before_4_4(release: str, code: ErrorCode) -> None:
     cluster = Cluster(group_consumer_min_session_timeout_ms=50_000)
     cluster.stand_for(release)
     assert alter(cluster, ResourceType.GROUP, "g", "share.auto.offset.reset", "earliest")[0] is code

@@ -126,7 +126,7 @@ OTHER_PROPERTIES = {"apis", "features", "metadata_versions", "migration_version_
 """The properties of `Release` that are not booleans. test_api_versions.py checks the first three."""
 
 
-def test_every_difference_between_the_releases() -> None:
+def test_the_flags_of_every_release_match_the_table() -> None:
     names = [name for name, value in vars(Release).items() if isinstance(value, property)]
     assert set(names) >= OTHER_PROPERTIES
     rows = [" " * 39 + "".join(f"{release!s:>5}" for release in RELEASES)]
@@ -138,7 +138,7 @@ def test_every_difference_between_the_releases() -> None:
     assert "\n".join(rows) == DIFFERENCES.strip("\n")
 
 
-def test_the_first_metadata_version_of_a_migration() -> None:
+def test_the_minimum_metadata_version_for_migration_rises_in_3_7() -> None:
     found = [release.migration_version_min.text for release in RELEASES if release.has_zookeeper]
     assert found == ["3.4-IV0"] * 3 + ["3.6-IV1"] * 3
 
@@ -210,7 +210,9 @@ def first_records(cluster: Cluster) -> list[Any]:
         ),
     ],
 )
-def test_how_a_log_begins(release: str, version: MetadataVersion, migration: bool, records: list[Any]) -> None:
+def test_each_release_writes_its_expected_bootstrap_records(
+    release: str, version: MetadataVersion, migration: bool, records: list[Any]
+) -> None:
     assert first_records(cluster_of(release, version, migration=migration)) == records
 
 
@@ -223,27 +225,29 @@ def test_how_a_log_begins(release: str, version: MetadataVersion, migration: boo
         ("3.9", V.IBP_3_4_IV0),
     ],
 )
-def test_c50_a_migration_that_a_release_cannot_begin(release: str, version: MetadataVersion) -> None:
+def test_c50_activation_fails_if_the_metadata_version_is_too_old_for_migration(
+    release: str, version: MetadataVersion
+) -> None:
     with pytest.raises(ActivationError, match="cannot begin a migration"):
         first_records(cluster_of(release, version, migration=True))
 
 
 @pytest.mark.parametrize(("release", "log"), [("3.9", "4.0-IV0"), ("3.4", "3.5-IV0"), ("4.1", "3.3-IV2")])
-def test_a_log_that_a_release_cannot_read_is_not_led_on(release: str, log: str) -> None:
+def test_activation_fails_if_the_release_does_not_support_the_logs_metadata_version(release: str, log: str) -> None:
     version = metadata_version_from_text(log)
     with pytest.raises(ActivationError, match=f"give --release {version.release}"):
         activation_records(cluster_of(release, version).ctx())
 
 
 @pytest.mark.parametrize("state", [ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION])
-def test_4_does_not_take_over_a_migration_half_way(state: ZkMigrationState) -> None:
+def test_release_4_0_refuses_a_log_with_an_unfinished_migration(state: ZkMigrationState) -> None:
     cluster = Cluster(V.IBP_3_9_IV0, state=state)
     cluster.stand_for("4.0")
     with pytest.raises(ActivationError, match="in the middle of a migration"):
         activation_records(cluster.ctx())
 
 
-def test_names_of_releases() -> None:
+def test_a_release_is_parsed_from_a_kafka_version_or_metadata_version() -> None:
     names = ("3.4-IV0", "3.6", "3.9-IV0", "4.0-IV0", "4.1", "4.4", "4.4.0", "4.4-IV2")
     assert [str(Release.from_text(name)) for name in names] == ["3.4", "3.6", "3.9", "4.0", "4.1", "4.4", "4.4", "4.4"]
     assert [Release.from_text(str(release)) for release in RELEASES] == list(RELEASES) == sorted(RELEASES)
@@ -251,12 +255,12 @@ def test_names_of_releases() -> None:
 
 
 @pytest.mark.parametrize("name", ["3.3", "3.3-IV3", "3.3.2", "4.5", "4", "4.4.", "4.4-IV", "4.4.0.1", ""])
-def test_what_names_no_release(name: str) -> None:
+def test_an_unknown_release_name_is_rejected(name: str) -> None:
     with pytest.raises(UnknownMetadataVersionError, match="use one of"):
         Release.from_text(name)
 
 
-def test_the_release_of_a_configuration() -> None:
+def test_the_release_defaults_to_3_9_unless_the_metadata_version_is_newer() -> None:
     read = ControllerConfig.from_properties
     key = "inter.broker.protocol.version"
     assert (read({}).release, read({}).metadata_version) == (DEFAULT_RELEASE, V.IBP_3_9_IV0)
@@ -292,7 +296,9 @@ def test_the_release_of_a_configuration() -> None:
         ),
     ],
 )
-def test_configurations_that_rule_each_other_out(release: str, properties: dict[str, str], reason: str) -> None:
+def test_a_config_that_conflicts_with_the_release_is_rejected(
+    release: str, properties: dict[str, str], reason: str
+) -> None:
     with pytest.raises(ConfigError, match=reason):
         ControllerConfig.from_properties(properties, release)
 
@@ -307,7 +313,7 @@ def refusal(cluster: Cluster, **changes: Any) -> ErrorCode:
 
 
 @pytest.mark.parametrize("release", ["4.0", "4.1", "4.4"])
-def test_registrations_as_4_takes_them(release: str) -> None:
+def test_releases_4_x_reject_zookeeper_brokers_and_missing_or_unsupported_features(release: str) -> None:
     cluster = cluster_of(release)
     top = int(cluster.image.metadata_version)
     own = Feature(FEATURE_NAME, 7, top)
@@ -336,7 +342,7 @@ def updates(*levels: tuple[str, int]) -> UpdateFeaturesRequestData:
 
 
 @pytest.mark.parametrize(("release", "moves"), [("3.9", False), ("4.0", False), ("4.1", True)])
-def test_kraft_version_moves_the_quorum_from_4_1_on(release: str, moves: bool) -> None:
+def test_updating_kraft_version_upgrades_the_quorum_from_4_1_on(release: str, moves: bool) -> None:
     wanted, stood_for = updates((KRAFT_VERSION, 1)), Release.from_text(release)
     assert upgrades_quorum(wanted, stood_for) is moves
     wanted.validate_only = True
@@ -345,7 +351,7 @@ def test_kraft_version_moves_the_quorum_from_4_1_on(release: str, moves: bool) -
 
 
 @pytest.mark.parametrize(("kraft_version", "code"), [(0, ErrorCode.NONE), (1, ErrorCode.INVALID_UPDATE_VERSION)])
-def test_voters_do_not_leave_the_log_again(kraft_version: int, code: ErrorCode) -> None:
+def test_kraft_version_cannot_be_downgraded(kraft_version: int, code: ErrorCode) -> None:
     cluster = cluster_of("4.1", V.IBP_4_1_IV1)
     request = UpdateFeaturesRequestData(
         feature_updates=[FeatureUpdateKey(KRAFT_VERSION, 0, upgrade_type=UpgradeType.SAFE_DOWNGRADE)]
@@ -360,7 +366,7 @@ def test_voters_do_not_leave_the_log_again(kraft_version: int, code: ErrorCode) 
     assert found is code
 
 
-def test_4_sets_all_features_or_none() -> None:
+def test_release_4_0_applies_all_feature_updates_or_none() -> None:
     cluster = cluster_of("4.0", V.IBP_4_0_IV0)
     request = updates((FEATURE_NAME, 25), (TRANSACTION_VERSION, 2), (KRAFT_VERSION, 0))
     older = update_features(cluster.ctx(), request, 1).response
@@ -384,7 +390,7 @@ def test_the_lab_migrates_brokers_at_the_last_metadata_version_of_their_release(
 
 
 @pytest.mark.integration
-def test_texts_name_the_newest_release() -> None:
+def test_release_ranges_in_docs_and_source_end_at_the_newest_release() -> None:
     found = {}
     for path in [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("pykraft/**/*.py")]:
         for name in re.findall(r"\b3\.4(?:-IV0)? (?:to|…) (4\.\d+)", path.read_text("utf-8")):

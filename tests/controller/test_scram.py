@@ -58,7 +58,9 @@ def alter(
         ("", 9, 1, UNACCEPTABLE),
     ],
 )
-def test_what_may_be_set(name: str, mechanism: int, iterations: int, code: ErrorCode) -> None:
+def test_an_upsertion_needs_a_valid_name_mechanism_and_iteration_count(
+    name: str, mechanism: int, iterations: int, code: ErrorCode
+) -> None:
     cluster = Cluster()
     assert alter(cluster, upsertions=[(name, mechanism, iterations)]) == {name: code}
     assert list(cluster.image.scram) == ([ScramKey(mechanism, name)] if code is NONE else [])
@@ -80,7 +82,7 @@ def test_error_messages_are_exactly_those_of_kafka(level: MetadataVersion, itera
     assert [result.error_message for result in response.results] == [message]
 
 
-def test_the_keys_prove_the_example_of_rfc_7677() -> None:
+def test_derived_keys_match_the_example_of_rfc_7677() -> None:
     nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
     salt = "W22ZaJ0SNY7soEsUEjb6gQ=="
     exchange = f"n=user,r=rOprNGfwEbeRWgbNEkqO,r={nonce},s={salt},i=4096,c=biws,r={nonce}".encode()
@@ -93,7 +95,7 @@ def test_the_keys_prove_the_example_of_rfc_7677() -> None:
     assert hashlib.sha256(client_key).digest() == stored_key
 
 
-def test_what_is_written() -> None:
+def test_upsertions_and_deletions_write_credential_records() -> None:
     cluster = Cluster()
     alter(cluster, upsertions=[("a", 1, 4096), ("b", 2, 8192)])
     salted = b"salted"
@@ -107,7 +109,7 @@ def test_what_is_written() -> None:
     assert list(cluster.image.scram) == [ScramKey(2, "b"), ScramKey(1, "c")]
 
 
-def test_deletions() -> None:
+def test_only_an_existing_credential_can_be_deleted() -> None:
     cluster = Cluster()
     alter(cluster, upsertions=[("a", 1, 4096)])
     assert alter(cluster, [("a", 2), ("b", 1), ("c", 9), ("", 1)]) == {
@@ -132,7 +134,7 @@ def test_deletions() -> None:
         ([("a", 2)], [("a", 2, 4096)], NOT_FOUND),
     ],
 )
-def test_a_user_that_comes_twice_keeps_what_he_had(
+def test_a_user_listed_twice_is_rejected_and_keeps_the_old_credentials(
     deletions: list[tuple[str, int]], upsertions: list[tuple[str, int, int]], code: ErrorCode
 ) -> None:
     cluster = Cluster()
@@ -146,7 +148,7 @@ def test_an_empty_password_cannot_be_used() -> None:
     assert alter(Cluster(), upsertions=[("a", 1, 4096)], password=b"") == {"a": ErrorCode.UNKNOWN_SERVER_ERROR}
 
 
-def test_metadata_versions_before_scram() -> None:
+def test_scram_is_unsupported_before_3_5_iv2() -> None:
     cluster = Cluster(MetadataVersion.IBP_3_5_IV1)
     unsupported = ErrorCode.UNSUPPORTED_VERSION
     assert alter(cluster, [("a", 1), ("a", 1)], [("", 9, 1)]) == {"a": unsupported, "": unsupported}

@@ -59,7 +59,7 @@ def altered() -> IncrementalAlterConfigsRequestData:
     )
 
 
-def test_what_is_written_is_written_at_once(cluster: Cluster) -> None:
+def test_all_records_are_written_in_the_last_time_slice(cluster: Cluster) -> None:
     response = cluster.run(lambda ctx: incremental_alter_configs(ctx, altered()))
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert [(each.resource_name, each.error_code) for each in response.responses] == [
@@ -73,7 +73,7 @@ def test_what_is_written_is_written_at_once(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("judged_again", [False, True])
-def test_what_others_change_between_two_parts_counts(cluster: Cluster, *, judged_again: bool) -> None:
+def test_metadata_changes_between_time_slices_are_taken_into_account(cluster: Cluster, *, judged_again: bool) -> None:
     """A topic that is deleted meanwhile gets no record; when only an ISR changes, nothing is worked out twice."""
     authorized: list[str] = []
 
@@ -101,7 +101,7 @@ def test_what_others_change_between_two_parts_counts(cluster: Cluster, *, judged
     assert result.response.responses[0].error_code == (missing if judged_again else 0)
 
 
-def test_a_quota_is_drawn_from_once(cluster: Cluster) -> None:
+def test_a_time_sliced_request_charges_the_mutation_quota_once(cluster: Cluster) -> None:
     drawn = []
 
     class Quota(UnboundedQuota):
@@ -114,7 +114,9 @@ def test_a_quota_is_drawn_from_once(cluster: Cluster) -> None:
     assert [len(part) for part in cluster.parts if part] == [4]
 
 
-def test_too_many_records_are_found_before_the_last_part(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_time_sliced_request_with_too_many_records_writes_nothing(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(time_slices, "RECORDS_PER_USER_OPERATION_MAX", 1)
     with pytest.raises(TooManyRecordsError):
         cluster.run(lambda ctx: incremental_alter_configs(ctx, altered()))
@@ -139,7 +141,9 @@ OPERATIONS: dict[str, Callable[[OperationContext, Any], ControllerResult[Any]]] 
 
 
 @pytest.mark.parametrize("name", OPERATIONS)
-def test_no_part_of_a_large_request_does_much(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_no_time_slice_does_a_quarter_of_the_work_of_a_large_request(
+    monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     """Work is counted in function calls. A single pass over all entries, such as a Counter, is a small share of it."""
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 50_000)
     monkeypatch.setattr(large_requests, "PARTITIONS_NAMED_MAX", 5_000)
@@ -174,7 +178,7 @@ def calls(cluster: Cluster, operation: Callable[[OperationContext], ControllerRe
     return steps
 
 
-def test_many_log_levels_are_checked_in_parts(cluster: Cluster) -> None:
+def test_many_logger_resources_are_validated_in_time_slices(cluster: Cluster) -> None:
     nodes = ["3000", "1", "3000", "2"]
     resources = [AlterConfigsResource(ResourceType.BROKER_LOGGER, node) for node in nodes]
     request = IncrementalAlterConfigsRequestData(resources=resources)

@@ -93,7 +93,7 @@ def only_token(cluster: Cluster) -> DelegationToken:
     return token
 
 
-def test_a_token(cluster: Cluster) -> None:
+def test_a_created_token_is_stored_with_its_owner_renewers_and_timestamps(cluster: Cluster) -> None:
     answer = create(cluster, renewers=[("User", "bob"), ("User", "carol")])
     assert only_token(cluster) == DelegationToken(
         answer.token_id,
@@ -114,7 +114,7 @@ def test_a_token(cluster: Cluster) -> None:
     assert create(cluster).token_id != answer.token_id
 
 
-def test_a_token_for_another_owner(cluster: Cluster) -> None:
+def test_a_token_for_another_owner_is_renewable_by_the_owner_and_not_the_requester(cluster: Cluster) -> None:
     answer = create(cluster, owner=("Service", "z:1"))
     assert (answer.principal_type, answer.principal_name) == ("Service", "z:1")
     assert (answer.token_requester_principal_type, answer.token_requester_principal_name) == ("User", "alice")
@@ -131,7 +131,7 @@ def test_an_owner_without_a_type_fails(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("api_version", range(4))
-def test_every_version_can_be_answered(cluster: Cluster, api_version: int) -> None:
+def test_the_create_token_response_round_trips_in_every_version(cluster: Cluster, api_version: int) -> None:
     for renewers in ((), (("Group", "x"),)):
         answer = create(cluster, renewers=renewers, api_version=api_version)
         assert CreateDelegationTokenResponseData.decode(answer.encode(api_version), api_version) == answer
@@ -148,12 +148,14 @@ def test_every_version_can_be_answered(cluster: Cluster, api_version: int) -> No
         (1 << 62, MAX_LIFETIME_MS, EXPIRY_TIME_MS),
     ],
 )
-def test_lifetimes(cluster: Cluster, asked_ms: int, max_ms: int, expiry_ms: int) -> None:
+def test_the_requested_lifetime_is_capped_by_the_configured_limits(
+    cluster: Cluster, asked_ms: int, max_ms: int, expiry_ms: int
+) -> None:
     answer = create(cluster, lifetime_ms=asked_ms)
     assert (answer.max_timestamp_ms, answer.expiry_timestamp_ms) == (NOW_MS + max_ms, NOW_MS + expiry_ms)
 
 
-def test_a_life_ends_before_time_does() -> None:
+def test_token_timestamps_are_capped_at_the_int64_maximum() -> None:
     """SaslSslAdminIntegrationTest.testCreateTokenWithOverflowTimestamp (Kafka 4.1)."""
     ends_ms = (1 << 63) - 1
     cluster = Cluster(
@@ -176,7 +178,9 @@ def test_a_life_ends_before_time_does() -> None:
         (-1, 1000, 2000),
     ],
 )
-def test_renewal(cluster: Cluster, period_ms: int, after_ms: int, expiry_ms: int) -> None:
+def test_renewing_a_token_sets_its_new_expiry_time(
+    cluster: Cluster, period_ms: int, after_ms: int, expiry_ms: int
+) -> None:
     token = create(cluster)
     assert renew(cluster, token.hmac, BOB, period_ms=period_ms, after_ms=after_ms) == (NONE, NOW_MS + expiry_ms)
     assert only_token(cluster).expiration_timestamp_ms == NOW_MS + expiry_ms
@@ -189,7 +193,7 @@ def test_a_token_never_outlives_its_maximum(cluster: Cluster) -> None:
     assert renew(cluster, token.hmac, after_ms=1201)[0] is EXPIRED
 
 
-def test_expiry_is_brought_forward(cluster: Cluster) -> None:
+def test_expiring_a_token_sets_its_expiry_time_or_removes_it(cluster: Cluster) -> None:
     token = create(cluster)
     assert expire(cluster, token.hmac, period_ms=0, after_ms=5) == (NONE, NOW_MS + 5)
     assert expire(cluster, token.hmac, BOB, period_ms=10, after_ms=5) == (NONE, NOW_MS + 15)
@@ -202,7 +206,7 @@ def test_expiry_is_brought_forward(cluster: Cluster) -> None:
     assert renew(cluster, token.hmac)[0] is NOT_FOUND
 
 
-def test_the_order_of_checks(cluster: Cluster) -> None:
+def test_renew_checks_expiry_first_and_expire_checks_the_owner_first(cluster: Cluster) -> None:
     token = create(cluster)
     assert renew(cluster, token.hmac, CAROL, after_ms=2000)[0] is EXPIRED
     assert renew(cluster, token.hmac, CAROL)[0] is MISMATCH
@@ -219,7 +223,7 @@ def test_the_order_of_checks(cluster: Cluster) -> None:
         replace(ALICE, token_authenticated=True),
     ],
 )
-def test_who_may_not_ask(requester: Requester) -> None:
+def test_ineligible_requesters_get_delegation_token_request_not_allowed(requester: Requester) -> None:
     name = requester.principal.removeprefix("User:")
     for cluster in (tokens_at(MetadataVersion.IBP_3_9_IV0), Cluster()):
         answer = create(cluster, requester, renewers=[("Group", "x")])
@@ -235,7 +239,7 @@ def test_who_may_not_ask(requester: Requester) -> None:
         (tokens_at(MetadataVersion.IBP_3_6_IV1), ErrorCode.UNSUPPORTED_VERSION),
     ],
 )
-def test_where_tokens_are_switched_off(cluster: Cluster, code: ErrorCode) -> None:
+def test_token_requests_fail_if_tokens_are_disabled_or_unsupported(cluster: Cluster, code: ErrorCode) -> None:
     answer = create(cluster, renewers=[("Group", "x")])
     assert (answer.error_code, answer.max_timestamp_ms) == (code, 0)
     assert renew(cluster, b"x") == (code, 0)
@@ -253,7 +257,7 @@ def test_expired_tokens_are_swept(cluster: Cluster) -> None:
     assert sweep_expired_tokens(off).records == []
 
 
-def test_tokens_that_cannot_be_swept_at_once_wait(cluster: Cluster) -> None:
+def test_one_sweep_removes_at_most_10_000_tokens(cluster: Cluster) -> None:
     create(cluster)
     token = only_token(cluster)
     cluster.image.delegation_tokens |= {f"{number}": token for number in range(20_000)}

@@ -58,14 +58,14 @@ def test_every_default_is_allowed(release: Release) -> None:
         ("message.format.version", "3.8", "3.8"),
     ],
 )
-def test_what_a_release_does_not_have_yet(name: str, value: str, first: str) -> None:
+def test_a_config_is_rejected_before_the_release_that_introduced_it(name: str, value: str, first: str) -> None:
     release = Release.from_text(first)
     check({name: value}, release=release)
     with pytest.raises(ConfigValueError, match=name):
         check({name: value}, release=RELEASES[RELEASES.index(release) - 1])
 
 
-def test_turning_remote_storage_off_before_its_data_could_be_deleted() -> None:
+def test_disabling_remote_storage_needs_delete_on_disable_from_3_9_on() -> None:
     existing = {"remote.storage.enable": "true"}
     check({}, existing, release=Release(3, 8))
     with pytest.raises(ConfigValueError, match=r"remote\.log\.delete\.on\.disable"):
@@ -107,7 +107,7 @@ def test_turning_remote_storage_off_before_its_data_could_be_deleted() -> None:
         ("follower.replication.throttled.replicas", "1:2, 3:4,", "1:-2"),
     ],
 )
-def test_limits(name: str, allowed: str, refused: str) -> None:
+def test_values_within_the_limits_are_accepted_and_others_rejected(name: str, allowed: str, refused: str) -> None:
     check({name: allowed})
     with pytest.raises(ConfigValueError, match=name):
         check({name: refused})
@@ -166,7 +166,7 @@ def test_unknown_names_are_refused_first() -> None:
         ({"remote.storage.enable": "false"}, {"remote.storage.enable": "false"}, True, None),
     ],
 )
-def test_configs_that_rule_each_other_out(
+def test_conflicting_topic_configs_are_rejected(
     configs: dict[str, str], existing: dict[str, str], remote: bool, reason: str | None
 ) -> None:
     if reason is None:
@@ -183,7 +183,7 @@ def test_defaults_of_the_node_apply() -> None:
         rules.check({"min.compaction.lag.ms": "6"}, {})
 
 
-def test_a_bad_default_of_the_node_concerns_topics_without_a_value_of_their_own() -> None:
+def test_an_invalid_broker_default_fails_only_topics_that_do_not_override_it() -> None:
     rules = TopicConfigRules({"flush.ms": "x"}, remote_storage_system_enabled=False)
     rules.check({"flush.ms": "5"}, {})
     with pytest.raises(ConfigValueError, match=r"flush\.ms"):
@@ -194,7 +194,9 @@ def test_a_bad_default_of_the_node_concerns_topics_without_a_value_of_their_own(
     ("release", "gone", "after_max_ms", "smallest_segment"),
     [("3.9", False, str((1 << 63) - 1), 14), ("4.0", True, "3600000", 14), ("4.1", True, "3600000", 1_048_576)],
 )
-def test_what_4_0_and_4_1_changed(release: str, gone: bool, after_max_ms: str, smallest_segment: int) -> None:
+def test_releases_4_0_and_4_1_remove_old_configs_and_tighten_limits(
+    release: str, gone: bool, after_max_ms: str, smallest_segment: int
+) -> None:
     definitions = topic_configs(Release.from_text(release))
     for name in ("message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms"):
         assert (name not in definitions) is gone

@@ -99,7 +99,9 @@ def manual(*assignments: tuple[int, list[int]]) -> CreatableTopic:
     ],
 )
 @pytest.mark.parametrize("validate_only", [False, True])
-def test_what_topics_may_be_created(wanted: CreatableTopic, code: ErrorCode, validate_only: bool) -> None:
+def test_create_topics_writes_only_valid_topics_and_nothing_with_validate_only(
+    wanted: CreatableTopic, code: ErrorCode, validate_only: bool
+) -> None:
     cluster = ready()
     request = CreateTopicsRequestData(topics=[wanted], validate_only=validate_only)
 
@@ -114,7 +116,7 @@ def test_what_topics_may_be_created(wanted: CreatableTopic, code: ErrorCode, val
         assert (wanted.name in cluster.image.topics_by_name) is written
 
 
-def test_a_name_given_twice_is_refused_and_the_rest_goes_on() -> None:
+def test_a_duplicate_topic_name_is_rejected_and_other_topics_are_created() -> None:
     cluster = ready()
     request = CreateTopicsRequestData(topics=[topic("x"), topic("y"), topic("x"), topic("z", factor=0)])
     results = cluster.run(lambda ctx: create_topics(ctx, request, 7)).topics
@@ -165,7 +167,7 @@ def test_partitions_assigned_by_hand_may_come_in_any_order() -> None:
     assert [cluster.partition("new", number).replicas for number in range(2)] == [(2, 3), (1, 2)]
 
 
-def test_a_broker_with_two_directories_chooses_later_and_one_that_shuts_down_is_not_in_sync() -> None:
+def test_a_jbod_replica_starts_unassigned_and_a_broker_in_shutdown_is_not_in_the_isr() -> None:
     cluster = ready()
     cluster.register(5, log_dirs=[directory_of(5), directory_of(5, 1)])
     cluster.heartbeat(5)
@@ -182,7 +184,7 @@ def test_before_3_7_iv2_partitions_have_no_directories() -> None:
     assert cluster.partition("x").directories == ()
 
 
-def test_the_answer_describes_the_topic_from_version_5() -> None:
+def test_the_response_describes_the_topic_from_version_5_on() -> None:
     cluster = ready(num_partitions=4, default_replication_factor=2)
     result = cluster.create("x", configs={"retention.ms": "5"})
     assert (result.num_partitions, result.replication_factor, result.topic_config_error_code) == (4, 2, 0)
@@ -209,7 +211,7 @@ def test_each_topic_of_a_request_is_described_with_its_own_configs() -> None:
 
 
 @pytest.mark.integration
-def test_more_records_than_a_request_may_write_refuse_it_whole() -> None:
+def test_exceeding_the_record_limit_fails_the_whole_request() -> None:
     cluster = ready()
     limit = RECORDS_PER_USER_OPERATION_MAX
     fits = CreateTopicsRequestData(topics=[topic("x", limit - 1)])
@@ -264,7 +266,7 @@ def test_topics_are_deleted_by_name_with_their_configs() -> None:
     assert set(cluster.image.topics_by_name) == {"old", "a.b"}
 
 
-def test_topics_are_deleted_by_id_and_every_muddle_is_told() -> None:
+def test_topics_are_deleted_by_id_and_ambiguous_or_duplicate_entries_are_rejected() -> None:
     cluster = ready()
     cluster.create("x", [1])
     cluster.create("y", [1])
@@ -330,7 +332,9 @@ def placed(*replicas: list[int]) -> list[CreatePartitionsAssignment]:
         (CreatePartitionsTopic("old", 4, None), E.NONE),
     ],
 )
-def test_which_partitions_may_be_added(wanted: CreatePartitionsTopic, code: ErrorCode) -> None:
+def test_create_partitions_adds_partitions_only_for_valid_requests(
+    wanted: CreatePartitionsTopic, code: ErrorCode
+) -> None:
     cluster = ready()
     assert grow(cluster, wanted, validate_only=True) == {wanted.name: code}
     assert cluster.messages == []
@@ -355,7 +359,7 @@ def test_adding_partitions_needs_brokers_that_are_up() -> None:
     assert grow(cluster, CreatePartitionsTopic("a.b", 2, None)) == {"a.b": E.INVALID_REPLICATION_FACTOR}
 
 
-def test_a_topic_to_grow_given_twice_is_refused_once() -> None:
+def test_a_duplicate_topic_in_create_partitions_gets_a_single_error() -> None:
     cluster = ready()
     twice = CreatePartitionsTopic("old", 2, None)
     assert grow(cluster, twice, CreatePartitionsTopic("a.b", 2, None), twice) == {
@@ -370,7 +374,9 @@ def test_too_many_new_partitions_refuse_the_request() -> None:
         grow(cluster, CreatePartitionsTopic("old", 2_000_000_000, None))
 
 
-def test_a_release_that_counts_additional_partitions_accepts_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_release_4_4_accepts_exactly_the_maximum_number_of_additional_partitions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("pykraft.controller.partitions.RECORDS_PER_USER_OPERATION_MAX", 2)
     cluster = Cluster()
     cluster.start(1)
@@ -392,7 +398,7 @@ def test_each_colliding_name_of_a_request_is_rejected() -> None:
     }
 
 
-def test_a_placement_on_fenced_brokers_only_is_refused_in_kafkas_words() -> None:
+def test_a_placement_on_only_fenced_brokers_is_rejected_with_kafkas_message() -> None:
     cluster = Cluster()
     cluster.register(1)
     cluster.register(2)

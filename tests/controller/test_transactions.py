@@ -47,7 +47,7 @@ def copying() -> Cluster:
 
 
 @pytest.mark.parametrize("failover", [True, False])
-def test_an_abort_takes_back_the_copy_and_not_the_brokers(failover: bool) -> None:
+def test_an_abort_reverts_the_migrated_metadata_but_keeps_broker_changes(failover: bool) -> None:
     cluster = copying()
     during = contents(cluster.image)
 
