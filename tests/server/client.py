@@ -36,7 +36,7 @@ class Client:
     stream: trio.SocketStream
 
     def __init__(self, stream: trio.abc.Stream, apis: Mapping[ApiKey, tuple[int, int]] | None = None) -> None:
-        """`apis`: the versions that the node offers."""
+        """Wrap a stream. `apis` maps each API to the version range that the node offers."""
         if isinstance(stream, trio.SocketStream):  # and not one inside of TLS
             self.stream = stream
         self._frames = FrameStream(stream)
@@ -50,7 +50,10 @@ class Client:
         return cls(await trio.open_tcp_stream(host, int(port)), None if isinstance(node, str) else node.services.apis)
 
     async def ask(self, request: Any, version: int | None = None) -> Any:
-        """The response; the default version is the highest one that the node, or 3.9, offers."""
+        """Send a request and return its response.
+
+        The default version is the highest that the node (or else 3.9) offers.
+        """
         key = ApiKey(request.API_KEY)
         if version is None:
             version = spec(key).max_version if self._apis is None else self._apis[key][1]
@@ -76,7 +79,7 @@ class Client:
         return frame
 
     async def is_closed(self) -> bool:
-        """Wait until the controller closes the connection; whether it did so without an answer."""
+        """Wait for the next frame, and return whether the controller closed the connection instead of sending one."""
         try:
             await self.receive()
         except EOFError:
@@ -124,7 +127,7 @@ async def register(client: Client, node: Node, broker_id: int = 1, **changes: An
 async def heartbeat(
     client: Client, broker_id: int, epoch: int, node: Node, **changes: Any
 ) -> BrokerHeartbeatResponseData:
-    """A heartbeat of a broker that has read everything."""
+    """Send the heartbeat of a broker that has caught up with the log, and return the response."""
     request = BrokerHeartbeatRequestData(
         broker_id=broker_id, broker_epoch=epoch, current_metadata_offset=node.log.end_offset - 1, **changes
     )
@@ -164,7 +167,7 @@ def envelope(inner: Any, version: int, **changes: Any) -> EnvelopeRequestData:
 
 
 def create(name: str) -> CreateTopicsRequestData:
-    """A request for one topic."""
+    """Return a CreateTopics request for a topic with one partition and one replica."""
     return CreateTopicsRequestData(
         topics=[CreatableTopic(name=name, num_partitions=1, replication_factor=1)], timeout_ms=10_000
     )

@@ -56,7 +56,7 @@ CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 START_MS = 1_700_000_000_000
 STEPS = 6
 ELECTIONS_MAX = 12
-"""How many epochs the voters of a majority may go through before a change commits."""
+"""The most epochs that a connected majority may need before it commits a change."""
 WAIT_S_MAX = 60
 POLL_S = 0.1
 TOPIC = 2
@@ -75,17 +75,17 @@ SETTINGS = {
 
 
 class NoCommitError(AssertionError):
-    """A majority could talk, and committed nothing."""
+    """A majority of the voters was connected but committed nothing."""
 
 
 class WrongImageError(AssertionError):
-    """The image of a node is not that of the committed log."""
+    """A node's metadata image differs from the committed log."""
 
 
 def play(seed, directory, patch, *, migrates=False):
-    """Play a story and return its notes. `patch` is pytest's monkeypatch.
+    """Run the fault sequence of `seed` on a quorum and return its event log.
 
-    Raises NoCommitError, WrongImageError, or the error of a node.
+    `patch` is pytest's monkeypatch. Raises NoCommitError, WrongImageError, or the error of a node.
     """
     with patch.context() as during:
         story = Story(seed, directory, during, migrates)
@@ -99,7 +99,7 @@ def play(seed, directory, patch, *, migrates=False):
 
 
 class Wire(Gate):
-    """The network of one life of a voter: it delays the requests that the voter sends, and loses those across a cut."""
+    """The network of one voter process. It delays outgoing requests and drops those across a network partition."""
 
     wants_disk = False
 
@@ -204,7 +204,7 @@ class Voter:
 
 
 class Story:
-    """The quorum of a seed, a client that changes its metadata all the time, and the faults."""
+    """One seeded run: a quorum, a client that keeps changing metadata, and a random sequence of faults."""
 
     def __init__(self, seed, directory, patch, migrates):
         self.rng = rng = Random(seed)
@@ -242,7 +242,9 @@ class Story:
         self._speed_up(seed, patch)
 
     def _speed_up(self, seed, patch):
-        """Make a small log behave as a large one, and take the machine's threads, disk and scheduler out."""
+        """Lower size limits so that a small log behaves like a large one, and make threads and scheduling
+        deterministic.
+        """
         story = self
 
         class WatchedNode(node.Node):
@@ -279,12 +281,16 @@ class Story:
         trio._core._run._r.seed(seed)
 
     def delay_s(self):
-        """The time of a message or of a disk: mostly none, since each wait of the virtual clock costs real time."""
+        """Return a random network or disk delay. It is usually 0, because each virtual sleep costs real time."""
         return self.rng.uniform(0, 0.15) if self.rng.random() < 0.05 else 0
 
     @property
     def chunk_s(self):
-        """The time for a chunk of a snapshot. While others commit, the retention would overtake a slow download."""
+        """The delay per snapshot chunk.
+
+        It is 0 while the run pauses its writes and waits for all voters to catch up. While others commit, log retention
+        would overtake a slow download.
+        """
         return 0 if self._is_paused else self._chunk_s
 
     def _note(self, text):
@@ -369,7 +375,10 @@ class Story:
         await self._make_needed(behind)
 
     async def _lose_disk(self):
-        """A static voter that loses its disk may vote again, which is safe only if the others know all that it knew."""
+        """Restart a static follower with an empty disk.
+
+        It could then vote twice, so the disk is wiped only if all other voters have its epoch and its records.
+        """
         await self._heal()
         await self._require_commit()
         await self._require_caught_up()
@@ -389,7 +398,7 @@ class Story:
         await self._make_needed(voter)
 
     async def _make_needed(self, voter):
-        """Bring a voter back, mostly after so many others are lost that no majority is without it."""
+        """Bring a voter back, usually after taking down enough others that a majority requires it."""
         if self.rng.random() < 0.8:
             while self._has_majority:
                 await self.rng.choice((self._kill, self._cut_off))()
@@ -397,7 +406,7 @@ class Story:
         await self._bring_back(voter)
 
     def _damage_a_snapshot(self, voter):
-        """Let the first snapshot that this life of a voter downloads arrive with a wrong last byte."""
+        """Corrupt the last byte of the first snapshot that this voter process downloads."""
         opened, receive = voter.log, voter.log.receive_snapshot
 
         def receive_damaged(snapshot, position, data, *, is_last):
@@ -415,7 +424,9 @@ class Story:
     # The migration
 
     async def _migrate(self):
-        """Depose two leaders during their copies. The last copy must then have exactly the topics of ZooKeeper."""
+        """Run a migration, deposing two leaders in mid-copy, and check that the image has exactly
+        ZooKeeper's topics.
+        """
         await self._heal()
         await self._register_broker()
         for _ in range(2):
@@ -457,7 +468,7 @@ class Story:
         await trio.sleep(2)
 
     async def delay_copy(self, message):
-        """Delay a read of a copy, or the event that cancels the copy, as a long read of the image does."""
+        """Delay a ZooKeeper read of the migration, or the leader change that cancels it, as a long image read would."""
         while self._is_zookeeper_slow:  # noqa: ASYNC110  The clock is virtual.
             await trio.sleep(POLL_S)
         await trio.sleep(self.rng.uniform(0, 2 if isinstance(message, LeaderChanged) else 0.4))
@@ -488,7 +499,7 @@ class Story:
         self._acknowledged = number
 
     def _records(self, number, is_in_transaction, ctx):
-        """Note the number of the change, set some of a few configs, and grant or revoke an ACL."""
+        """Return records that store the change's number, set a few random configs, and grant or revoke an ACL."""
         names = ["last", *self.rng.sample([f"key-{each}" for each in range(30)], self.rng.randint(1, 5))]
         records = [ConfigRecord(TOPIC, "changes", name, str(number)) for name in names]
         topic = self.rng.choice(ACL_TOPICS)
@@ -503,7 +514,7 @@ class Story:
     # Checks
 
     async def _until(self, condition):
-        """Wait for what a majority brings about. Raises NoCommitError."""
+        """Wait for `condition`. Raise NoCommitError if it takes too long or too many elections."""
         epochs, deadline_s = set(), trio.current_time() + WAIT_S_MAX
         while self._failure is None and not condition():
             epochs.update(each.quorum.epoch for each in self.voters if each.can_talk and each.node is not None)
@@ -518,7 +529,7 @@ class Story:
         await self._until(lambda: self._acknowledged > attempted)
 
     async def _require_caught_up(self):
-        """Every node applies what is committed by now."""
+        """Pause the client and wait until every node has applied all committed records."""
         offset, self._is_paused = max(self._published), True
         await self._until(lambda: all(each.applied_offset >= offset for each in self.voters))
         self._is_paused = False
@@ -528,7 +539,10 @@ class Story:
         return any(later > epoch and start <= offset for later, start in self._epoch_offsets.items())
 
     def _compare_with_others(self, voter, image, _):
-        """A publisher, whose errors the writer would only log."""
+        """Compare a published image with other nodes' images at the same offset.
+
+        A mismatch is stored instead of raised, because the writer only logs a publisher's errors.
+        """
         if not image.in_transaction:
             own = _contents(image)
             if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and image.topics_by_name:
@@ -572,7 +586,7 @@ class Story:
 
 
 def _contents(image):
-    """Return the contents without what a snapshot changes: the offsets of registrations, and unset directories."""
+    """Return an image's contents without registration offsets and directories, which loading a snapshot can change."""
     brokers = {broker.id: replace(broker, registration_offset=0) for broker in image.brokers.values()}
     topics = {
         topic.id: (topic.name, {number: replace(state, directories=()) for number, state in topic.partitions.items()})
@@ -586,7 +600,7 @@ def _result(*records):
 
 
 def _in_transaction(ctx, result):
-    """The result, unless a later term of the same node has aborted the transaction."""
+    """Return `result`, or raise NOT_CONTROLLER if a later epoch has aborted the transaction."""
     if not ctx.image.in_transaction:
         raise not_controller()
     return result

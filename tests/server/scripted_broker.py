@@ -1,4 +1,4 @@
-"""The channels with one ZooKeeper-mode broker whose responses a test scripts; for a virtual clock."""
+"""A ZooKeeper-mode broker with scripted responses, for testing `BrokerChannels` on a virtual clock."""
 
 from contextlib import asynccontextmanager
 

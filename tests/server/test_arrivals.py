@@ -1,4 +1,4 @@
-"""Thousands of new connections that end together keep nobody waiting, nor do replicas that all ask at once."""
+"""A burst of new connections or of Fetch requests does not starve the event loop."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.server.client import connected, fetch, header
 
 
 class Turns(trio.abc.Instrument):
-    """How much a count grows in each turn of the event loop."""
+    """Records how much a counter grows in each iteration of the event loop."""
 
     def __init__(self, count: Callable[[], int]) -> None:
         self._count = count

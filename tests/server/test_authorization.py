@@ -49,9 +49,9 @@ SERVE_EVERYONE = {
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS,
 }
 MAY_CLOSE = {ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.DESCRIBE_ACLS}
-"""Random values may hold enum codes that Kafka refuses to parse."""
+"""The APIs that may close the connection, because random requests can hold enum codes that Kafka does not parse."""
 DRAWS = 4
-"""Requests in the last version: a random request without entries has no place for an error, so one is not enough."""
+"""The number of random requests in the highest version. One is too few: an empty request has no field for an error."""
 TOPIC = CreateTopicsRequestData(
     topics=[CreatableTopic(name="orders", num_partitions=1, replication_factor=1)], timeout_ms=10_000
 )
@@ -81,7 +81,7 @@ def codes(message: Any) -> Iterator[int]:
 
 
 def created(data: bytes) -> int:
-    """The error of the only topic in a forwarded answer."""
+    """Return the error code of the only topic in a forwarded CreateTopics response."""
     answer: Any = decode_response(data, ApiKey.CREATE_TOPICS, 7)[2]
     return int(answer.topics[0].error_code)
 
@@ -100,7 +100,6 @@ def test_every_api_is_accounted_for() -> None:
 
 @pytest.mark.integration
 async def test_refusals_stand_where_errors_of_whole_requests_do(nursery: trio.Nursery) -> None:
-    """Without rights, the answer to any request is the refusal and nothing else."""
     nodes = [await serve(nursery, release=str(release)) for release in (DEFAULT_RELEASE, RELEASES[-1])]
     rng = random.Random(1)
     refused = set()

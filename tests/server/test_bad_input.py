@@ -120,7 +120,7 @@ async def test_a_connection_over_the_limit_is_closed_until_another_one_ends(
 async def test_an_address_has_a_limit_of_its_own(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, limits: dict[str, Any]
 ) -> None:
-    """Unlike at max.connections, its silent connections do not make room for others."""
+    """Unlike max.connections, the per-IP limit does not evict idle connections."""
     node = await serve_controller(nursery, **limits)
     async with connected(node), connected(node) as second:
         await second.ask(ApiVersionsRequestData(), 0)
@@ -187,7 +187,7 @@ async def test_a_limit_for_a_host_without_an_address_is_refused(nursery: trio.Nu
 async def test_silent_connections_make_room_for_new_ones(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The first one that never sent a request goes first; those that did stay."""
+    """The oldest connection that never sent a request is closed first. Connections that sent one stay open."""
     node = await serve_controller(nursery, max_connections=4)
     async with connected(node) as asked, connected(node) as silent, connected(node) as half, connected(node) as later:
         await asked.ask(ApiVersionsRequestData(), 0)

@@ -234,7 +234,7 @@ async def test_c13_only_unfenced_brokers_in_zookeeper_mode_have_a_channel() -> N
 
 
 async def test_c18_requests_have_the_versions_of_every_level_that_can_migrate() -> None:
-    """KAFKA-15007. From 3.4-IV0 on these are the newest, and the only ones that say isKRaftController."""
+    """KAFKA-15007: from 3.4-IV0 on, brokers accept the newest versions, and only those have isKRaftController."""
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
@@ -249,7 +249,7 @@ async def test_c18_requests_have_the_versions_of_every_level_that_can_migrate() 
 
 
 async def test_c59_brokers_are_reached_on_their_inter_broker_listener(caplog: pytest.LogCaptureFixture) -> None:
-    """KAFKA-15670. No connection to a listener with another protocol, and an error in the log."""
+    """KAFKA-15670: a listener with another security protocol gets no connection, and an error is logged."""
     async with running() as cluster:
         client = BrokerEndpoint(name="CLIENT", host="127.0.0.1", port=1)
         inter_broker = BrokerEndpoint(name="PLAINTEXT", host="127.0.0.1", port=cluster.broker.port)

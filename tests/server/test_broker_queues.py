@@ -1,4 +1,4 @@
-"""What waits for a ZooKeeper-mode broker, and for how long; with a scripted broker and a virtual clock."""
+"""Queueing and retrying requests to ZooKeeper-mode brokers, with a scripted broker and a virtual clock."""
 
 import pytest
 import trio

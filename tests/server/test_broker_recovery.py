@@ -26,7 +26,7 @@ FULL = "U2 U1 L2"
 
 
 def publish(cluster, *changes):
-    """Commit one change after the other, without a turn for the channels. A list is one change."""
+    """Commit and publish each change without yielding to the channels. A list of records counts as one change."""
     for each in changes:
         cluster.channels.publish_delta(*cluster.commit(*(each if isinstance(each, list) else [each])))
 
@@ -242,7 +242,7 @@ async def test_a_repeated_or_missed_deletion_has_a_partition_to_remove_with_the_
 
 @pytest.mark.parametrize("is_zk_broker", [True, False])
 async def test_the_replicas_of_a_broker_are_no_longer_offline_once_it_is_unfenced(nursery, is_zk_broker):
-    """Their partitions do not change before the broker has caught up."""
+    """The update must be sent explicitly, since the partitions do not change until the broker has caught up."""
 
     def offline():
         updates = (each for each in cluster.attempts if each.API_KEY == ApiKey.UPDATE_METADATA)

@@ -1,4 +1,4 @@
-"""A step of the host's clock reaches the times that a controller writes, and none of its timeouts."""
+"""A jump of the host's clock affects the timestamps that a controller writes, but not its timeouts."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The HTTP server of the control interface: who may ask, and what a client cannot do to others."""
+"""The HTTP server of the control interface: authentication, parsing and connection limits."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Connect: TypeAlias = Callable[[], Stream]
 
 @pytest.fixture
 def connect(request: pytest.FixtureRequest, nursery: trio.Nursery) -> Connect:
-    """Opens connections to a server that answers with what it was asked; its token is the parameter."""
+    """Return a function that connects to a server that echoes requests. The fixture's parameter is the token."""
 
     async def answer(asked: HttpRequest) -> object:
         if asked.path == ("slow",):
@@ -47,7 +47,7 @@ def connect(request: pytest.FixtureRequest, nursery: trio.Nursery) -> Connect:
 
 
 async def ask(stream: Stream, text: str) -> tuple[int, object]:
-    """Send a request; the status and the body of the answer."""
+    """Send an HTTP request, and return the response's status and decoded JSON body."""
     await stream.send_all(text.encode())
     received = b""
     while b"\r\n\r\n" not in received:
@@ -80,7 +80,7 @@ async def test_several_requests_on_one_connection(connect: Connect) -> None:
 
 
 async def test_a_head_is_answered_without_the_body(connect: Connect) -> None:
-    """As health checks send it; the connection can be used on."""
+    """Health checks send HEAD requests. The connection stays usable afterwards."""
     async with connect() as stream:
         await stream.send_all(f"HEAD /a HTTP/1.1\r\n{LOCAL}\r\n".encode())
         head, _, body = (await stream.receive_some()).partition(b"\r\n\r\n")
@@ -98,7 +98,7 @@ async def test_the_log_does_not_show_the_token(connect: Connect, caplog: pytest.
 
 
 async def test_an_offer_of_http_2_is_ignored(connect: Connect) -> None:
-    """Java's client makes one with its first request."""
+    """Java's HTTP client offers an upgrade to HTTP/2 in its first request."""
     offer = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n"
     async with connect() as stream:
         for _ in range(2):

@@ -1,4 +1,4 @@
-"""The command on a full disk: it reports that, acknowledges nothing it cannot store, and continues with more room."""
+"""On a full disk the controller reports the error and acknowledges nothing unstored. It restarts once there is room."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Envelope: the order of its checks, the inner answer, and every other API reached through it or directly."""
+"""Envelope: the order of its checks, its own errors, and the inner response."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from pykraft.server.events import EventWriter, LogHandler
 from tests.support.waiting import until
 
 ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
-"""Where else it listens."""
+"""The optional fields of the `ready` event, such as further listen addresses."""
 
 
 @pytest.mark.integration
@@ -97,7 +97,7 @@ def test_a_reader_that_closes_stdout_does_no_harm(caplog: pytest.LogCaptureFixtu
 
 
 def logged(*messages: str) -> list[str]:
-    """The lines that a log with these messages has."""
+    """Log the messages through a `LogHandler` and return the lines that it writes."""
     reading, writing = os.pipe()
     with os.fdopen(reading) as reader:
         with os.fdopen(writing, "wb") as stream:

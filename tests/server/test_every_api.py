@@ -22,13 +22,13 @@ from tests.server.client import Client, header, register
 APIS = DEFAULT_RELEASE.apis
 VALUES_PER_VERSION = 6
 RAFT = {ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH}
-"""A random value can depose the leader, so these are sent last."""
+"""The election APIs. They are sent last, because a random request can depose the leader."""
 MAY_CLOSE = {ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.DESCRIBE_ACLS}
-"""Kafka refuses to parse enum codes that it does not know."""
+"""The APIs that may close the connection, because Kafka refuses to parse unknown enum codes."""
 
 
 async def answer(node: Node, client: Client, request: Any, version: int) -> tuple[Client, Any]:
-    """The connection for the next request, and the answer, None when the connection was closed."""
+    """Send a request. Return a usable connection and the response, which is None if the old connection was closed."""
     key = ApiKey(request.API_KEY)
     await client.send(encode_request(header(key, version), request))
     try:
@@ -110,7 +110,7 @@ REFUSED = [
 
 
 def has_no_place(request: Any, version: int) -> bool:
-    """Whether there is no entry that could take an error, in a response without a code at its top."""
+    """Return whether the request has no entries, so that a response without a top-level code cannot carry an error."""
     if isinstance(request, ElectLeadersRequestData):
         return version == 0 and not any(topic.partitions for topic in request.topic_partitions or ())
     lists = [value for name in request.__struct_fields__ if isinstance(value := getattr(request, name), list)]

@@ -195,7 +195,7 @@ async def test_the_voter_set_cannot_be_changed(nursery: trio.Nursery) -> None:
 
 
 async def test_an_append_does_not_answer_all_replicas_at_once(nursery: trio.Nursery) -> None:
-    """Other requests are read after every FETCHES_AT_ONCE of them."""
+    """The sockets are polled for other requests after every `FETCHES_AT_ONCE` responses."""
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     polls = Polls()
     answered: list[int] = []
@@ -220,7 +220,7 @@ async def test_an_append_does_not_answer_all_replicas_at_once(nursery: trio.Nurs
 
 
 class Polls(trio.abc.Instrument):
-    """Counts how often the sockets are looked at."""
+    """Counts how often the event loop polls its sockets."""
 
     count = 0
 

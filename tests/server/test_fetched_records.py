@@ -41,7 +41,7 @@ class Spoiled:
 
 
 def cut_off(records: bytes) -> bytes:
-    """As Kafka's controllers do when there is more than they may send: only the first batch is always whole."""
+    """Truncate the last of several batches, as Kafka's controllers do when a response reaches its size limit."""
     return records[:-7] if len(list(iter_headers(records))) > 1 else records
 
 

@@ -1,4 +1,4 @@
-"""The gate: every message passes it, and an interceptor can see, change, refuse and lose it."""
+"""All of a node's I/O passes through its `Gate`, where an interceptor can observe, change, reject or drop it."""
 
 from __future__ import annotations
 

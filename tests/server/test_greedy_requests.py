@@ -55,7 +55,7 @@ async def test_a_resource_named_many_times_is_described_once(node: Node) -> None
 
 @pytest.mark.integration
 async def test_an_answer_has_a_limit(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """These names are all those of node 1."""
+    """The resource names differ only in leading zeros, so all of them mean node 1."""
     monkeypatch.setattr(handler, "CONFIGS_DESCRIBED_MAX", 20_000)
     names = ["0" * zeros + "1" for zeros in range(100)]
     async with connected(node) as client:
@@ -77,7 +77,7 @@ async def fill(node: Node, size: int) -> None:
 
 @pytest.mark.integration
 async def test_answers_that_are_not_read_take_little_memory(node: Node) -> None:
-    """Who reads gets the whole log meanwhile, in smaller pieces."""
+    """A client that does read its responses still gets the whole log, in smaller pieces."""
     await fill(node, 2_000_000)
     unsent = node.services.unsent
     async with AsyncExitStack() as stack:
@@ -107,7 +107,7 @@ async def test_an_error_text_that_quotes_a_huge_value_is_shortened(node: Node) -
 
 @pytest.mark.integration
 async def test_names_that_are_slow_to_resolve_hold_up_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The log is written in threads, too, and trio has 40 for all."""
+    """DNS lookups and log writes both run in threads, and trio's shared pool has only 40."""
     answered, resolve = threading.Event(), socket.getaddrinfo
 
     def slow(host: str, *details: Any, **options: Any) -> Any:

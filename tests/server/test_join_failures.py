@@ -38,7 +38,7 @@ def read(refusals: Refusals, node: int) -> None:
 async def test_a_broker_that_reads_and_does_not_register(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    """As with another node id in its controller.quorum.voters. It may have ended after its first Fetch."""
+    """This happens if the broker's controller.quorum.voters has a wrong node id. It may exit after one Fetch."""
 
     async def unregistered(nodes: frozenset[int]) -> frozenset[int]:
         return nodes - {6}
@@ -81,7 +81,7 @@ async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump
 
 @pytest.mark.integration
 async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It has found the controller: nothing is wrong with its controller.quorum.voters."""
+    """The broker has found the controller, so its controller.quorum.voters is correct."""
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)
 
     async def drop(message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
@@ -128,7 +128,7 @@ def test_a_voter_is_not_reported_in_a_release_whose_controllers_do_not_register(
 async def test_only_the_id_of_a_registration_is_read(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    """It may have 100 MB, and its sender need not have logged in."""
+    """The request can be 100 MB, and its sender may not be authenticated."""
 
     async def unregistered(nodes: frozenset[int]) -> frozenset[int]:
         return nodes

@@ -96,7 +96,7 @@ def tls_options(context):
 
 
 def effects(config):
-    """What each reader of security settings makes of a configuration. A refusal counts as its kind."""
+    """Yield what each consumer of security settings derives from `config`, or `SecurityError` if it rejects it."""
     listener = SecuritySettings(config.properties, "CONTROLLER")
     readers = [
         lambda: tls_options(client_context(listener)),

@@ -1,4 +1,4 @@
-"""Requests that take long to decode: others are served meanwhile, and the search for a wrong byte ends."""
+"""Large requests do not block other clients, and the work to locate a decode error in them is bounded."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def deletion(count: int) -> DeleteTopicsRequestData:
 
 
 async def test_others_are_served_while_a_large_request_is_decoded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The decoder waits for the heartbeat's answer: in the loop it would wait for ever."""
+    """The patched decoder blocks until heartbeats get responses, so it would deadlock on the event loop."""
     answered = threading.Event()
     in_time: list[bool] = []
     original = DeleteTopicsRequestData.decode
@@ -61,7 +61,7 @@ async def test_others_are_served_while_a_large_request_is_decoded(node: Node, mo
 async def test_a_large_request_is_worked_on_outside_of_the_event_loop(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Decoding, the operation, its refusal and the answer, each of which can take seconds."""
+    """Running the operation, building the error response and encoding it can each take seconds."""
     loop = threading.current_thread()
     steps: list[str] = []
 
@@ -93,7 +93,7 @@ async def test_a_large_request_is_worked_on_outside_of_the_event_loop(
 async def test_a_request_names_a_limited_number_of_partitions(
     node: Node, monkeypatch: pytest.MonkeyPatch, partitions: list[int]
 ) -> None:
-    """Beyond it the answer does not repeat them: it would take as much memory."""
+    """The error response does not list the partitions, because that would take as much memory again."""
     monkeypatch.setattr(errors, "PARTITIONS_NAMED_MAX", 2)
     moves = [ReassignablePartition(number, [1]) for number in partitions]
     async with connected(node) as client:
@@ -105,7 +105,7 @@ async def test_a_request_names_a_limited_number_of_partitions(
 
 
 def test_the_search_for_a_wrong_byte_ends() -> None:
-    """Also in a message that is right to the last byte but one; a short one is searched to its end."""
+    """The limit applies even if only the last byte is missing. A short message is checked to its end."""
     long, short = (deletion(count).encode(VERSION) for count in (careful.FIELDS_MAX, 100))
     with pytest.raises(DecodeError, match=r"topics\[\d+\].* only 5000 fields are checked one by one"):
         DeleteTopicsRequestData.decode(long[:-1], VERSION)
@@ -114,7 +114,7 @@ def test_the_search_for_a_wrong_byte_ends() -> None:
 
 
 def test_unknown_tagged_fields_take_no_quadratic_time() -> None:
-    """Each was copied with all before it."""
+    """Copying all earlier tagged fields for each new one would take quadratic time."""
     tags = b"".join(wire.framed(tag, b"") for tag in range(10, 30_000))
     body = FetchRequestData().encode(17)[:-1] + varint(29_990) + tags
     with pytest.raises(DecodeError, match="fields are checked one by one"):

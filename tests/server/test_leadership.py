@@ -45,7 +45,7 @@ GRANT = AccessControlEntryRecord(
 
 
 class Voter:
-    """The writer, the standby and the leadership task of a node. It is also their log and their quorum."""
+    """A node's writer, standby and leadership task. This object also serves as their fake log and quorum."""
 
     kraft_version = start_offset = end_offset = high_watermark = 0
     latest_snapshot = None

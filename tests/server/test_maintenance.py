@@ -1,4 +1,4 @@
-"""What a controller does at its intervals, and what one does that leads no more."""
+"""The periodic maintenance tasks of a controller that has lost leadership."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ HELLO: Final = ApiVersionsRequestData(client_software_name="a", client_software_
 
 
 async def measured(nursery: trio.Nursery, folder: Path, **properties: str) -> tuple[Node, str]:
-    """A controller, which migrates a cluster if it has a ZooKeeper, and the address of its metrics."""
+    """Start a controller, with a fake ZooKeeper if `properties` are given. Return it and its metrics address."""
     ready: dict[str, Any] = {}
 
     def emit(event: str, **fields: object) -> None:
@@ -58,7 +58,7 @@ async def get(address: str, path: str) -> tuple[int, str]:
 
 
 async def read(address: str) -> dict[tuple[str, str], float]:
-    """Values by their name and, where there is one, the label `request` or `current_state`."""
+    """Scrape the metrics. Return the values by metric name and `request` or `current_state` label (or "")."""
     status, text = await get(address, "/metrics")
     assert status == 200
     return {

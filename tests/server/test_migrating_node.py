@@ -204,7 +204,7 @@ async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
 async def test_a_leader_that_dies_before_it_is_unfenced_is_replaced(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
-    """Brokers of ZooKeeper lead partitions from the copy on, and are fenced until they have read it."""
+    """Migrated brokers keep their leaderships from ZooKeeper, but are fenced until they have read the migrated log."""
     make(zookeeper, {
         "/controller_epoch": "3", "/brokers/ids/1": "{}", "/brokers/ids/2": "{}", "/admin/delete_topics": None,
         "/brokers/topics/t": '{"version":3,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[1,2]}}',
@@ -271,7 +271,7 @@ async def test_a_node_without_cluster_id_waits_for_that_of_zookeeper(
 async def test_a_node_with_cluster_id_serves_while_zookeeper_has_none(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper, waits: trio.Event
 ) -> None:
-    """Apache Kafka's controller does not end either: it may be started before the first broker."""
+    """Kafka's controller also keeps running, because it may be started before the first broker."""
     with trio.fail_after(60):
         node = await serve_controller(nursery, zookeeper="zk", cluster_id=CLUSTER_ID)
         await waits.wait()
@@ -337,7 +337,7 @@ async def test_a_node_waits_for_zookeeper_only_to_learn_its_cluster_id(
 async def test_simulated_brokers_in_zookeeper_mode_migrate(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """They are informed as real ones are, and a test changes what they answer."""
+    """Simulated brokers get the same control requests as real ones, and a test can script their responses."""
     make(zookeeper, {
         "/controller_epoch": "3", "/brokers/ids/1": "{}", "/brokers/ids/2": "{}", "/admin/delete_topics": None,
         "/brokers/topics/t": '{"version":3,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[1,2]}}',

@@ -118,7 +118,7 @@ async def test_finalized_features_survive_a_restart(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("release", ["4.1", "4.2"])
 async def test_a_config_that_a_later_release_does_not_have(release: str, tmp_path: Path) -> None:
-    """As in Kafka: from 4.2 on it is dropped when the log is loaded; before, no config of the topic can be changed."""
+    """As in Kafka, earlier releases keep the removed config and reject all changes to that topic's configs."""
     async with trio.open_nursery() as nursery:
         node = await serve_controller(nursery, data_directory=tmp_path)
         async with connected(node) as client:
@@ -242,7 +242,7 @@ FEATURES_4_4 = {
 async def test_a_directory_that_the_tool_of_4_4_formatted(
     nursery: trio.Nursery, tmp_path: Path, name: str, settings: dict[str, Any]
 ) -> None:
-    """It has what the log is to begin with in the snapshot of everything before offset 0."""
+    """Kafka 4.4 stores the bootstrap records in the snapshot at offset 0."""
     data = tmp_path / name
     shutil.copytree(FORMATTED_4_4 / name, data)
     # A release that is asked for does not count against what the directory was formatted with.
@@ -336,7 +336,7 @@ async def test_a_log_that_begins_with_a_snapshot_is_loaded_and_the_snapshot_serv
 
 
 async def fetch_snapshot(client: Any, snapshot: OffsetAndEpoch, position: int, max_bytes: int) -> tuple[Any, int]:
-    """(bytes or error, size of the snapshot)."""
+    """Send a FetchSnapshot request. Return the bytes (or the error code) and the size of the snapshot."""
     asked = PartitionSnapshot(
         current_leader_epoch=8,
         snapshot_id=SnapshotId(end_offset=snapshot.offset, epoch=snapshot.epoch),

@@ -1,4 +1,4 @@
-"""The command as a process: killed, stopped, started again; started where it cannot run."""
+"""`pykraft controller` as a process: kills, shutdowns, restarts and failures to start."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")
 async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None:
-    """Each change begins a segment here, and the handlers are imported with their first request."""
+    """The node needs new file descriptors here: each change rolls a segment, and handlers are imported lazily."""
     with controller(tmp_path, "--override", "metadata.log.segment.ms=1") as running:
         address = running.ready["listener"]
         resource.prlimit(running.process.pid, resource.RLIMIT_NOFILE, (DESCRIPTORS_MAX, DESCRIPTORS_MAX))

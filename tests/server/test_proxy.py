@@ -1,4 +1,4 @@
-"""A proxy in front of a controller: brokers stay with it, and interceptors see and change what passes."""
+"""A proxy in front of a controller. Brokers cannot bypass it, and interceptors can observe and change the traffic."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ async def test_a_controller_that_is_away_closes_the_connection(nursery: trio.Nur
 
 
 def test_snapshots_are_read_in_pieces() -> None:
-    """Their voters get the address of the proxy, which may be longer: all that follows moves."""
+    """The proxy's address can be longer than the voter's, which shifts all later bytes of the snapshot."""
     voters = VotersRecord(voters=[Voter(voter_id=1, endpoints=[Endpoint("CONTROLLER", "c1", 9093)])])
     records = [(3, SnapshotHeaderRecord().encode(0)), (6, voters.encode(0))]
     first = encode_control_batch(records, base_offset=0, leader_epoch=1, timestamp_ms=7)

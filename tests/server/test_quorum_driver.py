@@ -35,7 +35,7 @@ LISTENER: Final = "CONTROLLER"
 
 
 class Nobody:
-    """Other controllers that do not run."""
+    """Fake voter connections on which every other controller is unreachable."""
 
     async def ask(self, endpoint: Any, request: Any) -> Any:
         raise VoterUnreachableError
@@ -44,7 +44,7 @@ class Nobody:
 
 
 async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> None:
-    """Otherwise it could be repeated without being stored, and after a restart another candidate could get one."""
+    """Otherwise the node could grant the unstored vote on a retry, and vote for another candidate after a restart."""
 
     def refuse(operation: DiskOperation, perform: Callable[[], None]) -> None:
         if operation.step is DiskStep.REPLACE:

@@ -84,7 +84,7 @@ def a_deposed_leader_keeps_its_image(patch):
     ],
 )
 def test_a_mistake_is_found(mistake, error, first_seed, tmp_path, monkeypatch):
-    """`first_seed` finds it today. Another order of steps makes another story of each seed, so more are tried."""
+    """`first_seed` currently detects the bug. More seeds are tried, since code changes alter what each seed does."""
     mistake(monkeypatch)
 
     def search():

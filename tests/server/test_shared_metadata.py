@@ -36,7 +36,10 @@ def register(broker_id, epoch=5):
 
 
 class Cluster:
-    """Brokers that accept everything or are `silent`. `builders` has the thread of each build of all topics."""
+    """Fake brokers that accept all requests, unless in `silent`.
+
+    `builders` lists the threads that built full metadata.
+    """
 
     def __init__(self, monkeypatch, *, like_kafka=False):
         self.image, self.received, self.silent, self.builders = MetadataImage(), [], set(), []

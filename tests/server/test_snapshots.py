@@ -53,7 +53,7 @@ def has_snapshot(log: MetadataLog, offset: int) -> bool:
 
 
 class Keeper(Harness):
-    """A harness with snapshots."""
+    """A writer harness that also writes snapshots."""
 
     def __init__(self, directory: Path, **config: Any) -> None:
         super().__init__(directory)
@@ -61,7 +61,7 @@ class Keeper(Harness):
         self.snapshots = Snapshots(self.writer, self.log, ControllerConfig(**settings), lambda: 1_700_000_000_000)
 
     async def fill(self, count: int = 20, value: str = "1") -> None:
-        """Some 2 000 bytes of configs."""
+        """Write `count` config records, about 2,000 bytes by default."""
         for number in range(count):
             await self.writer.write(writes(config(f"name-{number}", value * 60)))
 

@@ -1,4 +1,4 @@
-"""A node enforces controller mutation quotas: what clients are sent, and whose connection is not read meanwhile."""
+"""A node enforces controller mutation quotas with errors, throttle times and muted connections."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NONE, THROTTLED = ErrorCode.NONE, ErrorCode.THROTTLING_QUOTA_EXCEEDED
 FOREVER = 0.001
 """A rate so low that a client over its quota stays over it for the whole test."""
 ANSWERED_S = 0.05
-"""A request that has no answer after this time is held back."""
+"""The time after which a request without a response counts as throttled."""
 
 
 def quota(rate: float | None, user: str | None = "alice") -> AlterClientQuotasRequestData:
@@ -71,7 +71,7 @@ async def test_new_requests_are_refused_and_old_ones_told_to_wait(node: Node) ->
 async def test_a_throttled_client_of_the_listener_is_not_read_from(
     mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    """Its second request, sent at once, is answered after the throttle time; others are served meanwhile."""
+    """The client's second request is served only after the throttle time. Other clients are served meanwhile."""
     node = await serve_controller(nursery)
     async with connected(node) as client, connected(node) as other, trio.open_nursery() as asking:
         await register(other, node)

@@ -190,7 +190,7 @@ async def test_a_voter_with_another_disk_takes_the_place_of_the_old_one(tmp_path
 async def test_a_voter_can_have_its_answer_before_the_commit(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Kafka's controllers that join by themselves ask so: they fetch nothing as long as they wait."""
+    """Kafka's auto-joining controllers need this, because they do not fetch while they wait for the response."""
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     first = await start(nursery, tmp_path, 1, release="4.2")
     options = {"controller_quorum_bootstrap_servers": first.address, "controller_quorum_auto_join_enable": True}
@@ -240,7 +240,7 @@ async def test_who_cannot_be_added_or_removed(nursery: trio.Nursery, tmp_path: P
 
 @pytest.mark.integration
 async def test_configured_voters_move_to_the_log(nursery: trio.Nursery, tmp_path: Path) -> None:
-    """Each has told the leader who it is."""
+    """The upgrade succeeds once every voter has sent its directory id to the leader."""
     ports = [free_port() for _ in range(3)]
     configured = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in enumerate(ports, 1))
     nodes: list[Node] = []

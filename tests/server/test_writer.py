@@ -331,8 +331,7 @@ async def test_who_resigns_refuses_and_may_lead_again(harness: Harness, nursery:
 
 
 async def test_what_may_be_lost_is_never_read(harness: Harness, nursery: trio.Nursery) -> None:
-    """A leader that is no longer one has applied records that the next one may not have: whoever read them could write
-    them to ZooKeeper."""
+    """A deposed leader has applied records that its successor may lack. A reader could write them to ZooKeeper."""
     writer = await harness.start(nursery)
     await writer.write(writes(config("committed")))
     harness.failure = LeadershipLostError("another one leads")
@@ -450,8 +449,10 @@ def names(image: MetadataImage) -> list[str]:
 
 
 async def test_others_are_served_while_a_large_request_is_worked_out(harness: Harness, nursery: trio.Nursery) -> None:
-    """The operation waits for them: in the event loop it would wait for ever. Its image stays as it is, so changes
-    wait."""
+    """The operation blocks until the reads finish, so it would deadlock on the event loop.
+
+    Other writes wait, because the image must not change under it.
+    """
     writer = await harness.start(nursery)
     await writer.write(writes(config("a")))
     others_served = threading.Event()
@@ -514,7 +515,7 @@ async def test_others_are_served_during_a_long_read(harness: Harness, nursery: t
 
 
 async def test_what_changes_nothing_need_not_wait(harness: Harness, nursery: trio.Nursery) -> None:
-    """Unless it needs a change that may still be lost. And what changes something is written once, in its turn."""
+    """An operation is still queued if it depends on uncommitted changes or has records, which are written once."""
     writer = await harness.start(nursery)
     calls: list[list[str]] = []
 
@@ -546,7 +547,7 @@ async def test_what_changes_nothing_need_not_wait(harness: Harness, nursery: tri
 async def test_only_what_may_take_long_leaves_the_event_loop(
     harness: Harness, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a large cluster; and what moves nothing is not worked out before its turn."""
+    """The cluster counts as large here. An inline operation runs once, on the event loop."""
     monkeypatch.setattr(writer_module, "SMALL_IMAGE_PARTITIONS_MAX", -1)
     writer = await harness.start(nursery)
     ran: dict[str, list[threading.Thread]] = {"short": [], "long": []}

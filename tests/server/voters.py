@@ -30,7 +30,7 @@ async def start(nursery: trio.Nursery, folder: Path, node_id: int, **options: An
 
 
 async def join(nursery: trio.Nursery, folder: Path, node_id: int, known: Node) -> Node:
-    """Start a controller that knows only the address of another one, until it is a voter."""
+    """Start an auto-joining controller with `known` as its bootstrap server, and wait until it is a voter."""
     options = {
         "controller_quorum_bootstrap_servers": known.address,
         "controller_quorum_auto_join_enable": True,

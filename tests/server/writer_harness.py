@@ -66,7 +66,7 @@ class Harness:
 
 
 def with_image(image):
-    """Return a catch-up that gives the writer this image."""
+    """Return a `catch_up` callback for `Writer.lead` that returns `image`."""
 
     async def catch_up(*_):
         return image
