@@ -139,7 +139,7 @@ FINALIZED = {
 
 
 @pytest.mark.parametrize("release", [str(release) for release in RELEASES])
-async def test_a_release_offers_what_its_own_controller_does(release: str, nursery: trio.Nursery) -> None:
+async def test_each_release_offers_the_same_apis_and_features_as_kafka(release: str, nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, release=release, controller_quorum_voters="1@localhost:9093")
     highest = node.services.config.release.apis[ApiKey.API_VERSIONS][1]
     async with connected(node) as client:
@@ -159,7 +159,7 @@ async def test_a_release_offers_what_its_own_controller_does(release: str, nurse
 
 
 @pytest.mark.parametrize("version", [0, 1, 2, 3, 4])
-async def test_it_lists_apis_and_features(node: Node, version: int) -> None:
+async def test_api_versions_lists_apis_and_features(node: Node, version: int) -> None:
     async with connected(node) as client:
         answer = await client.ask(REQUEST, version)
     assert answer.error_code == ErrorCode.NONE
@@ -179,7 +179,7 @@ async def test_it_lists_apis_and_features(node: Node, version: int) -> None:
         assert answer.zk_migration_ready is False
 
 
-async def test_a_newer_version_gets_v0_with_the_one_entry_a_client_needs(node: Node) -> None:
+async def test_a_too_new_request_gets_a_v0_error_with_the_supported_version_range(node: Node) -> None:
     async with connected(node) as client:
         # A body that no known version has: it is not decoded.
         await client.send(header(ApiKey.API_VERSIONS, 5, 9).encode(2) + b"\x01\x02\x03\x04\x05\x06\x07")

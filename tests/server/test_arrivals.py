@@ -39,7 +39,7 @@ def arrivals() -> Iterator[Arrivals]:
         yield made
 
 
-async def test_a_connection_that_outlives_the_serving_ends_without_an_error(arrivals: Arrivals) -> None:
+async def test_a_connection_still_waiting_after_the_server_stops_is_cancelled_cleanly(arrivals: Arrivals) -> None:
     ours, theirs = trio.socket.socketpair()
     with ours, theirs:
         async with trio.open_nursery() as waiting:
@@ -52,7 +52,9 @@ async def test_a_connection_that_outlives_the_serving_ends_without_an_error(arri
     assert waiting.cancel_scope.cancelled_caught
 
 
-async def test_only_some_go_on_in_one_turn_of_the_loop(arrivals: Arrivals, nursery: trio.Nursery) -> None:
+async def test_a_limited_number_of_connections_wake_per_event_loop_iteration(
+    arrivals: Arrivals, nursery: trio.Nursery
+) -> None:
     count = 5 * ARRIVALS_AT_ONCE
     gone_on = 0
 
@@ -84,7 +86,9 @@ async def test_only_some_go_on_in_one_turn_of_the_loop(arrivals: Arrivals, nurse
 
 
 @pytest.mark.integration
-async def test_only_some_fetches_are_read_in_one_turn_of_the_loop(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_limited_number_of_fetches_are_read_per_event_loop_iteration(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     asked = 0
 
     async def counted(*args: Any) -> Any:

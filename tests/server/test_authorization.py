@@ -94,12 +94,12 @@ async def serve(nursery: trio.Nursery, **settings: Any) -> Node:
     return await serve_controller(nursery, seed=1, authorizer_class_name=STANDARD_AUTHORIZER, **settings)
 
 
-def test_every_api_is_accounted_for() -> None:
+def test_every_api_needs_a_cluster_permission_unless_listed_as_an_exception() -> None:
     assert NEED_CLUSTER_OPERATION == OFFERED - ASK_THEMSELVES - SERVE_EVERYONE
 
 
 @pytest.mark.integration
-async def test_refusals_stand_where_errors_of_whole_requests_do(nursery: trio.Nursery) -> None:
+async def test_unauthorized_requests_get_cluster_authorization_failed_and_change_nothing(nursery: trio.Nursery) -> None:
     nodes = [await serve(nursery, release=str(release)) for release in (DEFAULT_RELEASE, RELEASES[-1])]
     rng = random.Random(1)
     refused = set()
@@ -164,7 +164,7 @@ async def test_an_envelope_needs_cluster_action(nursery: trio.Nursery) -> None:
     assert (response.error_code, response.response_data) == (CLUSTER_REFUSED, None)
 
 
-async def test_entries_are_known_after_a_restart(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_acls_apply_after_a_restart(nursery: trio.Nursery, tmp_path: Path) -> None:
     async with trio.open_nursery() as first_life:
         node = await serve(first_life, super_users="User:ANONYMOUS", data_directory=tmp_path)
         async with connected(node) as client:
@@ -176,7 +176,7 @@ async def test_entries_are_known_after_a_restart(nursery: trio.Nursery, tmp_path
     assert response.topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR
 
 
-async def test_without_an_authorizer_everyone_may(node: Node) -> None:
+async def test_a_forwarded_request_is_allowed_without_an_authorizer(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)
         response = await client.ask(envelope(TOPIC, 7), 0)

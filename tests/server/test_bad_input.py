@@ -62,7 +62,9 @@ CLOSING = {
 
 
 @pytest.mark.parametrize("name", CLOSING)
-async def test_it_closes_the_connection_and_says_why(node: Node, caplog: pytest.LogCaptureFixture, name: str) -> None:
+async def test_invalid_bytes_close_only_their_connection_and_log_the_reason(
+    node: Node, caplog: pytest.LogCaptureFixture, name: str
+) -> None:
     data, reason = CLOSING[name]
     caplog.set_level(logging.INFO)
     async with connected(node) as bystander, connected(node) as client:
@@ -117,7 +119,7 @@ async def test_a_connection_over_the_limit_is_closed_until_another_one_ends(
     "limits",
     [{"max_connections_per_ip": 2}, {"max_connections_per_ip_overrides": "localhost:2", "max_connections_per_ip": 9}],
 )
-async def test_an_address_has_a_limit_of_its_own(
+async def test_connections_beyond_the_per_ip_limit_are_closed(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, limits: dict[str, Any]
 ) -> None:
     """Unlike max.connections, the per-IP limit does not evict idle connections."""
@@ -165,7 +167,7 @@ async def is_accepted(node: Node) -> bool:
 
 
 @pytest.mark.parametrize("host", ["nowhere.invalid", "no..name"])
-async def test_a_limit_that_cannot_apply_changes_nothing(
+async def test_a_dynamic_override_for_an_unresolvable_host_keeps_the_old_connection_limits(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, host: str
 ) -> None:
     node = await serve_controller(nursery, max_connections_per_ip=2)
@@ -178,13 +180,13 @@ async def test_a_limit_that_cannot_apply_changes_nothing(
         assert await is_accepted(node)
 
 
-async def test_a_limit_for_a_host_without_an_address_is_refused(nursery: trio.Nursery) -> None:
+async def test_a_connection_limit_for_an_unresolvable_host_fails_the_start(nursery: trio.Nursery) -> None:
     with pytest.raises(ExceptionGroup) as refused:
         await serve_controller(nursery, max_connections_per_ip_overrides="nowhere.invalid:2")
     assert refused.group_contains(ListenError, match=r"overrides=nowhere\.invalid:2: nowhere\.invalid has no address")
 
 
-async def test_silent_connections_make_room_for_new_ones(
+async def test_connections_without_a_request_are_evicted_at_max_connections(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The oldest connection that never sent a request is closed first. Connections that sent one stay open."""
@@ -202,7 +204,7 @@ async def test_silent_connections_make_room_for_new_ones(
             await later.ask(ApiVersionsRequestData(), 0)
 
 
-async def test_connections_that_are_no_longer_used_make_room(
+async def test_idle_connections_are_evicted_at_max_connections(
     mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     node = await serve_controller(nursery, max_connections=2)
@@ -265,7 +267,7 @@ async def test_a_candidate_from_outside_does_not_depose_the_controller(node: Nod
         assert (await heartbeat(client, 1, broker_epoch, node)).error_code == ErrorCode.NONE
 
 
-async def test_another_cluster_is_refused(node: Node) -> None:
+async def test_a_registration_with_another_cluster_id_is_rejected(node: Node) -> None:
     async with connected(node) as client:
         refused = await client.ask(registration(node, 1, cluster_id="another-cluster-id-0000"))
         assert refused.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID
@@ -273,7 +275,7 @@ async def test_another_cluster_is_refused(node: Node) -> None:
 
 
 @pytest.mark.integration
-async def test_a_directory_id_twice_is_refused(node: Node) -> None:
+async def test_a_registration_with_another_brokers_directory_id_is_rejected(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)
         same = registration(node, 1).log_dirs
@@ -287,7 +289,7 @@ async def test_a_stale_epoch_is_refused(node: Node) -> None:
         assert (await heartbeat(client, 1, epoch - 1, node)).error_code == ErrorCode.STALE_BROKER_EPOCH
 
 
-async def test_an_invalid_listener_does_no_harm(node: Node) -> None:
+async def test_the_controller_keeps_serving_after_a_registration_with_an_invalid_listener(node: Node) -> None:
     listeners = [Listener(name="a b\nc", host="", port=0, security_protocol=99)]
     async with connected(node) as client:
         await client.ask(registration(node, 1, listeners=listeners))

@@ -136,7 +136,7 @@ def shrink() -> PartitionChangeRecord:
     return PartitionChangeRecord(partition_id=0, topic_id=TOPIC, leader=1)
 
 
-async def test_c6_a_broker_first_gets_everything_and_then_each_change() -> None:
+async def test_c6_a_broker_gets_full_metadata_first_and_then_each_change() -> None:
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
@@ -152,7 +152,7 @@ async def test_c6_a_broker_first_gets_everything_and_then_each_change() -> None:
         )
 
 
-async def test_full_metadata_that_a_new_claim_has_replaced_is_never_sent(monkeypatch):
+async def test_full_metadata_of_a_superseded_controller_epoch_is_never_sent(monkeypatch):
     read = RecordedMetadata.read
     claims = [7]
 
@@ -181,7 +181,7 @@ async def test_an_unanswered_request_is_sent_again_on_a_new_connection() -> None
         assert [key for key, _ in cluster.broker.received[2:]] == [ApiKey.LEADER_AND_ISR, ApiKey.UPDATE_METADATA]
 
 
-async def test_a_queue_that_overflows_is_replaced_by_everything(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+async def test_an_overflowing_queue_is_replaced_by_full_metadata(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
     caplog.set_level("INFO", "pykraft")
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 10)
     async with running() as cluster:
@@ -201,7 +201,7 @@ async def test_a_queue_that_overflows_is_replaced_by_everything(monkeypatch: pyt
         assert cluster.broker.received[3][1].topic_states[0].partition_states[0].leader_epoch == 50
 
 
-async def test_c42_a_fenced_broker_has_no_channel_and_a_new_registration_gets_everything() -> None:
+async def test_c42_a_fenced_broker_has_no_channel_and_gets_full_metadata_on_registering_again() -> None:
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
         await cluster.broker.wait_for(lambda: len(cluster.broker.received) == 2)
@@ -233,7 +233,7 @@ async def test_c13_only_unfenced_brokers_in_zookeeper_mode_have_a_channel() -> N
         assert cluster.channels._channels.keys() == {1, 3}, "and one that went back to ZooKeeper mode does not"
 
 
-async def test_c18_requests_have_the_versions_of_every_level_that_can_migrate() -> None:
+async def test_c18_control_requests_use_the_versions_that_have_is_kraft_controller() -> None:
     """KAFKA-15007: from 3.4-IV0 on, brokers accept the newest versions, and only those have isKRaftController."""
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
@@ -266,7 +266,7 @@ async def test_c59_brokers_are_reached_on_their_inter_broker_listener(caplog: py
 
 
 @pytest.mark.parametrize("away", ["fenced", "silent", "overflow"])
-async def test_c41_c42_a_deletion_that_a_broker_missed_goes_first_when_it_is_back(
+async def test_c41_c42_a_returning_broker_gets_missed_deletions_first(
     away: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Brokers before 3.6.1 do not conclude from a FULL request without a topic that the topic was deleted."""
@@ -308,7 +308,7 @@ async def test_c41_c42_a_deletion_that_a_broker_missed_goes_first_when_it_is_bac
         assert [body.type for _, body in broker.received[6:]] == [RequestType.FULL, RequestType.FULL], "it has answered"
 
 
-async def test_a_deletion_that_was_answered_is_never_sent_again_to_a_newer_topic_of_the_name() -> None:
+async def test_an_acknowledged_stop_replica_is_not_resent_after_the_topic_is_recreated() -> None:
     """StopReplica has no topic id: it would delete the newer topic."""
     async with running() as cluster:
         broker = cluster.broker
@@ -346,7 +346,7 @@ async def test_a_broker_that_was_in_kraft_mode_meanwhile_gets_no_earlier_deletio
         assert [key for key, _ in broker.received[2:]] == [ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR]
 
 
-async def test_the_kept_deletions_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_newest_missed_deletions_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_channels, "MISSED_DELETIONS_MAX", 2)
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)

@@ -26,7 +26,7 @@ async def test_held_requests_are_sent_or_dropped_in_order(nursery):
     assert not is_sending(cluster.channels)
 
 
-async def test_kafkas_full_requests_have_the_metadata_of_their_moment_and_a_new_channel_gets_none(nursery):
+async def test_like_kafka_full_requests_are_built_at_once_and_not_sent_to_new_channels(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.publish_full(cluster.image, 6)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
@@ -103,7 +103,7 @@ async def test_each_error_in_a_response_is_logged_and_not_retried(nursery, caplo
     assert (await cluster.sent(), [each.levelname for each in caplog.records]) == ("L1 U1", ["WARNING"] * warnings)
 
 
-async def test_all_metadata_replaces_the_held_requests(nursery):
+async def test_full_metadata_replaces_the_held_requests(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
     cluster.channels.publish_full(cluster.image, 6)
@@ -127,7 +127,7 @@ async def test_a_deletion_is_forgotten_as_soon_as_its_stop_replica_is_acknowledg
     assert (await cluster.sent(), undeleted) == ("S U1", [["u"], []])
 
 
-async def test_a_kraft_broker_is_owed_no_deletion(nursery):
+async def test_no_pending_deletions_are_kept_for_a_kraft_broker(nursery):
     cluster = await started(nursery)
     cluster.commit(RegisterBrokerRecord(broker_id=0))
     cluster.channels.publish_delta(*cluster.commit(RemoveTopicRecord(topic_id=topic_id(2))))

@@ -90,7 +90,7 @@ async def test_a_returning_broker_first_stops_the_replicas_that_are_not_its_own_
     assert await cluster.sent() == FULL
 
 
-async def test_no_change_follows_the_full_metadata_that_has_it(nursery, monkeypatch):
+async def test_a_change_included_in_full_metadata_is_not_sent_afterwards(nursery, monkeypatch):
     """The StopReplica of the old topic would delete the new one's log."""
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 4)
     cluster = await started(nursery)
@@ -112,7 +112,7 @@ async def test_too_many_changes_do_not_discard_the_full_metadata_that_a_broker_i
     assert await cluster.sent() == f"{FULL} S U1 {FULL}"
 
 
-async def test_a_held_change_does_not_follow_the_full_metadata_that_has_it(nursery, monkeypatch):
+async def test_a_held_change_included_in_full_metadata_is_not_sent_afterwards(nursery, monkeypatch):
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 1)
     cluster = await started(nursery, like_kafka=True)
     for change in [SHRINK], [DELETE], topic(3, "t"):
@@ -171,7 +171,7 @@ async def test_the_requests_for_an_earlier_topic_do_not_settle_the_deletion_of_a
 
 
 @pytest.mark.parametrize("has_responded", [False, True])
-async def test_the_term_can_end_while_a_channel_is_about_to_run(nursery, has_responded):
+async def test_a_channel_stopped_just_before_it_runs_sends_nothing_more(nursery, has_responded):
     cluster = await started(nursery)
     if has_responded:
         cluster.respond = lambda request: cluster.channels.stop_all()
@@ -215,7 +215,9 @@ async def test_a_broker_that_may_lack_metadata_gets_it_before_any_deleted_topic(
     assert await cluster.sent() == expected
 
 
-async def test_a_repeated_or_missed_deletion_has_a_partition_to_remove_with_the_id(nursery, autojump_clock):
+async def test_a_repeated_or_missed_deletion_adds_and_removes_a_partition_to_clear_the_topic_id(
+    nursery, autojump_clock
+):
     """Kafka's broker would keep the id of a topic that it does not have."""
 
     def lose_the_response(request):
@@ -288,7 +290,7 @@ async def test_a_rejected_full_leader_and_isr_is_sent_once_more_as_incremental(n
     ("like_kafka", "error", "expected"),
     [(False, ErrorCode.STALE_BROKER_EPOCH, FULL), (True, ErrorCode.UNKNOWN_SERVER_ERROR, "U0 L2 U2")],
 )
-async def test_another_rejection_is_not_repeated_and_neither_is_one_under_kafka(
+async def test_full_leader_and_isr_is_not_resent_after_a_stale_epoch_or_in_like_kafka_mode(
     nursery, caplog, like_kafka, error, expected
 ):
     cluster = await started(nursery, like_kafka=like_kafka)
@@ -320,7 +322,7 @@ async def test_an_old_log_gets_a_warning_although_an_earlier_full_request_was_re
     assert ["INCONSISTENT_TOPIC_ID" in warning for warning in warnings(caplog)] == [False, True]
 
 
-async def test_the_errors_of_many_partitions_are_counted(nursery, caplog):
+async def test_partition_errors_beyond_ten_are_summarized_in_one_warning(nursery, caplog):
     cluster = await started(nursery)
     errors = [led.LeaderAndIsrPartitionError(partition_index=each, error_code=56) for each in range(25)]
     cluster.leader_and_isr = led.LeaderAndIsrResponseData(topics=[led.LeaderAndIsrTopicError(topic_id(1), errors)])
@@ -333,7 +335,9 @@ async def test_the_errors_of_many_partitions_are_counted(nursery, caplog):
 
 
 @pytest.mark.parametrize(("like_kafka", "copies"), [(False, 1), (True, 10)])
-async def test_an_unanswered_request_is_repeated_only_with_zookeeper(nursery, autojump_clock, like_kafka, copies):
+async def test_no_request_is_retried_during_a_zookeeper_outage_except_in_like_kafka_mode(
+    nursery, autojump_clock, like_kafka, copies
+):
     cluster = await started(nursery, like_kafka=like_kafka)
     cluster.zookeeper.update(SessionState.SUSPENDED)
     cluster.is_responding, cluster.attempts = trio.Event(), []

@@ -27,7 +27,7 @@ def hours_ahead(time_ms):
     return round((time_ms - real_time.time_ms()) / HOUR_MS)
 
 
-async def test_only_a_forward_step_is_followed_and_only_by_the_wall_clock(host):
+async def test_only_the_wall_clock_follows_host_clock_jumps_and_only_forward(host):
     now_ms = clock.wall_clock()
     timeouts_ms = clock.without_pauses(now_ms)
     seen = []
@@ -46,7 +46,7 @@ async def test_a_mock_clock_ignores_the_host(host, autojump_clock):
 
 
 @pytest.mark.integration
-def test_a_step_dates_later_records_and_ends_no_session_and_no_leadership(host, tmp_path):
+def test_a_clock_jump_changes_record_timestamps_but_ends_no_session_or_leadership(host, tmp_path):
     with quorum(data_directory=tmp_path) as q, simulated_brokers(q, [11]) as (broker,):
         leader, epoch = q.leader, q.read(lambda image: image.epoch)
         host.ahead_ms = 5 * HOUR_MS

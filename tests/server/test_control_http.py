@@ -65,7 +65,7 @@ async def is_closed(stream: Stream) -> bool:
     return not await stream.receive_some()
 
 
-async def test_several_requests_on_one_connection(connect: Connect) -> None:
+async def test_one_connection_serves_several_requests_until_connection_close(connect: Connect) -> None:
     async with connect() as stream:
         body = '{"a": 1}'
         text = f"POST /on/3?x=%20y&z= HTTP/1.1\r\n{LOCAL}Content-Length: {len(body)}\r\n\r\n{body}"
@@ -79,7 +79,7 @@ async def test_several_requests_on_one_connection(connect: Connect) -> None:
         assert await is_closed(stream)
 
 
-async def test_a_head_is_answered_without_the_body(connect: Connect) -> None:
+async def test_a_head_request_gets_no_body(connect: Connect) -> None:
     """Health checks send HEAD requests. The connection stays usable afterwards."""
     async with connect() as stream:
         await stream.send_all(f"HEAD /a HTTP/1.1\r\n{LOCAL}\r\n".encode())
@@ -105,7 +105,7 @@ async def test_an_offer_of_http_2_is_ignored(connect: Connect) -> None:
             assert (await ask(stream, f"POST / HTTP/1.1\r\n{LOCAL}{offer}Content-Length: 2\r\n\r\n{{}}"))[0] == 200
 
 
-async def test_a_body_that_waits_for_permission(connect: Connect) -> None:
+async def test_expect_100_continue_gets_an_interim_response(connect: Connect) -> None:
     async with connect() as stream:
         await stream.send_all(f"POST / HTTP/1.1\r\n{LOCAL}Expect: 100-continue\r\nContent-Length: 2\r\n\r\n".encode())
         assert (await stream.receive_some()).startswith(b"HTTP/1.1 100 ")
@@ -124,7 +124,7 @@ async def test_a_body_that_waits_for_permission(connect: Connect) -> None:
         ("", 400),
     ],
 )
-async def test_without_a_token_only_local_programs_may_ask(connect: Connect, headers: str, status: int) -> None:
+async def test_without_a_token_only_local_requests_are_accepted(connect: Connect, headers: str, status: int) -> None:
     async with connect() as stream:
         assert (await ask(stream, f"GET / HTTP/1.1\r\n{headers}\r\n"))[0] == status
 
@@ -140,7 +140,7 @@ async def test_without_a_token_only_local_programs_may_ask(connect: Connect, hea
         ("Authorization: Bearer secret\r\n", 200),
     ],
 )
-async def test_with_a_token_everyone_who_has_it(connect: Connect, header: str, status: int) -> None:
+async def test_only_the_configured_bearer_token_is_accepted(connect: Connect, header: str, status: int) -> None:
     async with connect() as stream:
         assert (await ask(stream, f"GET / HTTP/1.1\r\nHost: controller\r\n{header}\r\n"))[0] == status
 
@@ -155,12 +155,12 @@ async def test_with_a_token_everyone_who_has_it(connect: Connect, header: str, s
         ("\x16\x03\x01 is TLS\r\n\r\n", 400),
     ],
 )
-async def test_bad_requests(connect: Connect, text: str, status: int) -> None:
+async def test_a_malformed_request_gets_an_error_status(connect: Connect, text: str, status: int) -> None:
     async with connect() as stream:
         assert (await ask(stream, text))[0] == status
 
 
-async def test_an_odd_target_is_a_path(connect: Connect) -> None:
+async def test_a_malformed_request_target_is_parsed_leniently_as_a_path(connect: Connect) -> None:
     async with connect() as stream:
         status, answer = await ask(stream, f"GET //[%ff?%zz&a HTTP/1.1\r\n{LOCAL}\r\n")
         assert (status, answer) == (
@@ -169,7 +169,9 @@ async def test_an_odd_target_is_a_path(connect: Connect) -> None:
         )
 
 
-async def test_who_is_silent_makes_room(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_without_a_request_is_evicted_at_the_limit(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(http, "CONNECTIONS_MAX", 2)
     async with connect() as first, connect() as second:
         assert (await ask(first, f"GET / HTTP/1.1\r\n{LOCAL}\r\n"))[0] == 200
@@ -179,7 +181,9 @@ async def test_who_is_silent_makes_room(connect: Connect, monkeypatch: pytest.Mo
             assert (await ask(first, f"GET / HTTP/1.1\r\n{LOCAL}\r\n"))[0] == 200
 
 
-async def test_an_idle_connection_ends_but_not_one_that_waits(connect: Connect, autojump_clock: MockClock) -> None:
+async def test_the_idle_timeout_does_not_close_a_connection_with_a_pending_response(
+    connect: Connect, autojump_clock: MockClock
+) -> None:
     async with connect() as stream:
         assert (await ask(stream, f"GET /slow HTTP/1.1\r\n{LOCAL}\r\n"))[0] == 200
         assert trio.current_time() >= 2 * WAITING_S_MAX

@@ -48,7 +48,9 @@ async def fail_to_accept(self, listeners):
         (None, "on_start", fail),
     ],
 )
-async def test_the_node_outlives(owner, name, broken, tmp_path, nursery, monkeypatch, caplog):
+async def test_the_node_logs_a_failing_diagnostic_and_keeps_serving(
+    owner, name, broken, tmp_path, nursery, monkeypatch, caplog
+):
     send, started = trio.open_memory_channel(1)
 
     def on_start(node):

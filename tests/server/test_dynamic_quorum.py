@@ -86,7 +86,7 @@ async def control_types(node: Node) -> list[list[int]]:
 
 
 @pytest.mark.integration
-async def test_only_another_address_is_written_again(tmp_path: Path) -> None:
+async def test_a_restart_writes_a_voters_record_only_if_the_address_changed(tmp_path: Path) -> None:
     port, found = 0, []
     # The same port, the same without the setting, as Kafka does at kraft.version 1, then another port.
     for options in (BOOTSTRAP, BOOTSTRAP, STATIC, {}, {"port": 0}):
@@ -113,7 +113,9 @@ async def test_a_new_log_names_the_voters_unless_they_are_configured(tmp_path: P
                 nursery.cancel_scope.cancel()
 
 
-async def test_a_directory_that_kafka_formatted_without_voters_stays_so(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_directory_formatted_without_voters_stays_at_kraft_version_0(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     shutil.copy(CONTROLLER_DATA / "bootstrap.checkpoint", tmp_path)
     node = await serve_controller(nursery, data_directory=tmp_path)
     assert node.services.quorum.kraft_version == 0
@@ -210,7 +212,9 @@ async def kraft_level(client: Client) -> int:
     return int(levels.get("kraft.version", 0))
 
 
-async def test_a_running_quorum_is_upgraded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_running_static_quorum_is_upgraded_to_kraft_version_1(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL_MS", 1)
     options: dict[str, Any] = {"data_directory": tmp_path, "release": "4.1", **STATIC}
     async with trio.open_nursery() as nursery:
@@ -281,7 +285,7 @@ async def test_an_upgrade_that_was_killed_half_way_is_undone(tmp_path: Path) -> 
         nursery.cancel_scope.cancel()
 
 
-async def test_4_0_accepts_the_upgrade_and_does_nothing(nursery: trio.Nursery) -> None:
+async def test_release_4_0_accepts_a_kraft_version_upgrade_without_effect(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, release="4.0", **STATIC)
     async with connected(node) as client:
         assert (await client.ask(upgrade())).error_code == 0

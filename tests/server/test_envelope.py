@@ -35,7 +35,7 @@ async def forward(client: Client, inner: Any, version: int, **changes: Any) -> t
 
 
 @pytest.mark.parametrize("version", [2, 4, 5, 7])
-async def test_the_inner_answer_has_the_version_of_the_inner_request(node: Node, version: int) -> None:
+async def test_the_inner_response_has_the_version_of_the_inner_request(node: Node, version: int) -> None:
     async with connected(node) as client:
         await register(client, node)
         code, answer = await forward(client, TOPIC, version)
@@ -45,7 +45,7 @@ async def test_the_inner_answer_has_the_version_of_the_inner_request(node: Node,
     assert topics == {"orders": 3}
 
 
-async def test_an_inner_error_is_inside(node: Node) -> None:
+async def test_an_error_of_the_inner_request_is_only_in_the_inner_response(node: Node) -> None:
     async with connected(node) as client:
         code, answer = await forward(client, TOPIC, 7)
     assert code is ErrorCode.NONE
@@ -71,7 +71,7 @@ OUTER: dict[str, tuple[dict[str, Any], ErrorCode]] = {
 
 
 @pytest.mark.parametrize("name", OUTER)
-async def test_errors_of_the_envelope_have_no_inner_answer(node: Node, name: str) -> None:
+async def test_an_envelope_error_has_no_inner_response(node: Node, name: str) -> None:
     changes, expected = OUTER[name]
     async with connected(node) as client:
         assert await forward(client, TOPIC, 7, **changes) == (expected, None)
@@ -84,7 +84,7 @@ async def test_an_address_may_be_ipv6(node: Node) -> None:
         assert (await forward(client, TOPIC, 7, client_host_address=bytes(15) + b"\x01"))[0] is ErrorCode.NONE
 
 
-async def test_not_controller_inside_is_the_envelopes_own_error(node: Node) -> None:
+async def test_not_controller_for_the_inner_request_becomes_the_envelopes_error(node: Node) -> None:
     async with connected(node) as client:
         node.writer.resign()
         assert await forward(client, TOPIC, 7) == (ErrorCode.NOT_CONTROLLER, None)
@@ -102,7 +102,7 @@ async def test_describe_quorum_may_be_forwarded(node: Node) -> None:
         assert answer.topics[0].partitions[0].leader_id == 1
 
 
-async def test_what_the_release_stood_for_does_not_offer_is_refused_inside_too(nursery: trio.Nursery) -> None:
+async def test_forwarded_apis_and_versions_that_the_release_lacks_are_rejected(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, release="4.0")
     token = CreateDelegationTokenRequestData()
     async with connected(node) as client:

@@ -23,7 +23,7 @@ ADDED_TO_READY: Final = {"metrics", "control", "control_token", "ui", "voters"}
 
 
 @pytest.mark.integration
-def test_the_list_has_what_is_reported() -> None:
+def test_the_event_table_matches_the_events_emitted_in_the_source() -> None:
     reported: dict[str, set[str]] = {"ready": set(ADDED_TO_READY)}
     for path in Path(events.__file__).parent.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
@@ -114,7 +114,7 @@ def test_a_message_is_one_line_of_the_log_whatever_is_in_it() -> None:
     assert whole.endswith("INFO caf\u00e9 \\udc80 (pykraft)\n")
 
 
-def test_the_log_quotes_long_names_in_part() -> None:
+def test_a_very_long_log_message_is_truncated() -> None:
     (line,) = logged(f"there is no user {'x' * 500_000}")
     assert len(line) < 11_000
     assert "there is no user xxx" in line

@@ -118,7 +118,7 @@ def has_no_place(request: Any, version: int) -> bool:
 
 
 @pytest.mark.parametrize("key", REFUSED, ids=lambda key: key.name)
-async def test_not_controller_is_where_get_error_response_puts_it(node: Node, key: ApiKey) -> None:
+async def test_a_resigned_leader_responds_to_every_write_api_with_not_controller(node: Node, key: ApiKey) -> None:
     rng = random.Random(7)
     lowest, highest = APIS[key]
     node.writer.resign()

@@ -74,7 +74,7 @@ async def test_version_12_is_refused_as_kafka_does(node: Node) -> None:
         assert (await client.ask(request, 12)).error_code == ErrorCode.INVALID_REQUEST
 
 
-async def test_a_fetch_waits_for_the_log_to_move(node: Node) -> None:
+async def test_a_fetch_at_the_log_end_waits_for_an_append(node: Node) -> None:
     async with connected(node) as observer, connected(node) as broker:
         end = partition(await observer.ask(fetch(node, 0))).high_watermark
         received: list[Any] = []
@@ -92,7 +92,7 @@ async def test_a_fetch_waits_for_the_log_to_move(node: Node) -> None:
         assert epoch >= end
 
 
-async def test_a_fetch_without_news_is_answered_after_max_wait_ms(nursery: trio.Nursery) -> None:
+async def test_a_fetch_without_new_records_returns_after_max_wait_ms(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     async with connected(node) as observer:
         end = partition(await observer.ask(fetch(node, node.log.end_offset))).high_watermark
@@ -110,7 +110,7 @@ async def test_a_connection_that_waits_does_not_block_others(node: Node) -> None
         nursery.cancel_scope.cancel()
 
 
-async def test_epochs_and_offsets_that_do_not_fit(node: Node) -> None:
+async def test_a_wrong_epoch_is_an_error_and_an_offset_past_the_end_gets_a_diverging_epoch(node: Node) -> None:
     async with connected(node) as client:
         answer = partition(await client.ask(fetch(node, 1, epoch=9, last_epoch=1)))
         assert answer.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -122,7 +122,7 @@ async def test_epochs_and_offsets_that_do_not_fit(node: Node) -> None:
         assert answer.current_leader.leader_id == 1
 
 
-async def test_another_cluster_or_topic(node: Node) -> None:
+async def test_a_fetch_for_another_cluster_or_topic_is_rejected(node: Node) -> None:
     async with connected(node) as client:
         refused = await client.ask(fetch(node, 0, cluster_id="someone-elses-cluster-"))
         assert refused.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID
@@ -132,7 +132,7 @@ async def test_another_cluster_or_topic(node: Node) -> None:
 
 
 @pytest.mark.parametrize("version", [0, 1])
-async def test_fetch_snapshot_has_none(node: Node, version: int) -> None:
+async def test_fetch_snapshot_rejects_an_unknown_snapshot_topic_epoch_or_cluster(node: Node, version: int) -> None:
     asked = PartitionSnapshot(current_leader_epoch=1, snapshot_id=SnapshotId(end_offset=3, epoch=1))
     request = FetchSnapshotRequestData(max_bytes=1024, topics=[TopicSnapshot(name=TOPIC, partitions=[asked])])
     async with connected(node) as client:
@@ -161,7 +161,7 @@ async def test_describe_quorum_knows_observers(node: Node, version: int) -> None
         assert answer.current_voters[0].log_end_offset == answer.high_watermark
 
 
-async def test_a_lost_vote_and_a_false_leader_change_nothing(node: Node) -> None:
+async def test_invalid_vote_and_begin_quorum_epoch_requests_do_not_depose_the_leader(node: Node) -> None:
     async with connected(node) as client:
         assert (await client.ask(VoteRequestData(topics=[]))).error_code == ErrorCode.INVALID_REQUEST
         begin = BeginQuorumEpochRequestData(cluster_id="someone-elses-cluster-")
@@ -169,7 +169,7 @@ async def test_a_lost_vote_and_a_false_leader_change_nothing(node: Node) -> None
         await register(client, node)
 
 
-async def test_the_voter_set_cannot_be_changed(nursery: trio.Nursery) -> None:
+async def test_a_static_voter_set_cannot_be_changed(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, controller_quorum_voters="1@localhost:9093")
     async with connected(node) as client:
         voter: dict[str, Any] = {"cluster_id": None, "voter_id": 7, "voter_directory_id": b"d" * 16}
@@ -194,7 +194,7 @@ async def test_the_voter_set_cannot_be_changed(nursery: trio.Nursery) -> None:
         assert (await client.ask(update)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
-async def test_an_append_does_not_answer_all_replicas_at_once(nursery: trio.Nursery) -> None:
+async def test_an_append_completes_waiting_fetches_in_limited_groups(nursery: trio.Nursery) -> None:
     """The sockets are polled for other requests after every `FETCHES_AT_ONCE` responses."""
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     polls = Polls()

@@ -52,7 +52,9 @@ async def leader_with_records(nursery: trio.Nursery, folder: Path) -> Node:
     return node
 
 
-async def test_the_last_batch_can_be_cut_off(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_follower_accepts_a_fetch_response_with_a_truncated_last_batch(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     leader = await leader_with_records(nursery, tmp_path)
     spoiled = Spoiled(cut_off)
     leader.services.gate.interceptors = (spoiled,)
@@ -65,7 +67,7 @@ async def test_the_last_batch_can_be_cut_off(nursery: trio.Nursery, tmp_path: Pa
     assert 1 in await follower.writer.read(lambda image: image.brokers)
 
 
-async def test_damaged_records_are_asked_for_again(
+async def test_corrupt_records_are_fetched_again(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     leader = await leader_with_records(nursery, tmp_path)

@@ -138,13 +138,13 @@ def initial(addresses):
         ("127.0.0.1:0", None, "here:9093,here:9094", "here:9093"),
     ],
 )
-async def test_which_server_is_another_node(names, listen, advertised, servers, other):
+async def test_first_other_server_skips_the_nodes_own_addresses(names, listen, advertised, servers, other):
     settings = NodeSettings(Path(), *HostPort.parse(listen), advertised and HostPort.parse(advertised))
     found = await own_address.first_other_server([*map(HostPort.parse, servers.split(","))], settings)
     assert found == (other and HostPort.parse(other))
 
 
-async def test_a_node_on_any_port_is_not_the_server_that_listens():
+async def test_a_node_on_port_0_treats_a_listening_bootstrap_server_as_another_node():
     with socket.create_server(("127.0.0.1", 0)) as running:
         server = HostPort(*running.getsockname())
         assert await own_address.first_other_server([server], NodeSettings(Path(), port=0)) == server
@@ -173,7 +173,9 @@ async def test_a_node_on_any_port_is_not_the_server_that_listens():
         ("formatted-standalone-4.4.0", ["--voters=3000@here:9093,2@there:9093"], "voters in the log are 3000"),
     ],
 )
-async def test_how_a_new_node_begins(names, tmp_path, formatted, words, expected):
+async def test_directory_and_flags_decide_whether_a_new_node_bootstraps_joins_or_fails(
+    names, tmp_path, formatted, words, expected
+):
     directory = tmp_path / "data"
     if formatted:
         shutil.copytree(FORMATTED / formatted, directory)
@@ -196,13 +198,15 @@ async def test_voters_of_a_file_that_differ_from_the_log_get_a_warning(tmp_path,
 @pytest.mark.parametrize(
     "text", ["", "1@a:1", "1@a:1:x", f"1@a:1:{'A' * 22}", f"1@a:1:{CLUSTER_ID},1@b:1:{CLUSTER_ID}"]
 )
-def test_invalid_initial_controllers(text):
+def test_malformed_initial_controllers_are_a_config_error(text):
     with pytest.raises(ConfigError, match="ID@HOST:PORT:DIRECTORY_ID"):
         parse_initial_controllers(text)
 
 
 @pytest.mark.integration
-async def test_one_file_for_all_gives_one_cluster_that_a_survivor_can_continue(tmp_path, addresses, impatient):
+async def test_nodes_with_one_shared_config_form_one_cluster_that_a_survivor_can_recover(
+    tmp_path, addresses, impatient
+):
     file = [SERVERS + ",".join(addresses.values()), AUTO_JOIN]
     async with cluster(tmp_path, addresses) as start:
         runs = {node_id: start(node_id, *file) for node_id in (2, 3)}
@@ -251,7 +255,7 @@ async def test_initial_controllers_elect_one_leader(tmp_path, addresses):
 
 
 @pytest.mark.integration
-async def test_a_directory_without_initial_controllers_observes(tmp_path, addresses):
+async def test_a_node_formatted_without_initial_controllers_becomes_an_observer(tmp_path, addresses):
     async with cluster(tmp_path, addresses) as start:
         first = start(1)
         (tmp_path / "2").mkdir()

@@ -47,7 +47,7 @@ from tests.server.client import connected, create, register, registration
 Deliver = Callable[[Any], Awaitable[Any]]
 
 
-async def test_requests_of_brokers_can_be_seen_changed_and_refused(node: Node) -> None:
+async def test_an_interceptor_can_observe_and_reject_broker_requests(node: Node) -> None:
     seen: list[str] = []
 
     async def refuse_heartbeats(message: Any, deliver: Deliver) -> Any:
@@ -73,7 +73,7 @@ async def test_requests_of_brokers_can_be_seen_changed_and_refused(node: Node) -
     assert seen == ["BrokerHeartbeatRequestData", "CreateTopicsRequestData"]
 
 
-async def test_what_is_written_and_committed_passes_the_gate(node: Node) -> None:
+async def test_an_interceptor_sees_append_fsync_and_flush_in_order(node: Node) -> None:
     seen: list[Any] = []
 
     async def collect(message: Any, deliver: Deliver) -> Any:
@@ -104,7 +104,7 @@ async def test_a_killed_node_answers_nothing_and_ends_at_once() -> None:
                     await client.ask(registration(node))
 
 
-async def test_requests_to_brokers_pass_the_gate(nursery: trio.Nursery) -> None:
+async def test_an_interceptor_sees_requests_to_brokers(nursery: trio.Nursery) -> None:
     seen: list[tuple[str, str]] = []
 
     async def collect(message: KafkaRequest, deliver: Deliver) -> bytes:
@@ -132,7 +132,7 @@ async def test_requests_to_brokers_pass_the_gate(nursery: trio.Nursery) -> None:
     ]
 
 
-async def test_every_request_to_zookeeper_passes_the_gate() -> None:
+async def test_an_interceptor_sees_every_request_to_zookeeper() -> None:
     seen: list[object] = []
 
     async def collect(message: object, deliver: Deliver) -> Any:
@@ -179,7 +179,9 @@ async def test_after_a_transaction_without_answer_no_later_one_is_sent() -> None
         (BrokenConnectionError(expires=True), [SessionExpiredError, NotConnectedError], 2),
     ],
 )
-async def test_a_pipeline_goes_on_after_a_refusal_but_not_after_an_expiry(error, outcomes, sessions) -> None:
+async def test_a_zookeeper_pipeline_continues_after_an_error_but_not_after_session_expiry(
+    error, outcomes, sessions
+) -> None:
     async def fail_the_first(message: Any, deliver: Deliver) -> Any:
         if message.ops[0].path == "/a":
             raise error

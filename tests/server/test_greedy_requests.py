@@ -54,7 +54,9 @@ async def test_a_resource_named_many_times_is_described_once(node: Node) -> None
 
 
 @pytest.mark.integration
-async def test_an_answer_has_a_limit(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_describe_configs_rejects_resources_beyond_the_response_size_limit(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The resource names differ only in leading zeros, so all of them mean node 1."""
     monkeypatch.setattr(handler, "CONFIGS_DESCRIBED_MAX", 20_000)
     names = ["0" * zeros + "1" for zeros in range(100)]
@@ -76,7 +78,7 @@ async def fill(node: Node, size: int) -> None:
 
 
 @pytest.mark.integration
-async def test_answers_that_are_not_read_take_little_memory(node: Node) -> None:
+async def test_unread_fetch_responses_take_bounded_memory(node: Node) -> None:
     """A client that does read its responses still gets the whole log, in smaller pieces."""
     await fill(node, 2_000_000)
     unsent = node.services.unsent
@@ -106,7 +108,7 @@ async def test_an_error_text_that_quotes_a_huge_value_is_shortened(node: Node) -
 
 
 @pytest.mark.integration
-async def test_names_that_are_slow_to_resolve_hold_up_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_dns_lookups_do_not_block_other_requests(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """DNS lookups and log writes both run in threads, and trio's shared pool has only 40."""
     answered, resolve = threading.Event(), socket.getaddrinfo
 

@@ -35,7 +35,7 @@ def read(refusals: Refusals, node: int) -> None:
     refusals.note_fetch(FetchRequestData(replica_state=ReplicaState(replica_id=node)), ErrorCode.NONE, "h")
 
 
-async def test_a_broker_that_reads_and_does_not_register(
+async def test_a_broker_that_fetches_but_never_registers_is_reported(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     """This happens if the broker's controller.quorum.voters has a wrong node id. It may exit after one Fetch."""
@@ -80,7 +80,9 @@ async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump
 
 
 @pytest.mark.integration
-async def test_a_broker_whose_registration_is_kept_back(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_broker_whose_registration_an_interceptor_drops_is_not_reported(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The broker has found the controller, so its controller.quorum.voters is correct."""
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)
 
@@ -125,7 +127,7 @@ def test_a_voter_is_not_reported_in_a_release_whose_controllers_do_not_register(
     assert reported() == {"7"}
 
 
-async def test_only_the_id_of_a_registration_is_read(
+async def test_only_the_broker_id_of_a_registration_is_decoded(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     """The request can be 100 MB, and its sender may not be authenticated."""
@@ -144,13 +146,15 @@ async def test_only_the_id_of_a_registration_is_read(
     assert [event["broker_id"] for event in events] == [6]
 
 
-async def test_a_broker_with_the_id_of_the_controller() -> None:
+async def test_a_broker_with_the_controllers_node_id_is_reported() -> None:
     events = Events()
     read(Refusals(NODE_ID, "c", "k:9093", events), NODE_ID)
     assert events[0]["reason"] == "1 is the node.id of this controller; give the broker another one"
 
 
-async def test_another_cluster_id(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_broker_with_another_cluster_id_is_reported_once(
+    nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
+) -> None:
     events = Events()
     node = await serve_controller(nursery, emit=events)
     async with connected(node) as client:
@@ -164,7 +168,7 @@ async def test_another_cluster_id(nursery: trio.Nursery, caplog: pytest.LogCaptu
     assert f"format its directory with --cluster-id={node.cluster_id}," in caplog.text
 
 
-def test_a_test_that_waits_is_told_the_reason() -> None:
+def test_a_wait_event_timeout_says_why_the_broker_was_rejected() -> None:
     with pykraft.testing.controller() as c:
 
         async def register() -> None:

@@ -156,7 +156,7 @@ def test_writing_out_a_default_for_tls_oauth_or_ticket_renewal_changes_nothing(t
         ("allow.everyone.if.no.acl.found", {}, False),
     ],
 )
-def test_a_default_that_kafka_derives(key, given, expected):
+def test_defaults_derived_from_other_settings_match_kafkas(key, given, expected):
     format_directory("kafka-logs")
     assert getattr(configured(given), SETTINGS[key]) == expected
 

@@ -90,7 +90,7 @@ async def test_a_large_request_is_worked_on_outside_of_the_event_loop(
 
 
 @pytest.mark.parametrize("partitions", [[0, 1], [0, 1, 2]])
-async def test_a_request_names_a_limited_number_of_partitions(
+async def test_a_request_with_too_many_partitions_gets_policy_violation(
     node: Node, monkeypatch: pytest.MonkeyPatch, partitions: list[int]
 ) -> None:
     """The error response does not list the partitions, because that would take as much memory again."""
@@ -104,7 +104,7 @@ async def test_a_request_names_a_limited_number_of_partitions(
     assert len(partitions) == 2 or "it names 3 partitions, and 2 are allowed" in moved.error_message
 
 
-def test_the_search_for_a_wrong_byte_ends() -> None:
+def test_locating_a_decode_error_stops_after_5000_fields() -> None:
     """The limit applies even if only the last byte is missing. A short message is checked to its end."""
     long, short = (deletion(count).encode(VERSION) for count in (careful.FIELDS_MAX, 100))
     with pytest.raises(DecodeError, match=r"topics\[\d+\].* only 5000 fields are checked one by one"):

@@ -17,7 +17,7 @@ def quorum(**changes):
     return SimpleNamespace(**state | changes)
 
 
-async def test_elections_are_not_reported_and_an_outage_ever_more_rarely(autojump_clock, nursery):
+async def test_short_elections_are_not_reported_and_an_outage_is_reported_with_backoff(autojump_clock, nursery):
     watched, times = quorum(), []
     nursery.start_soon(watch_leader, watched, CONFIG, lambda event, **_: times.append(trio.current_time()))
     for has_live_leader in (False, True) * 5:
@@ -35,14 +35,14 @@ async def test_elections_are_not_reported_and_an_outage_ever_more_rarely(autojum
     assert len(times) == 8
 
 
-def test_no_voter_is_given_up_while_a_majority_responds():
+def test_log_recover_is_not_suggested_while_a_majority_responds():
     waiting = describe_waiting(quorum(failures={("c2", 9093): None, ("c3", 9093): "Connection refused"}), CONFIG)
     assert waiting.voter_ids == [3]
     assert "voter 3 at c3:9093 (Connection refused)" in waiting.reason
     assert "log recover" not in waiting.reason
 
 
-def test_a_replaced_directory_does_not_vote():
+def test_the_no_leader_reason_mentions_a_changed_directory_id():
     waiting = describe_waiting(quorum(is_voter=False, failures={("c2", 9093): None}), CONFIG)
     assert "voter 1 has another directory.id" in waiting.reason
     assert "Start the missing voters" in waiting.reason

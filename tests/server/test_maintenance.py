@@ -16,7 +16,7 @@ from tests.server.writer_harness import Harness
 CHECKS_S = 100
 
 
-async def test_who_led_before_does_not_fence_again_and_again(
+async def test_a_former_leader_does_not_busy_loop_on_an_expired_session(
     tmp_path: Path, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     harness = Harness(tmp_path)

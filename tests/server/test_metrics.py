@@ -68,7 +68,7 @@ async def read(address: str) -> dict[tuple[str, str], float]:
     }
 
 
-async def test_gauges_and_requests(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_metrics_report_controller_gauges_and_request_counts(nursery: trio.Nursery, tmp_path: Path) -> None:
     node, address = await measured(nursery, tmp_path)
     async with connected(node) as client:
         for _ in range(3):
@@ -89,7 +89,7 @@ async def test_gauges_and_requests(nursery: trio.Nursery, tmp_path: Path) -> Non
     assert 'current_state_info{current_state="leader",state="leader"} 1' in (await get(address, "/metrics"))[1]
 
 
-async def test_versions_that_nobody_has_add_no_metrics(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_unsupported_request_versions_add_no_label_values(nursery: trio.Nursery, tmp_path: Path) -> None:
     """ApiVersions is answered whatever its version."""
     node, address = await measured(nursery, tmp_path)
     async with connected(node) as client:
@@ -144,14 +144,14 @@ def test_rates_and_averages_cover_the_last_30_seconds():
     assert window.rate(61_000) == 0
 
 
-async def test_health(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_healthz_and_readyz_return_200_on_a_leader(nursery: trio.Nursery, tmp_path: Path) -> None:
     _, address = await measured(nursery, tmp_path)
     assert await get(address, "/healthz") == (200, '{"status":"ok"}\n')
     assert await get(address, "/readyz") == (200, '{"status":"ok","leader":1}\n')
     assert (await get(address, "/else"))[0] == 404
 
 
-async def test_the_dashboard_asks_for_what_there_is(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_the_grafana_dashboard_uses_only_exported_metrics(nursery: trio.Nursery, tmp_path: Path) -> None:
     config = {"zookeeper.connect": "in-memory", "zookeeper.metadata.migration.enable": "true"}
     node, address = await measured(nursery, tmp_path, **config)
     async with connected(node) as client:

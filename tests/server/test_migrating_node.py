@@ -120,7 +120,7 @@ MATRIX = [
 
 
 @pytest.mark.parametrize(("level", "enabled", "migrates", "features", "expected"), MATRIX)
-async def test_c4_the_registration_matrix_over_the_wire(
+async def test_c4_the_registration_response_depends_on_migration_mode_and_metadata_version(
     nursery: trio.Nursery,
     zookeeper: FakeZooKeeper,
     level: str,
@@ -147,7 +147,7 @@ async def test_c4_the_registration_matrix_over_the_wire(
         assert (response.broker_epoch >= 0) == (expected is ErrorCode.NONE)
 
 
-async def test_it_takes_the_cluster_id_of_zookeeper_and_says_that_it_is_ready(
+async def test_a_node_takes_zookeepers_cluster_id_and_advertises_zk_migration_ready(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     node = await migrating(nursery, zookeeper)
@@ -156,7 +156,7 @@ async def test_it_takes_the_cluster_id_of_zookeeper_and_says_that_it_is_ready(
         assert (await client.ask(HELLO, 4)).zk_migration_ready is True
 
 
-async def test_c14_before_the_migration_nothing_but_brokers_is_written(
+async def test_c14_only_broker_and_controller_registrations_change_in_pre_migration(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     node = await migrating(nursery, zookeeper)
@@ -284,17 +284,17 @@ async def test_a_node_with_cluster_id_serves_while_zookeeper_has_none(
             await trio.sleep(0.01)
 
 
-async def test_a_cluster_id_that_is_broken_json(zookeeper: FakeZooKeeper) -> None:
+async def test_invalid_json_in_the_cluster_id_znode_fails_the_start(zookeeper: FakeZooKeeper) -> None:
     await put_cluster_id(zookeeper, b'{"version":"1","id":')
     await start_fails(ZnodeError, "/cluster/id")
 
 
-async def test_another_cluster_id_than_asked_for(zookeeper: FakeZooKeeper) -> None:
+async def test_a_configured_cluster_id_that_differs_from_zookeepers_fails_the_start(zookeeper: FakeZooKeeper) -> None:
     await put_cluster_id(zookeeper)
     await start_fails(StorageError, f"is that of cluster {CLUSTER_ID}", cluster_id="AAAAAAAAAAAAAAAAAAAAAA")
 
 
-async def test_a_data_directory_of_another_cluster(zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+async def test_a_data_directory_of_another_cluster_stops_the_node(zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     async with trio.open_nursery() as first:
         await migrating(first, zookeeper, data_directory=tmp_path)
         first.cancel_scope.cancel()
@@ -307,7 +307,7 @@ async def test_a_data_directory_of_another_cluster(zookeeper: FakeZooKeeper, tmp
             await trio.sleep_forever()
 
 
-async def test_a_metadata_version_too_low_to_migrate(zookeeper: FakeZooKeeper) -> None:
+async def test_a_metadata_version_too_low_to_migrate_fails_the_start(zookeeper: FakeZooKeeper) -> None:
     await put_cluster_id(zookeeper)
     await start_fails(ActivationError, "3.3-IV3", release="3.4", inter_broker_protocol_version="3.3-IV3")
 

@@ -117,7 +117,7 @@ async def test_finalized_features_survive_a_restart(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", ["4.1", "4.2"])
-async def test_a_config_that_a_later_release_does_not_have(release: str, tmp_path: Path) -> None:
+async def test_a_removed_topic_config_is_dropped_on_load_from_4_2_on(release: str, tmp_path: Path) -> None:
     """As in Kafka, earlier releases keep the removed config and reject all changes to that topic's configs."""
     async with trio.open_nursery() as nursery:
         node = await serve_controller(nursery, data_directory=tmp_path)
@@ -200,7 +200,7 @@ async def test_a_directory_formatted_for_kafka_begins_as_its_bootstrap_checkpoin
     ]
 
 
-async def test_a_directory_formatted_for_4_1_begins_with_the_features_that_are_known_here(
+async def test_a_directory_formatted_for_4_1_bootstraps_only_the_supported_features(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:
     levels = {
@@ -239,7 +239,7 @@ FEATURES_4_4 = {
         ("formatted-standalone-4.4.0", {"controller_quorum_bootstrap_servers": "127.0.0.1:9093"}),
     ],
 )
-async def test_a_directory_that_the_tool_of_4_4_formatted(
+async def test_a_directory_formatted_by_kafka_4_4_bootstraps_its_features(
     nursery: trio.Nursery, tmp_path: Path, name: str, settings: dict[str, Any]
 ) -> None:
     """Kafka 4.4 stores the bootstrap records in the snapshot at offset 0."""
@@ -349,7 +349,7 @@ async def fetch_snapshot(client: Any, snapshot: OffsetAndEpoch, position: int, m
 
 
 @pytest.mark.integration
-async def test_a_peer_that_reads_late_gets_its_answers_in_order(node: Node) -> None:
+async def test_a_slow_reader_gets_its_responses_in_order(node: Node) -> None:
     count = 3_000
     async with connected(node) as lazy, connected(node) as other:
 
@@ -368,7 +368,7 @@ async def test_a_peer_that_reads_late_gets_its_answers_in_order(node: Node) -> N
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-async def test_it_listens_on_the_configured_host(nursery: trio.Nursery, host: str) -> None:
+async def test_the_node_listens_on_the_configured_host(nursery: trio.Nursery, host: str) -> None:
     node = await serve_controller(nursery, host=host)
     assert node.services.endpoint.host == host
     async with connected(node) as client:

@@ -89,7 +89,7 @@ async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -> None:
+async def test_sigterm_shuts_down_cleanly_with_a_fetch_pending(tmp_path: Path) -> None:
     with controller(tmp_path, "--override", "metadata.max.idle.interval.ms=0") as running:
         async with connected(running.ready["listener"]) as client:
             node = as_node(running)
@@ -134,7 +134,7 @@ async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None
 
 
 @pytest.mark.integration
-def test_nobody_has_to_read_stderr(tmp_path: Path) -> None:
+def test_an_unread_stderr_does_not_block_the_controller(tmp_path: Path) -> None:
     with subprocess.Popen(
         [*PYKRAFT, "controller", "--data", str(tmp_path), *LISTEN],
         stdout=subprocess.PIPE,
@@ -162,7 +162,7 @@ def refused(caplog: pytest.LogCaptureFixture, directory: Path, *arguments: str) 
     return record.getMessage()
 
 
-def test_a_port_in_use(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_port_in_use_fails_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with socket.socket() as holder:
         holder.bind(("127.0.0.1", 0))
         holder.listen()
@@ -170,12 +170,14 @@ def test_a_port_in_use(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None
         assert f"cannot listen on {address}" in refused(caplog, tmp_path, "--listen", address)
 
 
-def test_a_data_directory_in_use(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_locked_data_directory_fails_the_start(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with pykraft.testing.controller(data_directory=tmp_path):
         assert "is locked by" in refused(caplog, tmp_path, *LISTEN)
 
 
-def test_a_data_directory_of_another(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_data_directory_of_another_node_or_cluster_fails_the_start(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     with pykraft.testing.controller(data_directory=tmp_path):
         pass
     assert "belongs to node 1, this is node 2" in refused(caplog, tmp_path, *LISTEN, "--node-id", "2")
@@ -183,7 +185,7 @@ def test_a_data_directory_of_another(tmp_path: Path, caplog: pytest.LogCaptureFi
     assert "give the node another directory or the right cluster id" in other
 
 
-def test_a_damaged_log_is_not_started_on(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_corrupt_log_fails_the_start_and_stays_unchanged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with pykraft.testing.controller(data_directory=tmp_path):
         pass
     (segment,) = (tmp_path / "__cluster_metadata-0").glob("*.log")
@@ -195,7 +197,7 @@ def test_a_damaged_log_is_not_started_on(tmp_path: Path, caplog: pytest.LogCaptu
 
 
 @pytest.mark.integration
-def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -> None:
+def test_a_corrupt_last_record_is_removed_only_with_truncate_damaged(tmp_path: Path) -> None:
     with controller(tmp_path, exit_code=-signal.SIGKILL) as running:
         assert running.ready["event"] == "ready"
         running.process.kill()
@@ -235,14 +237,16 @@ def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -> None
         (["--override", "advertised.listeners=CONTROLLER://here"], "HOST:PORT"),
     ],
 )
-def test_configuration_that_cannot_work(
+def test_an_invalid_configuration_fails_the_start_with_the_reason(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, arguments: list[str], reason: str
 ) -> None:
     assert reason in refused(caplog, tmp_path, *LISTEN, *arguments)
 
 
 @pytest.mark.parametrize("arguments", [["--listen", "here"], ["--override", "k"], ["--node-id", "x"], ["--no-such"]])
-def test_wrong_use(capsys: pytest.CaptureFixture[str], arguments: list[str]) -> None:
+def test_an_invalid_argument_exits_with_2_and_is_named(
+    capsys: pytest.CaptureFixture[str], arguments: list[str]
+) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["controller", *arguments])
     assert ended.value.code == 2
@@ -250,7 +254,7 @@ def test_wrong_use(capsys: pytest.CaptureFixture[str], arguments: list[str]) -> 
 
 
 @pytest.mark.integration
-def test_a_properties_file(tmp_path: Path) -> None:
+def test_a_kafka_properties_file_configures_the_controller(tmp_path: Path) -> None:
     properties = tmp_path / "server.properties"
     properties.write_text(
         f"process.roles=controller\nnode.id=42\nlisteners=CONTROLLER://127.0.0.1:0\nlog.dirs={tmp_path}/kafka\n"

@@ -41,7 +41,7 @@ async def proxied(nursery: trio.Nursery, node: Node, *interceptors: Any) -> str:
     return f"{host}:{port}"
 
 
-async def test_requests_pass_and_are_kept(nursery: trio.Nursery, node: Node) -> None:
+async def test_proxied_requests_are_served_and_recorded_in_the_journal(nursery: trio.Nursery, node: Node) -> None:
     journal = Journal()
     async with connected(await proxied(nursery, node, journal)) as client:
         await register(client, node)
@@ -52,7 +52,7 @@ async def test_requests_pass_and_are_kept(nursery: trio.Nursery, node: Node) -> 
     assert created.response.topics[0].name == "orders"
 
 
-async def test_no_answer_leads_around_it(nursery: trio.Nursery, node: Node) -> None:
+async def test_controller_addresses_in_responses_are_replaced_by_the_proxys(nursery: trio.Nursery, node: Node) -> None:
     address = await proxied(nursery, node)
     async with connected(address) as client:
         answer = await client.ask(fetch(node, 0))
@@ -92,7 +92,9 @@ async def test_a_controller_that_is_not_proxied_is_reported(
 
 
 @pytest.mark.parametrize("api", ["BrokerHeartbeat", "CreateTopics"])
-async def test_interceptors_can_refuse(nursery: trio.Nursery, node: Node, api: str) -> None:
+async def test_an_interceptor_can_reject_a_request_with_an_error_code(
+    nursery: trio.Nursery, node: Node, api: str
+) -> None:
     journal = Journal()
 
     async def refuse(message: KafkaRequest, /, deliver: Deliver) -> Any:
@@ -118,13 +120,13 @@ async def test_interceptors_can_close_the_connection(nursery: trio.Nursery, node
             await client.ask(BrokerHeartbeatRequestData(broker_id=1))
 
 
-async def test_a_controller_that_is_away_closes_the_connection(nursery: trio.Nursery) -> None:
+async def test_the_proxy_closes_the_connection_if_the_controller_is_unreachable(nursery: trio.Nursery) -> None:
     [(host, port)] = await nursery.start(run_proxy, [Route(("127.0.0.1", 0), ("127.0.0.1", 1))], Gate())
     async with connected(f"{host}:{port}") as client:
         assert await client.is_closed()
 
 
-def test_snapshots_are_read_in_pieces() -> None:
+def test_voter_addresses_are_rewritten_in_a_snapshot_fetched_in_chunks() -> None:
     """The proxy's address can be longer than the voter's, which shifts all later bytes of the snapshot."""
     voters = VotersRecord(voters=[Voter(voter_id=1, endpoints=[Endpoint("CONTROLLER", "c1", 9093)])])
     records = [(3, SnapshotHeaderRecord().encode(0)), (6, voters.encode(0))]

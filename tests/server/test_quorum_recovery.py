@@ -30,7 +30,7 @@ PARTS = 20 if NIGHTLY else 1
     "a new leader's image is compared with its log",
 )
 @pytest.mark.parametrize("part", range(PARTS))
-def test_a_majority_commits_and_its_images_are_right(part, tmp_path, monkeypatch):
+def test_a_majority_commits_under_random_faults_and_all_images_match_the_log(part, tmp_path, monkeypatch):
     for seed in seeds(25, nightly=600)[part::PARTS]:
         play(seed, tmp_path / str(seed), monkeypatch)
 
@@ -41,7 +41,7 @@ def test_a_migration_copies_each_topic_once_although_its_leaders_are_deposed(tmp
         play(seed, tmp_path / str(seed), monkeypatch, migrates=True)
 
 
-def test_a_copy_that_goes_on_in_a_later_epoch_is_found(tmp_path, monkeypatch):
+def test_the_simulation_detects_a_migration_copy_that_continues_in_a_later_epoch(tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "within_epoch", nullcontext)
 
     def search():
@@ -83,7 +83,7 @@ def a_deposed_leader_keeps_its_image(patch):
         (a_deposed_leader_keeps_its_image, (WrongImageError, ReplayError), 2),
     ],
 )
-def test_a_mistake_is_found(mistake, error, first_seed, tmp_path, monkeypatch):
+def test_the_simulation_detects_each_injected_bug(mistake, error, first_seed, tmp_path, monkeypatch):
     """`first_seed` currently detects the bug. More seeds are tried, since code changes alter what each seed does."""
     mistake(monkeypatch)
 

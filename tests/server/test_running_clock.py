@@ -19,7 +19,7 @@ def real(monkeypatch):
 
 
 @pytest.mark.parametrize(("slept_s", "counted_s"), [(0.5, 0.5), (2.05, 2.05), (30, 2 + LATENESS_S_MAX)])
-def test_a_sleep_counts_until_the_loop_is_late(real, slept_s, counted_s):
+def test_oversleeping_counts_only_up_to_the_lateness_limit(real, slept_s, counted_s):
     clock = RunningClock(stalls := Stalls())
     stalls.before_io_wait(2)
     real.now_s += slept_s
@@ -28,7 +28,7 @@ def test_a_sleep_counts_until_the_loop_is_late(real, slept_s, counted_s):
     assert clock.current_time() == pytest.approx(100.01 + counted_s)
 
 
-def test_a_pause_of_both_loops_is_left_out_once_whichever_goes_on_first(real):
+def test_a_pause_of_two_event_loops_is_subtracted_only_once(real):
     own, brokers = Stalls(), Stalls()
     clock = RunningClock(own, others=brokers)
     own.before_io_wait(5)
@@ -39,7 +39,7 @@ def test_a_pause_of_both_loops_is_left_out_once_whichever_goes_on_first(real):
     assert clock.current_time() == pytest.approx(101 + LATENESS_S_MAX)
 
 
-def test_a_loop_that_has_ended_stalls_nobody(real):
+def test_a_finished_event_loop_does_not_pause_the_clock(real):
     clock = RunningClock(others=(brokers := Stalls()))
     brokers.before_io_wait(0)
     brokers.after_run()

@@ -127,7 +127,7 @@ async def test_a_change_during_the_build_follows_the_full_metadata_or_is_in_the_
 
 
 @pytest.mark.usefixtures("large")
-async def test_few_large_requests_begin_together_and_silent_brokers_block_no_other(nursery, monkeypatch):
+async def test_concurrent_large_requests_are_limited_and_unresponsive_brokers_block_no_others(nursery, monkeypatch):
     monkeypatch.setattr(broker_channels, "LARGE_REQUEST_TURN_MS", 60_000)
     cluster = Cluster(monkeypatch)
     cluster.silent = set(range(BROKERS))

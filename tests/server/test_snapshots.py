@@ -87,7 +87,9 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots_module, "CHECK_INTERVAL_MS", 1)
 
 
-async def test_one_is_written_after_so_many_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_snapshot_is_written_after_the_configured_number_of_bytes(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
     async with keeping(tmp_path) as keeper:
         await keeper.fill(5)
@@ -106,7 +108,9 @@ async def test_one_is_written_after_so_many_bytes(tmp_path: Path, caplog: pytest
     assert "Loading snapshot" in caplog.text
 
 
-async def test_one_is_written_after_so_long_if_there_is_news(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_snapshot_is_written_after_the_interval_only_if_there_are_new_records(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
     async with keeping(tmp_path, **{INTERVAL_KEY: 60, BYTES_KEY: 10**9}) as keeper:
         await trio.sleep(0.15)
@@ -116,9 +120,7 @@ async def test_one_is_written_after_so_long_if_there_is_news(tmp_path: Path, cap
         assert "because we have waited at least 0 minute(s)." in caplog.text
 
 
-async def test_it_is_of_one_point_in_time_while_operations_go_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_snapshot_is_consistent_while_writes_continue(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)
     async with keeping(tmp_path, **{BYTES_KEY: 10**9}) as keeper:
         await keeper.fill(30)
@@ -136,7 +138,7 @@ async def test_it_is_of_one_point_in_time_while_operations_go_on(
         assert configs(image) == expected
 
 
-async def test_it_waits_for_the_end_of_a_transaction(tmp_path: Path) -> None:
+async def test_a_snapshot_waits_for_the_end_of_a_transaction(tmp_path: Path) -> None:
     async with keeping(tmp_path) as keeper:
         await keeper.writer.write(writes(ApiMessageAndVersion(BeginTransactionRecord(name="x"), 0)))
         await keeper.fill()
@@ -146,7 +148,9 @@ async def test_it_waits_for_the_end_of_a_transaction(tmp_path: Path) -> None:
         await until(lambda: keeper.log.snapshots == [(22, 1)])
 
 
-async def test_a_transaction_that_begins_meanwhile_holds_it_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_transaction_that_begins_during_a_snapshot_delays_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)
     async with keeping(tmp_path, **{BYTES_KEY: 10**9}) as keeper, trio.open_nursery() as nursery:
         await keeper.fill(3)
@@ -160,7 +164,7 @@ async def test_a_transaction_that_begins_meanwhile_holds_it_up(tmp_path: Path, m
         await until(lambda: keeper.log.snapshots == [(3, 1)])
 
 
-async def test_it_is_given_up_when_leadership_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_snapshot_is_abandoned_when_leadership_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)
     async with keeping(tmp_path, **{BYTES_KEY: 10**9}) as keeper:
         await keeper.fill(10)
@@ -173,7 +177,7 @@ async def test_it_is_given_up_when_leadership_is_lost(tmp_path: Path, monkeypatc
         assert list(keeper.log.directory.glob("*.checkpoint*")) == []
 
 
-async def test_it_is_given_up_when_a_takeover_drops_configs_from_its_image(tmp_path, nursery):
+async def test_a_snapshot_is_abandoned_when_a_takeover_drops_configs_from_the_image(tmp_path, nursery):
     """The standby has applied the first record of its own epoch before it takes over, so the epoch stays the same."""
     standby = Keeper(tmp_path / "standby")
     loader = ImageLoader(standby.log, Release(4, 4), [])
@@ -218,7 +222,7 @@ class FetchingStandby(Keeper):
 
 
 @pytest.mark.parametrize("step", [None, "begin_snapshot", "add_snapshot"])
-async def test_it_is_given_up_when_the_leaders_snapshot_replaces_the_log(tmp_path, nursery, monkeypatch, step):
+async def test_a_snapshot_is_abandoned_when_the_leaders_snapshot_replaces_the_log(tmp_path, nursery, monkeypatch, step):
     standby = FetchingStandby(tmp_path / "standby")
     await standby.begin(nursery, tmp_path / "leader")
     if step is None:
@@ -236,7 +240,7 @@ async def test_it_is_given_up_when_the_leaders_snapshot_replaces_the_log(tmp_pat
     assert [each.name for each in standby.log.directory.glob("*.checkpoint*")] == [checkpoint_name(FETCHED)]
 
 
-async def test_it_takes_no_records_from_the_image_of_the_leaders_snapshot(tmp_path, nursery, monkeypatch):
+async def test_a_snapshot_in_progress_takes_no_records_from_a_newly_fetched_snapshot(tmp_path, nursery, monkeypatch):
     monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)
     standby = FetchingStandby(tmp_path / "standby")
     await standby.begin(nursery, tmp_path / "leader")
@@ -248,7 +252,7 @@ async def test_it_takes_no_records_from_the_image_of_the_leaders_snapshot(tmp_pa
     assert standby.snapshots._cursor is None
 
 
-async def test_a_disk_that_refuses_is_said_and_tried_again(
+async def test_a_failed_snapshot_write_is_logged_and_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     appends: list[int] = []
@@ -270,7 +274,7 @@ async def test_a_disk_that_refuses_is_said_and_tried_again(
         await until(lambda: keeper.log.snapshots == [(2, 1)])
 
 
-async def test_old_ones_are_removed_within_the_retention(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_retention_deletes_old_snapshots(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots_module, "CLEAN_INTERVAL_MS", 1)
     async with keeping(tmp_path, metadata_max_retention_bytes=100) as keeper:
         await keeper.fill()
@@ -330,7 +334,7 @@ async def test_a_broker_behind_the_log_gets_the_snapshot_piece_by_piece(nursery:
         assert gone.error_code == ErrorCode.SNAPSHOT_NOT_FOUND
 
 
-async def test_a_controller_goes_on_from_its_snapshot(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_restarted_controller_loads_its_snapshot(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     facts: list[Any] = []
     for _ in range(2):

@@ -26,7 +26,7 @@ main(sys.argv[1:])
 
 
 @pytest.mark.integration
-def test_modules_loaded_at_the_first_response(tmp_path):
+def test_no_optional_module_is_imported_before_the_first_response(tmp_path):
     command = [sys.executable, "-c", CODE, "controller", "--listen", "127.0.0.1:0", "--data", tmp_path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:

@@ -48,17 +48,17 @@ def test_a_directory_of_kafka_3_6_gets_a_directory_id(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cluster_id", ["", " x", "a\nb"])
-def test_a_cluster_id_nobody_can_have(tmp_path: Path, cluster_id: str) -> None:
+def test_an_empty_cluster_id_or_one_with_stray_whitespace_is_rejected(tmp_path: Path, cluster_id: str) -> None:
     with pytest.raises(StorageError, match="give the id that the brokers have"):
         open_once(tmp_path, cluster_id)
 
 
-def test_a_cluster_id_that_is_no_uuid_is_taken(tmp_path: Path) -> None:
+def test_a_cluster_id_that_is_not_a_uuid_is_accepted(tmp_path: Path) -> None:
     assert open_once(tmp_path, "my-old-cluster") == "my-old-cluster"
 
 
 @pytest.mark.parametrize("given", ["data/__cluster_metadata-0", "data/__cluster_metadata-0/new", "link"])
-def test_a_directory_in_a_recorded_log_is_not_formatted(tmp_path, given):
+def test_a_directory_inside_a_metadata_log_is_not_formatted(tmp_path, given):
     (log := tmp_path / "data/__cluster_metadata-0").mkdir(parents=True)
     (tmp_path / "link").symlink_to(log)
     with pytest.raises(StorageError, match="is not formatted"):
@@ -66,7 +66,7 @@ def test_a_directory_in_a_recorded_log_is_not_formatted(tmp_path, given):
     assert list(log.iterdir()) == []
 
 
-def test_a_log_without_meta_properties_is_left_alone(tmp_path: Path) -> None:
+def test_a_log_without_meta_properties_is_rejected(tmp_path: Path) -> None:
     open_once(tmp_path)
     with MetadataLog.open(tmp_path) as log:
         log.append([config_batch(0, "a")])
@@ -111,7 +111,7 @@ def test_progress_shows_on_a_terminal_once_it_takes_long(monkeypatch: pytest.Mon
     assert terminal.getvalue() == "\rLoading: 50 % of 4 MiB\x1b[K\rLoading: 100 % of 4 MiB\x1b[K\n"
 
 
-def test_progress_is_silent_elsewhere(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_is_not_shown_without_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     now = [0.0]
     progress = Progress("Loading", lambda: now[0])
     now[0] = 9.0

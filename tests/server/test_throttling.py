@@ -46,7 +46,7 @@ async def forward(client: Client, inner: Any, version: int) -> Any:
     return decode_response(response.response_data, inner.API_KEY, version)[2]
 
 
-async def test_new_requests_are_refused_and_old_ones_told_to_wait(node: Node) -> None:
+async def test_over_quota_new_api_versions_are_rejected_and_old_ones_get_a_throttle_time(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)
         await client.ask(quota(FOREVER))
@@ -68,7 +68,7 @@ async def test_new_requests_are_refused_and_old_ones_told_to_wait(node: Node) ->
     assert await node.writer.read(lambda image: set(image.topics_by_name)) == {"next"}
 
 
-async def test_a_throttled_client_of_the_listener_is_not_read_from(
+async def test_the_connection_of_a_throttled_direct_client_is_muted(
     mock_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     """The client's second request is served only after the throttle time. Other clients are served meanwhile."""
@@ -97,7 +97,7 @@ async def test_a_throttled_client_of_the_listener_is_not_read_from(
     assert served[0].topics[0].error_code == NONE
 
 
-async def test_a_throttled_client_may_go_away(node: Node) -> None:
+async def test_a_throttled_client_can_disconnect_and_reconnect(node: Node) -> None:
     async with connected(node) as other:
         await register(other, node)
         await other.ask(quota(FOREVER, None))
@@ -109,7 +109,7 @@ async def test_a_throttled_client_may_go_away(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("release", "code"), [("3.4", NONE), ("3.5", THROTTLED)])
-async def test_quotas_count_from_3_5_on(release: str, code: ErrorCode, nursery: trio.Nursery) -> None:
+async def test_mutation_quotas_are_enforced_from_3_5_on(release: str, code: ErrorCode, nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, release=release)
     async with connected(node) as client:
         await register(client, node)

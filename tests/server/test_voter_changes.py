@@ -46,7 +46,9 @@ async def remove(node: Node, node_id: int) -> int:
 
 
 @pytest.mark.integration
-async def test_a_lone_controller_grows_and_goes(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_single_controller_can_add_voters_and_then_leave_the_quorum(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     first = await start(nursery, tmp_path, 1)
     async with connected(first) as client:
         await register(client, first)
@@ -115,7 +117,7 @@ async def test_a_removed_voter_registers_before_it_stops(
 
 
 @pytest.mark.integration
-async def test_a_removed_voter_that_cannot_register_says_so(
+async def test_a_removed_voter_logs_that_its_last_registration_failed(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def unreachable(self, request):
@@ -133,7 +135,7 @@ async def test_a_removed_voter_that_cannot_register_says_so(
 
 
 @pytest.mark.integration
-async def test_no_change_is_derived_from_voters_that_a_queued_change_replaces(
+async def test_a_voter_change_times_out_while_another_one_is_queued(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second removal would bring back the voter that the first one removes."""
@@ -159,7 +161,7 @@ async def test_no_change_is_derived_from_voters_that_a_queued_change_replaces(
 
 
 @pytest.mark.integration
-async def test_a_removed_voter_that_joins_by_itself_is_back(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_removed_voter_with_auto_join_rejoins(nursery: trio.Nursery, tmp_path: Path) -> None:
     first = await start(nursery, tmp_path, 1)
     second = await join(nursery, tmp_path, 2, first)
     assert await remove(first, 2) == 0
@@ -187,7 +189,7 @@ async def test_a_voter_with_another_disk_takes_the_place_of_the_old_one(tmp_path
         nursery.cancel_scope.cancel()
 
 
-async def test_a_voter_can_have_its_answer_before_the_commit(
+async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_is_false(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Kafka's auto-joining controllers need this, because they do not fetch while they wait for the response."""
@@ -215,7 +217,9 @@ async def test_a_voter_can_have_its_answer_before_the_commit(
     await until(lambda: first.services.quorum.high_watermark == first.log.end_offset > end_offset)
 
 
-async def test_who_cannot_be_added_or_removed(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_invalid_add_and_remove_voter_requests_leave_the_voters_unchanged(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     node = await start(nursery, tmp_path, 1)
     reachable = [Listener("CONTROLLER", "127.0.0.1", node.services.endpoint.port)]
 
@@ -239,7 +243,9 @@ async def test_who_cannot_be_added_or_removed(nursery: trio.Nursery, tmp_path: P
 
 
 @pytest.mark.integration
-async def test_configured_voters_move_to_the_log(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_upgrading_kraft_version_writes_the_static_voters_to_the_log(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     """The upgrade succeeds once every voter has sent its directory id to the leader."""
     ports = [free_port() for _ in range(3)]
     configured = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in enumerate(ports, 1))

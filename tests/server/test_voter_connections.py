@@ -17,7 +17,9 @@ from pykraft.testing import serve_controller
 from tests.security.sasl_listeners import ADMIN, sasl
 
 
-async def test_one_whose_answer_comes_after_the_end_is_closed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_opened_during_shutdown_is_closed_after_its_response(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     connections = VoterConnections(2, 30_000, Gate())
     stream = await trio.open_tcp_stream("127.0.0.1", node.services.endpoint.port)
 

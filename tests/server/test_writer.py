@@ -37,9 +37,7 @@ def harness(tmp_path: Path) -> Harness:
     return Harness(tmp_path)
 
 
-async def test_operations_that_wait_together_are_one_append_in_their_order(
-    harness: Harness, nursery: trio.Nursery
-) -> None:
+async def test_queued_operations_are_written_in_order_in_one_append(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
     harness.gate = trio.Event()
     answers: list[tuple[str, int]] = []
@@ -103,7 +101,9 @@ async def test_a_read_sees_committed_state_only(harness: Harness, nursery: trio.
 
 @pytest.mark.defect("BatchTooLargeError")
 @pytest.mark.integration
-async def test_an_atomic_result_is_one_batch_and_another_is_split(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_an_atomic_result_is_one_batch_and_a_non_atomic_one_can_be_split(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     many = [config(str(number)) for number in range(BATCH_RECORDS_MAX + 1)]
     await writer.write(writes(*many[:-1]))
@@ -127,7 +127,7 @@ async def test_changes_that_no_batch_can_hold_are_refused_with_their_size(
     assert harness.appends == []
 
 
-async def test_a_group_too_large_for_one_append_is_several(
+async def test_a_group_commit_over_the_size_limit_is_split_into_several_appends(
     harness: Harness, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writer_module, "GROUP_BYTES_MAX", 200)
@@ -225,7 +225,9 @@ async def test_nothing_is_acknowledged_when_the_disk_is_full(harness: Harness, n
         await harness.writer.write(writes(config("b")))
 
 
-async def test_a_deadline_passed_in_the_queue(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_an_operation_that_times_out_in_the_queue_runs_only_its_timeout_callback(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     harness.gate = trio.Event()
 
@@ -244,7 +246,7 @@ async def test_a_deadline_passed_in_the_queue(harness: Harness, nursery: trio.Nu
     assert await writer.read(configs) == {"a": "1"}
 
 
-async def test_before_the_migration_only_some_operations_run(tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_pre_migration_allows_only_operations_marked_for_it(tmp_path: Path, nursery: trio.Nursery) -> None:
     harness = Harness(tmp_path, zookeeper_connect="zk", zookeeper_metadata_migration_enable=True)
     writer = await harness.start(nursery)
     state = ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION)
@@ -266,7 +268,7 @@ async def test_a_transaction_is_published_once_at_its_end(harness: Harness, nurs
     assert [(offset, delta.configs) for offset, delta in harness.published] == [(3, {ConfigResource(TOPIC, "t"): {}})]
 
 
-async def test_replies_that_are_ready_go_out_before_what_takes_long(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_ready_response_is_sent_before_long_work_starts(harness: Harness, nursery: trio.Nursery) -> None:
     seen: list[str] = []
     changed = trio.Event()
     harness.writer.subscribe(lambda image, delta: changed.set())
@@ -294,7 +296,7 @@ async def test_replies_that_are_ready_go_out_before_what_takes_long(harness: Har
 
 
 @pytest.mark.defect("publisher broken failed")
-async def test_a_publisher_that_fails_stops_nobody(
+async def test_a_failing_publisher_is_logged_and_does_not_fail_the_write(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     def broken(image: MetadataImage, delta: MetadataDelta) -> None:
@@ -306,7 +308,7 @@ async def test_a_publisher_that_fails_stops_nobody(
     assert any("publisher broken failed" in record.getMessage() for record in caplog.records)
 
 
-async def test_who_resigns_refuses_and_may_lead_again(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_resigned_writer_rejects_writes_until_it_leads_again(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
     harness.gate = trio.Event()
     refused: list[ErrorCode] = []
@@ -330,7 +332,9 @@ async def test_who_resigns_refuses_and_may_lead_again(harness: Harness, nursery:
     assert [decode_batch(batch).header.leader_epoch for batches in harness.appends for batch in batches] == [1, 2]
 
 
-async def test_what_may_be_lost_is_never_read(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_uncommitted_records_are_not_readable_after_leadership_is_lost(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     """A deposed leader has applied records that its successor may lack. A reader could write them to ZooKeeper."""
     writer = await harness.start(nursery)
     await writer.write(writes(config("committed")))
@@ -340,7 +344,9 @@ async def test_what_may_be_lost_is_never_read(harness: Harness, nursery: trio.Nu
     assert await writer.read(names) == ["committed"]
 
 
-async def test_others_are_served_between_the_parts_of_long_work(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_other_operations_run_between_the_time_slices_of_a_long_one(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     order: list[str] = []
 
@@ -364,7 +370,9 @@ async def test_others_are_served_between_the_parts_of_long_work(harness: Harness
     assert order == ["short", "short", "short", "long"]
 
 
-async def test_some_parts_of_long_work_go_before_what_can_wait(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_low_priority_work_runs_after_a_limited_number_of_time_slices(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     order: list[str] = []
 
@@ -448,7 +456,7 @@ def names(image: MetadataImage) -> list[str]:
     return sorted(configs(image))
 
 
-async def test_others_are_served_while_a_large_request_is_worked_out(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_reads_are_served_while_a_large_request_runs_in_a_thread(harness: Harness, nursery: trio.Nursery) -> None:
     """The operation blocks until the reads finish, so it would deadlock on the event loop.
 
     Other writes wait, because the image must not change under it.
@@ -478,7 +486,9 @@ async def test_others_are_served_while_a_large_request_is_worked_out(harness: Ha
         others_served.set()
 
 
-async def test_nothing_is_written_when_leadership_is_lost_meanwhile(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_nothing_is_written_if_leadership_is_lost_during_a_threaded_operation(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
     resigned = threading.Event()
 
@@ -514,7 +524,7 @@ async def test_others_are_served_during_a_long_read(harness: Harness, nursery: t
         others_served.set()
 
 
-async def test_what_changes_nothing_need_not_wait(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_an_inline_operation_without_records_skips_the_queue(harness: Harness, nursery: trio.Nursery) -> None:
     """An operation is still queued if it depends on uncommitted changes or has records, which are written once."""
     writer = await harness.start(nursery)
     calls: list[list[str]] = []
@@ -544,7 +554,7 @@ async def test_what_changes_nothing_need_not_wait(harness: Harness, nursery: tri
     assert harness.log.end_offset == 2
 
 
-async def test_only_what_may_take_long_leaves_the_event_loop(
+async def test_only_potentially_slow_operations_run_in_a_thread(
     harness: Harness, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cluster counts as large here. An inline operation runs once, on the event loop."""

@@ -37,7 +37,9 @@ def session_of(server, failed_connects=0):
         (None, None, CLUSTER, "middle"),
     ],
 )
-async def test_zookeeper_decides_only_for_a_new_directory(tmp_path, autojump_clock, stored, wanted, nodes, expected):
+async def test_zookeepers_cluster_id_is_used_only_for_a_new_directory(
+    tmp_path, autojump_clock, stored, wanted, nodes, expected
+):
     make(server := FakeZooKeeper(now_ms=lambda: 1), nodes)
     write_meta_properties(tmp_path, MetaProperties(stored, 1))
     with trio.fail_after(0.5):
@@ -51,7 +53,7 @@ async def test_the_zookeeper_of_another_cluster_is_refused(tmp_path, wanted):
         await session_of(server).cluster_id(tmp_path, wanted)
 
 
-async def test_each_step_is_tried_once_a_second_and_each_wait_is_reported_once(nursery, autojump_clock):
+async def test_connecting_retries_every_second_and_reports_each_wait_once(nursery, autojump_clock):
     async def start_broker():
         await trio.sleep(5.5)
         make(server, CLUSTER)
@@ -64,7 +66,7 @@ async def test_each_step_is_tried_once_a_second_and_each_wait_is_reported_once(n
     assert (await session.connect(None), reported_s, round(trio.current_time())) == ("middle", [0, 3], 6)
 
 
-async def test_the_session_ends_with_its_block(autojump_clock):
+async def test_leaving_the_context_manager_closes_the_session(autojump_clock):
     make(server := FakeZooKeeper(), CLUSTER)
     client = server.client()
     with trio.fail_after(1):

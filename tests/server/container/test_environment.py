@@ -59,7 +59,7 @@ def format_directory(path):
         BITNAMI | {"KAFKA_CLUSTER_ID": ID, "KAFKA_CFG_NODE_ID": "9", "KAFKA_NODE_ID": "3"},
     ],
 )
-def test_a_controller_service(start, variables, caplog):
+def test_container_variables_configure_a_controller_without_warnings(start, variables, caplog):
     config, settings = start(variables)
     assert (config.node_id, config.controller_listener_names, config.voter_ids) == (3, ("QUORUM",), (3,))
     assert (settings.host, settings.port, settings.cluster_id) == ("", 29093, ID)
@@ -104,7 +104,7 @@ def test_a_file_mounted_for_bitnami_replaces_the_variables(start, tmp_path, capl
     assert "no effect: KAFKA_CFG_NODE_ID" in caplog.text
 
 
-def test_secrets_and_the_jaas_file_of_apache(tmp_path):
+def test_apache_variables_resolve_secret_files_and_the_jaas_file(tmp_path):
     mount(tmp_path / "etc/kafka/secrets/credentials", "pass word\n")
     variables = {
         "KAFKA_SSL_KEYSTORE_FILENAME": "c.jks",
@@ -119,7 +119,7 @@ def test_secrets_and_the_jaas_file_of_apache(tmp_path):
     }
 
 
-def test_tls_and_sasl_of_bitnami(tmp_path):
+def test_bitnami_tls_and_sasl_variables_become_kafka_properties(tmp_path):
     trusted = mount(tmp_path / "opt/bitnami/kafka/config/certs/kafka.truststore.jks", "")
     variables = SASL_SSL | {
         "KAFKA_CONTROLLER_PASSWORD_FILE": str(mount(tmp_path / "password", "s3\n")),
@@ -143,7 +143,7 @@ def test_tls_and_sasl_of_bitnami(tmp_path):
     assert read_environment(variables | {ROOT: str(tmp_path)}).properties.items() >= expected.items()
 
 
-def test_initial_controllers_of_bitnami(start):
+def test_bitnami_initial_controllers_configure_a_dynamic_quorum(start):
     config, settings = start(BITNAMI | {"KAFKA_INITIAL_CONTROLLERS": f"3@c3:29093:{ID}"})
     assert (config.controller_quorum_voters, config.bootstrap_addresses) == ((), (("c3", 29093),))
     assert [each.id for each in settings.formation.initial_controllers] == [3]
@@ -159,12 +159,12 @@ def test_initial_controllers_of_bitnami(start):
         (BITNAMI | {"KAFKA_CFG_ZOOKEEPER_CONNECT": "z:1", "KAFKA_ZOOKEEPER_PROTOCOL": "SSL"}, "ZOOKEEPER_SSL_"),
     ],
 )
-def test_what_cannot_be_obeyed_is_refused(start, variables, reason):
+def test_unsupported_variable_values_are_a_config_error(start, variables, reason):
     with pytest.raises(ConfigError, match=reason):
         start(variables)
 
 
-def test_the_data_directory(start, tmp_path, monkeypatch):
+def test_the_data_directory_follows_existing_data_then_log_dirs_then_mounts(start, tmp_path, monkeypatch):
     configured = {"KAFKA_LOG_DIRS": str(tmp_path / "logs")}
     assert start(configured)[1].data_directory == tmp_path / "logs"
     assert start({})[1].data_directory == tmp_path / "data"
@@ -181,7 +181,7 @@ def test_the_data_directory(start, tmp_path, monkeypatch):
         start(configured)
 
 
-async def test_controllers_on_one_network_do_not_need_the_metrics_port(start, nursery, monkeypatch, caplog):
+async def test_a_busy_default_metrics_port_does_not_stop_the_controller(start, nursery, monkeypatch, caplog):
     with socket.create_server(("127.0.0.1", 0)) as first:
         monkeypatch.setattr(controller_settings, "CONTAINER_METRICS", HostPort(*first.getsockname()))
         node = await nursery.start(run_node, *start({}, "--listen=127.0.0.1:0"), lambda event, **fields: None)
@@ -195,7 +195,7 @@ def test_the_paths_of_the_image_do_not_apply_outside_it():
     assert (config.node_id, settings.host, settings.data_directory) == (3, "127.0.0.1", Path("pykraft-data"))
 
 
-def test_without_the_option_there_is_one_warning(tmp_path, caplog):
+def test_kafka_variables_without_the_env_flag_get_one_warning(tmp_path, caplog):
     words = ["controller", f"--data={tmp_path}", "--override=num.partitions=2"]
     others = {"KAFKA_HOME": "/opt/kafka", "KAFKA_HEAP_OPTS": "-Xmx1G", "KAFKA_OPTS": "-Da=b"}
     configure(parse([*words, f"--cluster-id={ID}"]), others | {"CLUSTER_ID": ID})
