@@ -1,4 +1,4 @@
-"""The migration's tests run on the ZooKeepers of the adapter's tests: a fake, and a real one."""
+"""Fixtures for the migration tests, including the fake and real ZooKeeper of the adapter's tests."""
 
 from __future__ import annotations
 

@@ -66,7 +66,7 @@ E = TypeVar("E", bound=effects.Effect)
 
 
 class DriverHarness:
-    """A driver, the image that it sees, and its clock. Each command gives the effects that it had."""
+    """A migration driver with its image and a manual clock. Each command returns the driver's effects."""
 
     hidden = frozenset({"ops"})  # How a change is made in ZooKeeper is the planner's business.
 
@@ -185,7 +185,7 @@ class DriverHarness:
         raise AssertionError("no job was started")
 
     def _store(self, state: ZkMigrationLeadershipState) -> ZkMigrationLeadershipState:
-        """What a job leaves in `/migration`, whose version grows with each write."""
+        """Simulate a job's write to `/migration`, and return `state` with the znode's new version."""
         state = state.with_migration_version(self._migration.migration_zk_version + 1)
         self._migration = state.with_leader(state.kraft_controller_id, state.kraft_controller_epoch)
         return state
@@ -241,7 +241,7 @@ class DriverHarness:
         return self.step(events.MetadataChanged(None))
 
     def change(self, *records: Any) -> list[effects.Effect]:
-        """Commit records, of which the driver is informed."""
+        """Commit records, notify the driver and return its effects."""
         return self.step(events.MetadataChanged(self.commit(*records)))
 
     def commit(self, *records: Any) -> MetadataDelta:
@@ -264,11 +264,11 @@ class DriverHarness:
 
 
 def only(kind: type[E], found: Sequence[effects.Effect]) -> E:
-    """The one effect of that kind."""
+    """Return the only effect of type `kind` in `found`."""
     (effect,) = (effect for effect in found if isinstance(effect, kind))
     return effect
 
 
 def topic_id(name: str) -> Uuid:
-    """The id that `create_topic` gives."""
+    """Return the id that `DriverHarness.create_topic` assigns to a topic of this name."""
     return name.encode().rjust(len(ZERO_UUID), b"\0")

@@ -40,7 +40,7 @@ DATA = Path(__file__).parent.parent / "data" / "migration"
 NODE_ID = 3000
 KRAFT_EPOCH = 1
 WAIT_S = 90.0
-"""Longer than the longest poll pause: with a virtual clock it costs nothing."""
+"""The timeout for waits. It exceeds the driver's longest poll backoff, and costs no real time on a virtual clock."""
 
 DUAL_WRITE = MigrationDriverState.DUAL_WRITE
 
@@ -67,7 +67,7 @@ def as_json(record: ApiMessageAndVersion) -> dict[str, Any]:
 
 @dataclass
 class FakeChannels:
-    """Remembers what brokers would have been told."""
+    """Fake broker channels that record what would have been sent."""
 
     sent: list[str] = field(default_factory=list)
     on_send: Callable[[], None] = lambda: None
@@ -120,7 +120,7 @@ class Log:
 
 @dataclass(eq=False)
 class MigratingController:
-    """One term of leadership of one controller."""
+    """A controller's writer and migration runner during one leadership term."""
 
     port: ZooKeeperPort
     log: Log
@@ -131,7 +131,7 @@ class MigratingController:
     image: MetadataImage
 
     async def write(self, *records: Any, version: int = 0) -> int:
-        """Commit records in one go; gives the offset of the last."""
+        """Commit the records in one operation and return the offset of the last."""
         tagged = [r if isinstance(r, ApiMessageAndVersion) else ApiMessageAndVersion(r, version) for r in records]
 
         def operation(ctx: OperationContext) -> ControllerResult[int]:
@@ -140,7 +140,10 @@ class MigratingController:
         return await self.writer.write(operation, runs_in_premigration=True)
 
     async def lead_again(self, epoch, *facts):
-        """Elect this controller in a later epoch, without its activation. `facts` are those of `leader_changed`."""
+        """Make this controller the leader of a later epoch, without activation.
+
+        `facts` are passed to `leader_changed`.
+        """
 
         async def unchanged(image, _publish):
             return image
@@ -177,7 +180,7 @@ class MigratingController:
         await self.until(lambda: self.state is state, state.name)
 
     async def until_written(self, offset: int | None = None) -> None:
-        """Until ZooKeeper is up to date with everything committed."""
+        """Wait until all committed records have been written to ZooKeeper."""
         await self.until(
             lambda: (
                 self.state is DUAL_WRITE and self.runner.metrics.zk_write_behind_lag == 0 and not self.runner.is_writing
@@ -194,7 +197,7 @@ class MigratingController:
         return [e["state"] for e in self.events if e["event"] == "migration_state"]
 
     async def differences(self) -> list[str]:
-        """What a reconcile would write: nothing when ZooKeeper holds what the image holds."""
+        """Return the operations that a reconciliation would write; none if ZooKeeper matches the image."""
         contents = await read_contents(self.port, PlainPasswords(), strict=False)
         operations = ZkPlanner(KRAFT_EPOCH).reconcile(self.image, contents)
         return [f"{operation.type} {operation.subject}" for operation in operations]
@@ -214,7 +217,7 @@ async def migrating_controller(
     channels: Callable[[Writer], Any] = lambda writer: FakeChannels(),
     like_kafka: bool = False,
 ) -> AsyncIterator[MigratingController]:
-    """Run writer and runner on a log; `lead` activates and tells the runner so."""
+    """Run a writer and a migration runner on `log`. With `lead`, activate the controller and notify the runner."""
     log = log if log is not None else Log()
     config = ControllerConfig(
         node_id=node_id,
@@ -269,7 +272,7 @@ async def migrating_controller(
 
 
 def load(server: FakeZooKeeper, tree: dict[str, Any]) -> None:
-    """Put a dumped tree into the fake, versions and all."""
+    """Load a dumped znode tree, including the znode versions, into a fake ZooKeeper."""
     port = server.connect()
     for path in sorted(tree):
         node = tree[path]
@@ -282,7 +285,7 @@ def load(server: FakeZooKeeper, tree: dict[str, Any]) -> None:
 
 
 def make(server: FakeZooKeeper, nodes: dict[str, bytes | str | None]) -> None:
-    """Create znodes with what is missing above them."""
+    """Create znodes and their missing ancestors."""
     for path, data in nodes.items():
         for above in ancestors(path):
             if above not in server.tree.nodes:

@@ -19,7 +19,7 @@ from .zk_sides import BROKER, TOPIC, Entity, acl, config, quota, scram
 
 
 def random_change(image: MetadataImage, rng: Random) -> Any:
-    """A record that fits the image."""
+    """Return a random record that is valid for `image`, or None if the chosen kind of change is impossible."""
     kind = rng.choice(("topic", "remove", "partition", "change", "change", "config", "quota", "scram", "acl", "token"))
     topics = sorted(image.topics_by_id)
     if kind == "topic":

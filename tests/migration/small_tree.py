@@ -15,7 +15,7 @@ OLD, GROWN, NEW, AGAIN = (bytes(15) + bytes([n]) for n in (1, 2, 3, 4))
 
 
 def zookeeper() -> FakeZooKeeper:
-    """Two topics, one of them with a partition that was never led, a config, and a topic pending deletion."""
+    """Return a fake ZooKeeper with two topics, a partition without a state znode, configs and a pending deletion."""
     server = FakeZooKeeper(now_ms=lambda: 1)
     make(
         server,

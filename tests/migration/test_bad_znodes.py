@@ -1,7 +1,7 @@
-"""Every znode that the copy reads, with contents that no Kafka writes.
+"""Malformed content in each znode that the migration reads.
 
-Nothing of it ends the controller or is half copied: the migration waits, says which znode it is and what to do, and
-goes on when it was mended.
+The controller neither exits nor copies partial data. The migration waits, names the znode and the remedy, and continues
+once the znode is repaired.
 """
 
 from __future__ import annotations
@@ -80,16 +80,16 @@ ODD_PARTITIONS: Final[list[object]] = [
 ]
 NOT_JSON: Final = {"not JSON": "{", "an array": "[]", "a number": "7", "null": "null", "a text": '"x"', "zero": "\0"}
 EMPTY_IS_NONE: Final = (CONFIG, USER, BROKER, ACL, TOKEN)
-"""Kafka takes them for an entity without configs, rules or token, too."""
+"""The znodes for which empty data means no configs, ACLs or token, as it does in Kafka."""
 
 
 def without_version_check(path: str) -> bool:
-    """Kafka reads these whatever version they have: it is the fields that count."""
+    """Return whether Kafka reads this znode regardless of its `version` field."""
     return path not in (ACL, TOKEN, paths.MIGRATION)
 
 
 def other(path: str, **fields: Any) -> str:
-    """The sound content with other fields."""
+    """Return the valid JSON of the znode at `path`, with `fields` overridden."""
     return json.dumps({**DATA[path], **fields})
 
 
@@ -169,7 +169,7 @@ def sound() -> FakeZooKeeper:
 
 
 def copied(h: MigratingController) -> dict[str, object]:
-    """What the image holds of each znode."""
+    """Return a summary of the migrated metadata in the controller's image."""
     image = h.image
     return {
         "topics": {name: sorted(topic.partitions) for name, topic in image.topics_by_name.items()},
@@ -232,7 +232,7 @@ async def test_it_is_named_and_waited_for(
 async def test_what_kafka_reads_all_the_same(
     path: str, text: str | None, lacks: object, autojump_clock: trio.testing.MockClock
 ) -> None:
-    """Znodes without data, of another version, or of no account to the copy."""
+    """The znodes have no data, have an unknown version, or are not migrated."""
     server = sound()
     data = None if text is None else text.encode()
     if path in server.tree.nodes:
@@ -260,7 +260,7 @@ async def test_two_topics_with_one_id_prevent_the_claim(autojump_clock: trio.tes
 async def test_no_producer_id_is_given_out_twice_when_its_znode_was_emptied(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """Empty is not the same as without data, which says that none was given out yet."""
+    """Empty data is an error, whereas null data means that no producer id has been allocated yet."""
     server = sound()
     change(server, BLOCK, b"")
     async with migrating_controller(server.connect()) as h:

@@ -1,4 +1,4 @@
-"""What changes while a reconcile runs: it may have been seen by it or not, and may be back where it was."""
+"""Metadata changes during a reconciliation of ZooKeeper, which it may or may not see, and which may be reverted."""
 
 from __future__ import annotations
 

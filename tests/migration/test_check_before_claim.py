@@ -1,4 +1,4 @@
-"""The check of all znodes runs before each claim that deposes a broker, and not where its result cannot matter."""
+"""All znodes are validated before the controller takes over from a ZooKeeper-mode broker, and only then."""
 
 import json
 
@@ -18,7 +18,7 @@ BROKER_AS_CONTROLLER = b'{"version":2,"brokerid":1,"timestamp":"1","kraftControl
 
 @pytest.fixture
 def checks(monkeypatch):
-    """A list that grows with each check."""
+    """Return a list that gets an entry for each call of `CopySource.check`."""
     made, check = [], CopySource.check
 
     async def counted(source):

@@ -224,7 +224,7 @@ def test_the_epoch_in_zookeeper_is_above_every_kraft_epoch_in_partition_states()
 
 
 async def elect_in_zookeeper(server: FakeZooKeeper, broker: int, epoch: str) -> None:
-    """What the brokers do when an operator has deleted /controller."""
+    """Simulate the election of a broker as controller after an operator has deleted /controller."""
     server.tree.multi(
         [
             Delete(paths.CONTROLLER, ANY_VERSION),
@@ -240,7 +240,7 @@ async def elect_in_zookeeper(server: FakeZooKeeper, broker: int, epoch: str) -> 
 async def test_c67_no_claim_of_a_migrated_zookeeper_that_was_rolled_back(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, still_there: bool
 ) -> None:
-    """KAFKA-17146, the other way round: the log has the copy, and the ZooKeeper controller went on without it."""
+    """The reverse of KAFKA-17146: the log has migrated metadata, but a ZooKeeper controller has taken over since."""
     await claimed(zookeeper)
     next_term = LEADER.with_leader(KRAFT_ID, KRAFT_EPOCH + 1)
     next_term = await claimed(zookeeper, next_term)

@@ -1,4 +1,4 @@
-"""A claim records its log, and that record binds only as long as ZooKeeper has the claim."""
+"""A claim of ZooKeeper records which metadata log made it. Other logs are refused while that claim stands."""
 
 import json
 
@@ -34,7 +34,7 @@ class Site:
         self.now_ms = NOW_MS + 2_000
 
     async def claim(self, first_record, state=MIGRATION):
-        """Claim from a new process. Without `first_record`, claim as Kafka's controller and release 0.8.0 do."""
+        """Claim ZooKeeper as a new process. Without `first_record`, write no claim record, like Kafka's controller."""
         self.now_ms += 1
         claimant = first_record and Claimant(NODE, first_record)
         await MigrationZooKeeper(self.port, lambda: self.now_ms).claim(state, None, claimant)
@@ -152,7 +152,7 @@ def test_a_log_that_has_deleted_its_beginning_passes_unless_its_rest_is_older(fi
 
 @pytest.mark.parametrize(("written_after_claim_ms", "is_refused"), [(-5_000, True), (999, True), (1_000, False)])
 def test_a_log_that_has_written_under_the_claim_of_a_lost_one_is_no_backup(written_after_claim_ms, is_refused):
-    """Release 0.7.0 keeps the lost claim after an accepted loss."""
+    """/controller can still hold the claim of a lost log after the operator has accepted the loss."""
     claim = znodes.Controller(broker_id=NODE, timestamp_ms=NOW_MS, kraft_controller_epoch=2)
     assert (
         bool(preconditions.log_repeats_claimed_epoch(OWN_LOG, MIGRATION, claim, written_after_claim_ms)) == is_refused

@@ -66,7 +66,7 @@ FROM_JAVA = (
     "cDHUh+8XOfJhkpXtlYDav+TCosPR0Jk8gFbyDEYoX5TK7AwRtxDyfFbeJitE4Q==,keyFactoryAlgorithm:PBKDF2WithHmacSHA512,cipherAlg"
     "orithm:AES/CBC/PKCS5Padding,iterations:4096,passwordLength:13,encryptedPassword:NFyYbacfWuaWerbNKXqQlA=="
 )
-"""What Kafka 3.9.1's EncryptingPasswordEncoder made of `päss word=1,2` with the secret `the-secret`."""
+"""The password `päss word=1,2`, encrypted by Kafka 3.9.1's EncryptingPasswordEncoder with the secret `the-secret`."""
 
 FROM_JAVA_SHA1_256 = (
     "initializationVector:S5FhhtavLIfQLO16jZ7SQg==,keyLength:256,salt:AuPS3yxpqBWvgW7kMzwq5k8IuutjNW1vjhsAcZSgT/X/gI4zEZ"
@@ -75,7 +75,7 @@ FROM_JAVA_SHA1_256 = (
     "bx5GxUaV9jvQ2+AutrzQtESoEb7o/bzk4uGCECcXwhpYmV2sj7okEHYPxMhJAg==,keyFactoryAlgorithm:PBKDF2WithHmacSHA1,cipherAlgor"
     "ithm:AES/CBC/PKCS5Padding,iterations:1024,passwordLength:0,encryptedPassword:q4gaqrYTlLp4Cdd9X66+2w=="
 )
-"""The same for an empty password, with PBKDF2WithHmacSHA1, 256 bits and 1024 iterations."""
+"""An empty password, encrypted by Kafka 3.9.1 with PBKDF2WithHmacSHA1, 256 bits and 1024 iterations."""
 
 
 def encoder() -> EncryptingPasswordEncoder:

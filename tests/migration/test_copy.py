@@ -172,7 +172,7 @@ def test_c46_a_batch_is_full_at_its_minimum_and_never_splits_an_entity() -> None
 
 
 def test_c34_the_next_producer_id_is_the_first_of_the_next_block() -> None:
-    """KAFKA-15552: with the first of the block that a broker holds, ids would be handed out twice."""
+    """KAFKA-15552: using the start of the block that a broker already holds would hand out its ids twice."""
     block = ProducerIdBlock(broker=2, block_start=1000, block_end=1999)
     ((record,),) = other_records(ZkContents(producer_ids=block), Random(1))
     assert record == ApiMessageAndVersion(
@@ -181,7 +181,7 @@ def test_c34_the_next_producer_id_is_the_first_of_the_next_block() -> None:
 
 
 def test_c31_the_default_of_all_brokers_has_the_empty_name() -> None:
-    """KAFKA-15374: it is no broker's id."""
+    """KAFKA-15374: `<default>` must not be taken for a broker id."""
     contents = ZkContents(broker_configs={"/config/brokers/<default>": {"a": "1"}, "/config/brokers/7": {"a": "2"}})
     records: list[Any] = [message for batch in other_records(contents, Random(1)) for message, _ in batch]
     assert [(r.resource_type, r.resource_name, r.value) for r in records] == [(4, "7", "2"), (4, "", "1")]
@@ -201,7 +201,7 @@ def test_c31_the_default_of_all_brokers_has_the_empty_name() -> None:
     ],
 )
 def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[tuple[str, str | None]]) -> None:
-    """KAFKA-16222, 16411: and the default is none, not an empty name."""
+    """KAFKA-16222, KAFKA-16411: the default entity gets a null name, not an empty one."""
     ((record,),) = other_records(ZkContents(client_entities={path: {"producer_byte_rate": "7"}}), Random(1))
     message = record.message
     assert isinstance(message, ClientQuotaRecord)
@@ -209,7 +209,7 @@ def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[
 
 
 async def test_l13_nothing_is_copied_without_a_beginning() -> None:
-    """Kafka goes on, and the records come outside any transaction."""
+    """Kafka continues in this case, and writes the records outside any transaction."""
 
     class Refuses:
         writes = 0
@@ -232,7 +232,7 @@ async def test_l13_nothing_is_copied_without_a_beginning() -> None:
 # -- in a migrating controller -----------------------------------------------------------------------------------
 
 CHECKS = 1
-"""Reads of a znode before the claim: the check that the copy can finish."""
+"""The number of times that a znode is read before ZooKeeper is claimed, to validate it."""
 
 
 def server_with(nodes: dict[str, bytes | str | None]) -> FakeZooKeeper:
@@ -336,7 +336,7 @@ async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_nex
 
 
 async def test_where_the_copy_ended_is_stored_before_anything_else(autojump_clock: trio.testing.MockClock) -> None:
-    """Or a controller that takes over would find a log that is migrated and a /migration that is not."""
+    """Otherwise a new leader would find a migrated log, although /migration says that nothing was migrated."""
     server = server_with({})
     async with migrating_controller(server.connect()) as h:
         await h.until_state(S.WAIT_FOR_BROKERS)
@@ -349,7 +349,7 @@ async def test_where_the_copy_ended_is_stored_before_anything_else(autojump_cloc
 
 
 class Reversed:
-    """Secrets back to front in ZooKeeper."""
+    """A fake password encoder that reverses the text."""
 
     def encode(self, password: str) -> str:
         return password[::-1]
@@ -360,7 +360,7 @@ class Reversed:
 async def test_c10_c21_c40_secrets_are_read_and_written_encrypted_and_never_logged(
     autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """KAFKA-14801, 15004."""
+    """This covers KAFKA-14801 and KAFKA-15004."""
     caplog.set_level("DEBUG")
     name = "listener.name.x.ssl.key.password"
     server = server_with({"/config/brokers/0": json.dumps({"config": {name: "terces-a"}})})
@@ -402,7 +402,7 @@ async def test_c16_credentials_wait_for_a_level_that_has_a_record_for_them(
 async def test_c36_the_manifest_counts_each_record_once(
     autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """KAFKA-15435: also where several batches are read."""
+    """KAFKA-15435: the counts must also be right if the copy takes several batches."""
     caplog.set_level("INFO")
     server = server_with({**topic_nodes("a", 1_500), **topic_nodes("b", 700), "/config/users/u": '{"config":{}}'})
     async with migrating_controller(server.connect()) as h:
@@ -441,7 +441,7 @@ async def test_without_transactions_a_second_attempt_removes_what_the_first_left
 
 
 async def bootstrap(h: MigratingController, version: MetadataVersion) -> None:
-    """What a controller of an older release wrote at its first activation."""
+    """Write the first activation records of a controller at `version`, and tell the runner that it leads."""
     await h.write(
         FeatureLevelRecord(name="metadata.version", feature_level=version),
         ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION),
@@ -556,7 +556,7 @@ async def test_what_either_side_raises_comes_out(fails: str) -> None:
 
 
 async def test_a_config_written_by_hand_without_value_is_read_as_none() -> None:
-    """An entity that was only created has no data at all."""
+    """A znode that was created but never set has null data."""
     server = server_with({**topic_nodes("t"), paths.topic_config("t"): None, "/config/users/u/clients/c": None})
     async with migrating_controller(server.connect()) as h:
         await until_copied(h)

@@ -1,4 +1,4 @@
-"""The driver alone: what a table, a long row of polls or a replaced limit shows better than a story in `scenarios/`."""
+"""Unit tests of the migration driver that need parameters, loops or patched limits. The rest are in `scenarios/`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.migration.driver_harness import NODE, DriverHarness, only, topic_id
 def test_c16_what_the_log_has_no_record_for_holds_the_migration_up(
     version: int, users: list[str], tokens: list[str], expected: str | None
 ) -> None:
-    """Brokers of 3.4 have another layout of these records, which was never used, and cannot read ours."""
+    """Kafka 3.4 defines these records with a different, unused layout, so its brokers cannot read them."""
     harness = DriverHarness()
     harness.start(metadata_version=version)
     harness.zookeeper(scram_users=users, tokens=tokens)
@@ -143,7 +143,7 @@ def test_unknown_changes_during_the_sync_are_followed_by_another_reconcile() -> 
 
 @pytest.mark.defect("no such thing")
 def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Everything is compared as soon as the timer is due."""
+    """A full reconciliation runs as soon as the retry timer fires."""
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
 

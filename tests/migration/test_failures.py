@@ -1,4 +1,4 @@
-"""One small migration with everything in it, hit by a failure at each of its requests to ZooKeeper in turn."""
+"""A small migration with every kind of metadata, with a failure injected at each ZooKeeper request in turn."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ DUAL_WRITES: Final[list[list[Any]]] = [
 
 @dataclass
 class Meddled:
-    """A port on which something happens right before or after its n-th request (`at`, from 0)."""
+    """A ZooKeeper port that calls `before` and `after` around request number `at`, counted from 0."""
 
     inner: FakeZooKeeperPort
     at: int = -1
@@ -131,7 +131,7 @@ class Meddled:
 
 
 async def live(h: MigratingController, done: int = 0) -> None:
-    """Migrate and make the dual writes from the `done`-th on, each written before the next."""
+    """Migrate, then commit `DUAL_WRITES[done:]`, waiting for each to reach ZooKeeper."""
     await h.register_brokers(*({0, 1} - h.image.brokers.keys()))
     await h.until_written()
     for records in DUAL_WRITES[done:]:
@@ -140,7 +140,7 @@ async def live(h: MigratingController, done: int = 0) -> None:
 
 
 def tree(server: FakeZooKeeper) -> dict[str, Any]:
-    """All that was written, with versions; log offsets and the claim's own znodes left out."""
+    """Return the data and version of each znode, except /migration, /controller and /controller_epoch."""
     return {
         path: (node.data, node.version)
         for path, node in server.tree.nodes.items()
@@ -149,7 +149,7 @@ def tree(server: FakeZooKeeper) -> dict[str, Any]:
 
 
 async def undisturbed() -> tuple[FakeZooKeeper, int]:
-    """What it leaves behind, and how many requests it takes."""
+    """Run the migration without failures. Return the resulting ZooKeeper and the number of requests."""
     server = zookeeper()
     port = Meddled(server.connect())
     async with migrating_controller(port) as h:
@@ -246,7 +246,7 @@ def another_takes_over(server: FakeZooKeeper, kraft_epoch: int) -> None:
 
 @pytest.mark.integration
 async def test_a_controller_that_is_taken_over_writes_nothing_more(autojump_clock: trio.testing.MockClock) -> None:
-    """By a ZooKeeper broker: before the claim that is claimed over, after it this controller is fenced."""
+    """A broker elected before the claim is deposed by it. One elected after the claim fences this controller."""
     _, requests = await undisturbed()
     fenced = 0
     for at in range(requests):
@@ -347,7 +347,7 @@ async def test_a_topic_deleted_by_hand_comes_back_with_the_next_leader(autojump_
 
 
 async def test_c26_a_leader_change_is_heard_of_without_any_metadata(autojump_clock: trio.testing.MockClock) -> None:
-    """A controller that lost the quorum gets no records any more to learn it from."""
+    """A controller that has lost the quorum gets no further records from which it could learn that."""
     server = zookeeper()
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)

@@ -1,4 +1,4 @@
-"""A recorded migration of Kafka 3.9.1 done again: the same records out of ZooKeeper, the same dual writes into it."""
+"""Repeats a recorded Kafka 3.9.1 migration, and expects the same migrated records and the same dual writes."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def copied(records: list[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
 
 
 BROKERS_WERE_RESTARTED = ("isr", "leader", "leaderEpoch", "partitionEpoch")
-"""Between the dump of the tree and the copy the brokers were rolled into migration mode, which moved leaders."""
+"""The partition fields that are not compared, because brokers restarted between the ZooKeeper dump and the copy."""
 
 
 def comparable(record: ApiMessageAndVersion) -> dict[str, Any]:
@@ -118,7 +118,7 @@ async def test_c9_c12_c16_the_copy_gives_the_records_that_kafka_wrote(harness: H
 
 
 def order_of_kinds(records: list[dict[str, Any]]) -> list[str]:
-    """Kinds of records in order, each run once; a topic with its configs and partitions is one kind."""
+    """Return the sequence of record kinds, collapsing runs. A topic's configs and partitions count as "topic"."""
 
     def kind(record: dict[str, Any]) -> str:
         is_topic = record["type"] in ("TopicRecord", "PartitionRecord") or record["data"].get("resourceType") == 2
@@ -134,7 +134,7 @@ def order_of_kinds(records: list[dict[str, Any]]) -> list[str]:
 
 
 async def test_the_copied_partitions_are_those_of_kafkas_image(harness: Harness) -> None:
-    """Leaders, ISR and all epochs, from the tree and the log of the same moment after the migration."""
+    """Leaders, ISRs and epochs are compared, using a ZooKeeper dump and a log from the same moment."""
     kafkas = MetadataImage()
     for offset, (message, _) in log_records(0, IMAGE_AFTER_MIGRATION):
         if not isinstance(message, NoOpRecord):
@@ -161,7 +161,7 @@ NOT_COMPARED = {
 
 
 def meaning(tree: TreeDump, *, versions: bool) -> dict[str, Any]:
-    """Path to content, JSON parsed, with the znode's version where wanted."""
+    """Map each compared path to its parsed content and, if `versions` is set, its znode version."""
     return {
         path: (_parsed(node.data), node.version if versions else None)
         for path, node in tree.items()
@@ -170,7 +170,7 @@ def meaning(tree: TreeDump, *, versions: bool) -> dict[str, Any]:
 
 
 def recorded_dual_writes() -> TreeDump:
-    """What Kafka's controller left, except that the config of the new topic is written once and not twice."""
+    """Return the tree after Kafka's dual writes, adjusted as if the new topic's config was written once, not twice."""
     tree, path = recorded_tree("after-dual-writes"), paths.topic_config("during-dual-write")
     assert tree[path].version == 1
     return tree | {path: replace(tree[path], version=0)}
@@ -202,7 +202,7 @@ async def test_l8_a_migration_that_finds_everything_equal_writes_nothing(harness
 
 @pytest.mark.parametrize("merged", [False, True], ids=["one by one", "all at once"])
 async def test_dual_writes_leave_what_kafka_left(harness: Harness, merged: bool) -> None:
-    """Written one by one, versions and notifications are Kafka's too; at once, each znode is written once."""
+    """Separate writes also match Kafka's versions and notifications. Merged writes set each znode only once."""
     async with harness.open() as port:
         await load_tree(port, without_migration(recorded_tree("after-migration")), ephemerals=Ephemerals.EPHEMERAL)
         async with migrating_controller(port) as h:
@@ -224,7 +224,7 @@ async def test_dual_writes_leave_what_kafka_left(harness: Harness, merged: bool)
 
 
 def config_change(command: list[str]) -> Any:
-    """One of the specification's kafka-configs commands as a request."""
+    """Convert a kafka-configs command from spec.json into a controller operation."""
     arguments = list(zip(command[::2], command[1::2], strict=True))
     names = [value for key, value in arguments if key == "--entity-name"]
     kinds = [value for key, value in arguments if key == "--entity-type"]
@@ -245,7 +245,7 @@ def config_change(command: list[str]) -> Any:
 
 
 def requests_of_the_specification() -> list[Any]:
-    """What was asked of Kafka's controller; replicas, which it places at random, are those that it chose."""
+    """Return the recorded admin requests as controller operations, with the replica placement that Kafka chose."""
     spec = json.loads((DATA / "spec.json").read_text())
     recorded = [r.message for first, last in DUAL_WRITES for _, r in log_records(first, last)]
     placed = [r.replicas for r in recorded if isinstance(r, PartitionRecord)]

@@ -1,4 +1,4 @@
-"""Each guard of the procedure is on and reported by default, and off with `like_kafka`."""
+"""The migration's safety checks (guards) are enabled and reported by default, and disabled by `like_kafka`."""
 
 import pytest
 import trio

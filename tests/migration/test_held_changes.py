@@ -1,4 +1,4 @@
-"""The driver keeps a change that creates a log from the ZooKeeper-mode brokers until ZooKeeper is ready for it."""
+"""The driver delays broker requests for a new replica until ZooKeeper has the topic's current config."""
 
 import pytest
 

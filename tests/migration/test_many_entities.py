@@ -1,4 +1,4 @@
-"""The work for many users and ACLs does not hold the event loop, and that for one ACL does not convert the others."""
+"""Migrating many users and ACLs does not block the event loop, and writing one ACL does not convert all others."""
 
 import json
 import threading

@@ -1,4 +1,4 @@
-"""What brokers are told: each case is one change of an image and the requests that follow from it."""
+"""The control requests that ZooKeeper-mode brokers get for each change of the image."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ def test_l10_a_deleted_topic_is_stopped_first_and_unlearnt_by_all(cluster: Clust
 
 
 def test_l10_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(cluster: Cluster) -> None:
-    """Kafka lists the others."""
+    """Kafka lists the online replicas as offline here."""
     gone = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=101, fenced=1)
     cluster.apply(gone, *(PartitionChangeRecord(partition_id=n, topic_id=ORDERS, leader=0, isr=[0]) for n in (0, 1)))
     cluster.image.take_delta()

@@ -1,4 +1,4 @@
-"""A stored refusal binds the refused log and no other, and only a leader that can still commit stores it."""
+"""The refusal of an outdated metadata log is stored in ZooKeeper, and applies only to that log."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""What the runner makes of errors, of a backlog and of an outage, and what it reports."""
+"""How the migration runner handles and reports errors, backlogs and ZooKeeper outages."""
 
 from contextlib import nullcontext
 

@@ -17,7 +17,10 @@ from .zk_sides import EPOCH, TOPIC, Sides, config, topic, topic_id
 
 
 async def compared(sides, before_reading, settle_s=0):
-    """`before_reading` gets the number of the reading, after ZooKeeper has been read and before the log is."""
+    """Return the differences between ZooKeeper and the image.
+
+    `before_reading` is called with the attempt's number, after ZooKeeper has been read and before the image is.
+    """
     readings = []
 
     async def read(compare):

@@ -1,4 +1,4 @@
-"""What the results of reads become: a missing znode is no content, and any other refusal is an error."""
+"""Converting ZooKeeper read results. A missing znode yields None, and any other error is raised."""
 
 from random import Random
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""All of an image, then its configs, quotas, credentials, ids, ACLs and tokens: what is written of them."""
+"""The ZooKeeper writes for a whole image, and for configs, quotas, credentials, producer ids, ACLs and tokens."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ async def test_what_cannot_be_read_is_written_anew(sides: Sides, path: str) -> N
 
 @pytest.mark.parametrize("gone", [True, False], ids=["config znode gone", "config znode there"])
 async def test_c55_a_deleted_topic_takes_its_config_along_in_one_operation(sides: Sides, gone: bool) -> None:
-    """KAFKA-16206: no second delete of the config after that of the topic, and none to find is as well."""
+    """KAFKA-16206: the config is not deleted a second time, and a missing config znode is not an error."""
     await sides.follow(*topic(1, "t"), config(TOPIC, "t", "k", "v"))
     if gone:
         sides.delete(paths.topic_config("t"))
@@ -144,7 +144,7 @@ async def test_a_config_set_and_taken_back_is_not_written(sides: Sides) -> None:
 
 
 async def test_l7_client_metrics_and_group_configs_are_left_out(sides: Sides) -> None:
-    """Kafka's reconcile ends with an error on them."""
+    """Kafka's reconciliation fails on these resource types."""
     assert await sides.both(config(CLIENT_METRICS, "m", "k", "v"), config(GROUP, "g", "k", "v")) == {}
 
 

@@ -1,4 +1,4 @@
-"""Topics and their partitions: what is written of them, from a delta and by comparing."""
+"""The ZooKeeper writes for topics and partitions, planned from a delta or by reconciliation."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def test_c24_growing_changing_and_reassigning(sides: Sides) -> None:
 
 
 async def test_l24_the_version_of_a_state_follows_the_partition_epoch(sides: Sides) -> None:
-    """Also through changes that ZooKeeper has no field for, and several at once."""
+    """The version also follows changes that ZooKeeper has no field for, and several changes merged into one write."""
     await sides.both(*topic(1, "t"))
     change = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, directories=[topic_id(8), topic_id(9)])
     assert await sides.both(change, change, change) == {"UpdatePartition": 1}
@@ -106,7 +106,7 @@ async def test_c51_l16_a_reconcile_finds_a_topic_created_again(sides: Sides) -> 
 
 
 async def test_c24_l1_l2_missing_and_extra_partitions(sides: Sides) -> None:
-    """In ZooKeeper partitions 0, 1 and 5, in the image 0, 1 and 2; of 1 the state znode is missing."""
+    """ZooKeeper has partitions 0, 1 and 5, and the image 0, 1 and 2. The state znode of partition 1 is missing."""
     await sides.follow(*topic(1, "t", 2))
     sides.set(
         paths.topic("t"),

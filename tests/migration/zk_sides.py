@@ -1,4 +1,4 @@
-"""An image beside a ZooKeeper that its controller has claimed, the writer between them, and records for the image."""
+"""A metadata image paired with a fake ZooKeeper for testing dual write, and builders for metadata records."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ class Sides:
         return await self.run(WRITER.reconcile(self.image, contents))
 
     async def both(self, *records: Any) -> dict[str, int]:
-        """Follow records, and see that a reconcile finds nothing left to do."""
+        """Write the records' delta, assert that a reconcile finds nothing more, and return the write counts by type."""
         counts = await self.follow(*records)
         assert await self.reconcile() == {}
         return counts

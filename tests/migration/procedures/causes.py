@@ -1,4 +1,4 @@
-"""Each cause that blocks a stage in `pykraft migration status`: its words, when it is true, and what it advises."""
+"""The causes for which `pykraft migration status` blocks a stage, each with its message, a check and its remedy."""
 
 import json
 from collections.abc import Callable
@@ -14,7 +14,7 @@ STOP = ("stop-controllers",)
 
 
 class Operator:
-    """Takes steps, and knows the cluster from inside. `rng` chooses wherever the words of an advice allow a choice."""
+    """A simulated operator who runs steps and can inspect the cluster. `rng` decides where advice leaves a choice."""
 
     def __init__(self, cluster, zookeeper, told, rng):
         self.cluster = cluster
@@ -72,7 +72,7 @@ class Operator:
         return b"not encrypted" in (self.znode(paths.broker_config(9)) or b"")
 
     def topics(self):
-        """Return the topics that clients can lose: those of ZooKeeper and of a log that has its copy."""
+        """Return the topics that must not be lost: those in ZooKeeper (until finalization) and in a migrated log."""
         in_log = set(self.image.topics_by_name) if self.has_copy else set()
         if self.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
             return in_log
@@ -92,7 +92,7 @@ class Operator:
             await self.take("restart-broker", broker_id, mode)
 
     async def begin_anew(self):
-        """Give ZooKeeper back to the brokers, repeat what only the log has, and start with empty directories."""
+        """Roll back to ZooKeeper, recreate the topics that only the log had, and migrate again with empty disks."""
         noted = self.log_only_topics()
         await self.restart_brokers(self.brokers_in("kraft"), "migration")
         await self.take(*STOP)
@@ -123,7 +123,7 @@ def _is_other_cluster(operator):
 
 
 async def _format_again(operator, stage):
-    """The story's controllers cannot change their id, so the rest of the cluster does."""
+    """Fix a cluster id mismatch. The test's controllers have a fixed id, so ZooKeeper and the brokers change theirs."""
     await operator.take(*STOP)
     if "empty data directory" in stage["detail"]:
         await operator.take("erase-disks")
@@ -148,7 +148,10 @@ def _unregistered(operator):
 
 
 def _lacks_migration_mode(operator):
-    """A broker in migration mode has to register again with controllers whose disks were erased."""
+    """Return whether a broker needs a restart in migration mode.
+
+    That includes one that must register again because the controllers' disks were erased.
+    """
     return not _is_other_cluster(operator) and bool(
         operator.brokers_in("zookeeper", "kraft") or _unregistered(operator)
     )

@@ -54,7 +54,7 @@ async def started_cluster(story, version, start_node, directory, zookeeper):
 
 
 async def run_story(story, version, start_node, directory, zookeeper, on_outcome):
-    """Call `on_outcome` after each step, until it returns False."""
+    """Run a story's steps and call `on_outcome` after each. Stop when it returns False."""
     async with started_cluster(story, version, start_node, directory, zookeeper) as cluster:
         for step in story["steps"]:
             if on_outcome(await cluster.take(*step)) is False:
@@ -62,7 +62,10 @@ async def run_story(story, version, start_node, directory, zookeeper, on_outcome
 
 
 class Cluster:
-    """`modes` has the mode of each running broker, and `told_topics` the topics of its UpdateMetadata requests."""
+    """A controller quorum with scripted brokers, on which the steps of a migration procedure run.
+
+    `modes` has the mode of each running broker, and `told_topics` the topics of its UpdateMetadata requests.
+    """
 
     def __init__(self, quorum, zookeeper, version):
         self.quorum = quorum
@@ -163,7 +166,7 @@ class Cluster:
             )
 
     async def set_cluster_id(self, cluster_id):
-        """Give ZooKeeper and its brokers an id, while the controllers keep theirs."""
+        """Change the cluster id of ZooKeeper and the brokers, but not of the controllers."""
         self._cluster_id = cluster_id
         for identity in self._identities.values():
             identity.cluster_id = cluster_id
@@ -218,7 +221,10 @@ class Cluster:
         return []
 
     async def leader_dies(self):
-        """Return whether the other replica of the probe learns that it leads now. The old leader returns afterwards."""
+        """Fence the probe topic's leader, and return whether the other replica learns that it is the new leader.
+
+        The old leader is unfenced after the step.
+        """
         if await self._has_zookeeper_controller():
             state = await self.read(PROBE_STATE)
             return state is not None and state["controller_epoch"] <= await self.read(paths.CONTROLLER_EPOCH)
@@ -248,7 +254,7 @@ class Cluster:
             await self.write(paths.CONTROLLER, json.dumps(holder))
 
     async def _run_brokers(self):
-        """The sessions of stopped brokers end. A running broker registers once, is unfenced, and joins the ISR."""
+        """Fence stopped brokers. Register and unfence running ones, and add them to the ISR."""
         for broker_id in BROKERS:
             identity = self._identities.get(broker_id)
             known = self.quorum.image and self.quorum.image.brokers.get(broker_id)
@@ -275,7 +281,7 @@ class Cluster:
         await self.quorum.send(isrs.AlterPartitionRequestData(state.leader, image.brokers[state.leader].epoch, [topic]))
 
     async def _let_time_pass(self):
-        """An idle log grows, and so passes the offset that another log of its epoch has left in /migration."""
+        """Append idle records, enough to reach any offset that another log with the same epoch stored in /migration."""
         if image := self.quorum.image:
             stored = await self.read(paths.MIGRATION) or {}
             lag = (

@@ -1,7 +1,8 @@
-"""Compares the outcomes of a procedure under pykraft with those under Kafka's controllers, step by step.
+"""Compares the outcomes of a migration procedure under pykraft and under Kafka's controllers, step by step.
 
-With `like_kafka` they must be equal, apart from REPLAYED_LOG. Without it, a guard may take the cluster another way. The
-test must then have been told, the outcomes must differ as the guard's entry says, and the comparison ends there.
+With `like_kafka` they must be equal, apart from REPLAYED_LOG. Without it, one of pykraft's safety checks (a guard) may
+make the runs diverge. pykraft must then report the guard, the outcomes must differ as `GUARDS` says, and the comparison
+ends there.
 """
 
 from copy import deepcopy
@@ -28,12 +29,15 @@ GUARDS = {
     "malformed-znode": ({"DUAL_WRITE", "BECOME_CONTROLLER", NONE_RUNS}, {"WAIT_FOR_BROKERS"}),
     "other-cluster": ({"WAIT_FOR_BROKERS", "BECOME_CONTROLLER", "INACTIVE", SYNCS, "DUAL_WRITE"}, {NONE_RUNS}),
 }
-"""The states in which a guard leaves the active controller of Kafka, and that of pykraft."""
+"""For each of pykraft's safety checks, the possible driver states after it triggers: (under Kafka, under pykraft)."""
 
 
 class Comparison:
-    """`told` gets the problems that pykraft reports. `listed` are the entries that explained a difference, and
-    `unlisted` is the first difference that no entry explains."""
+    """Compares pykraft's outcomes with a recording of Kafka's, step by step.
+
+    `told` collects the problems that pykraft reports. `listed` has the documented differences that occurred, and
+    `unlisted` is the first undocumented one.
+    """
 
     def __init__(self, recording, like_kafka):
         self._recording = recording
@@ -73,7 +77,7 @@ class Comparison:
         return False
 
     def _replayed_log(self, kafka, pykraft):
-        """Kafka may have emptied the znode of a user, and may have a config without a topic."""
+        """Ignore the emptied user znodes and orphaned topic configs that Kafka can leave after replaying its log."""
         if "replayed-log" not in self.told:
             return
         for path, content in list(kafka["znodes"].items()):
@@ -84,7 +88,10 @@ class Comparison:
                 pykraft["znodes"].pop(path, None)
 
     def _controller_epoch(self, kafka, pykraft):
-        """pykraft's epoch may be higher. If that gets a partition its leader, the test must have been told."""
+        """Ignore that pykraft's /controller_epoch is higher.
+
+        If that lets a partition elect a leader, pykraft must have reported the difference.
+        """
         if int(pykraft["znodes"][paths.CONTROLLER_EPOCH]) > int(kafka["znodes"][paths.CONTROLLER_EPOCH]):
             kafka["znodes"][paths.CONTROLLER_EPOCH] = pykraft["znodes"][paths.CONTROLLER_EPOCH]
             if "controller-epoch" in self.told and _has_zookeeper_controller(kafka) and pykraft["result"] is True:
@@ -92,8 +99,11 @@ class Comparison:
 
 
 def _rewrites(kafka, pykraft):
-    """A new controller of Kafka writes its epoch into partition states that have not changed. One of pykraft writes
-    the assignment of a topic that changes during its reconciliation, which adds the empty maps of a reassignment."""
+    """Ignore znode rewrites that change no meaning.
+
+    Kafka's new controller writes its epoch into unchanged partition states. pykraft's rewrites the assignment of a
+    topic that changes during reconciliation, which adds empty reassignment maps.
+    """
     for path, content in pykraft["znodes"].items():
         if (kafkas := kafka["znodes"].get(path)) is None:
             continue
@@ -116,7 +126,7 @@ def _inactive(kafka, pykraft):
 
 
 def _reasons_to_part(kafka, pykraft, told_now):
-    """Return the entries after which the two clusters are no longer the same."""
+    """Return the documented differences that explain why the two runs diverge at this step."""
     reasons = {
         name
         for name, (kafkas, pykrafts) in GUARDS.items()

@@ -69,7 +69,7 @@ class KafkaNode:
 
 
 class PykraftNode:
-    """Adds the name of each problem that the controller reports to `told`."""
+    """A pykraft controller in a thread. The name of each Kafka problem that it reports is appended to `told`."""
 
     def __init__(self, version, like_kafka, told, node_id, port, directory, zookeeper, settings):
         def note(event, **fields):

@@ -63,7 +63,10 @@ def _attempt(rng, stage):
 
 
 def _rollback(rng, stage):
-    """Guides before 3.9 do not delete /migration, and not every operator takes "deprovision" for erasing the disks."""
+    """Return the steps of a rollback from `stage`, with some omitted at random.
+
+    Kafka's guides before 3.9 do not delete /migration, and not every operator reads "deprovision" as erasing the disks.
+    """
     sections = [_roll(rng, "migration")] if stage in ("hybrid", "kraft-brokers") else []
     sections.append([["stop-controllers"]])
     if rng.random() < 0.7:
@@ -138,7 +141,10 @@ _RESTORE = [["restore-disks"], ["start-controllers", True]]
 
 
 def draw_misleading_story(seed):
-    """Draw a story for Kafka's way or pykraft's, with one more mistake after which a cluster can look healthy."""
+    """Generate a migration procedure with an extra mistake after which the cluster can look healthy.
+
+    `like_kafka` is chosen at random.
+    """
     story = draw_story(seed, voters=3 if seed % 5 == 4 else None)
     rng = Random(f"misleading {seed}")
     steps = [step for step in story["steps"] if step != ["leader-dies"] or rng.random() < 0.2]

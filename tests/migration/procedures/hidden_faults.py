@@ -1,6 +1,7 @@
-"""Faults that a status must judge rightly in a working dual write. Each check leaves the cluster working again.
+"""Faults during dual write that `pykraft migration status` must assess correctly.
 
-A check gets the `Operator` and a function that returns the status, and returns whether its fault has occurred.
+Each check gets the `Operator` and a function that returns the status. It returns whether its fault occurred, and leaves
+the cluster working.
 """
 
 import json
@@ -41,7 +42,10 @@ async def _failover_repairs(operator, status):
 
 
 async def dropped_write(operator, status):
-    """ZooKeeper rejects one write, and a later one moves /migration on. Only with `like_kafka` is the first lost."""
+    """Make ZooKeeper reject one write before another advances /migration, and check the status.
+
+    The rejected write is lost only with `like_kafka`.
+    """
     is_deletion, path = operator.rng.random() < 0.5, paths.topic("rejected")
     if is_deletion:
         await operator.take("create-topic", "rejected")
@@ -56,7 +60,7 @@ async def dropped_write(operator, status):
 
 
 async def lost_response(operator, status):
-    """/migration gets the idle write of Kafka's controller, and the controller does not learn its new version."""
+    """Write /migration as Kafka's idle controller would, as if the response was lost, and check the status."""
     quorum = operator.cluster.quorum
     with mock.patch.object(status_facts, "STANDSTILL_S", 0):
         await quorum.idle(5)
@@ -75,7 +79,7 @@ async def lost_response(operator, status):
 
 
 async def silent_address(operator, status):
-    """The first address accepts connections and never responds."""
+    """Check that the status is unchanged if the first bootstrap address accepts connections but never responds."""
     expected = await status()
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
@@ -88,7 +92,7 @@ async def silent_address(operator, status):
 
 
 async def wrong_address(operator, status):
-    """--zookeeper names a path without a cluster, or that of another cluster."""
+    """Check that the status suggests a wrong chroot if --zookeeper points to no cluster or to another one."""
     found = await status("--zookeeper", operator.rng.choice(["no-chroot", "other-cluster"]))
     assert ["chroot" in detail for detail in _blocks(found)] == [True]
     assert "empty data directory" not in json.dumps(found)

@@ -1,4 +1,4 @@
-"""The shortest story for each entry of the table of differences that a procedure can meet, and how it ends."""
+"""For each documented difference from Kafka, the shortest migration procedure that triggers it, and its result."""
 
 from typing import NamedTuple
 

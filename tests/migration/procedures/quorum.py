@@ -24,7 +24,7 @@ OBSERVER_ID = 3999
 
 
 class Quorum:
-    """`image`, `facts` and `states`, which has the result of each node's poll, are those of the last `settle`."""
+    """The controllers of a migration procedure. `settle` updates `image`, `facts` and each node's entry in `states`."""
 
     def __init__(self, story, start_node, directory, zookeeper):
         self._start_node = start_node
@@ -103,7 +103,10 @@ class Quorum:
         await self.send(request)
 
     async def idle_until_a_snapshot(self):
-        """Afterwards the leader's snapshot is newer than the last change, and it may have deleted the records."""
+        """Append idle records until the leader has a snapshot past the last change.
+
+        If the story deletes segments, continue until the change's segment is deleted.
+        """
         offset, directory = self.image.offset, self._directory / "disks" / str(self.leader) / METADATA_DIRECTORY
 
         def offsets(suffix):
@@ -139,7 +142,7 @@ class Quorum:
         return (offset, self.states) if is_replicated and BUSY not in self.states.values() else None
 
     async def _read_log(self):
-        """Return whether every running controller has registered, and has the whole log."""
+        """Read the leader's image, and return whether every running controller has registered and caught up."""
         async with connected_to_leader([self._address(self.leader)], TIMEOUT_S) as (node, self.facts):
             self.image = await read_image(node, self.facts, lambda *_: None)
         self._incarnations = {voter: known.incarnation_id for voter, known in self.image.controllers.items()}
@@ -164,7 +167,7 @@ class Quorum:
             self.leader = self.image = None
 
     async def _elect(self, voter):
-        """The only voter elects itself. One of three is told that the leader of the next epoch has resigned."""
+        """Make `voter` the leader. A single voter elects itself; otherwise an EndQuorumEpoch request prompts it."""
         self.leader = voter
         if len(self._ports) > 1:
             epoch = max((json.loads(path.read_text())["leaderEpoch"] for path in self._state_files()), default=0)
@@ -174,7 +177,7 @@ class Quorum:
             await self._announce_leader()
 
     async def _announce_leader(self):
-        """A leader repeats BeginQuorumEpoch only after a timeout."""
+        """Send BeginQuorumEpoch to the followers, because the leader would resend it only after a timeout."""
         if await self._once_up(self.leader, self._read_log):
             for voter in self._nodes.keys() - {self.leader}:
                 epoch = self.facts.leader_epoch

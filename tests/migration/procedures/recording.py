@@ -15,7 +15,10 @@ from tests.migration.stories.recording import loaded_zookeeper
 
 
 def record(story, host, server, version):
-    """`host` is the result of `start_host`, and `server` the address of a ZooKeeper server."""
+    """Run a story under Kafka's controllers and return the recording.
+
+    `host` is the result of `start_host`, and `server` the address of a ZooKeeper server.
+    """
     outcomes = []
     _run(story, version, partial(KafkaNode, host), server, outcomes.append)
     return {"story": story, "version": version, "outcomes": outcomes}

@@ -43,7 +43,10 @@ class WrongVerdictError(AssertionError):
 
 
 def judge(story):
-    """Return the situations that the story has reached. Raises WrongVerdictError."""
+    """Run a migration procedure and verify the reported status after each step.
+
+    Return the names of the situations that occurred. Raises WrongVerdictError.
+    """
     zookeeper = first_zookeeper()
     told = []
     start_node = partial(PykraftNode, DEFAULT_VERSION, story["like_kafka"], told)
@@ -122,7 +125,7 @@ class _Judge:
             self._fail(f"the advice has lost the topics {sorted(lost)}")
 
     async def _check(self):
-        """Return each blocked stage with its cause."""
+        """Verify the current status against the cluster, and return (cause, stage) for each blocked stage."""
         if (status := await self._status()) is None:
             return []
         verdict = status["verdict"]
@@ -161,7 +164,7 @@ class _Judge:
 
     @property
     def _counts_edits(self):
-        """Once the records are deleted, a znode that another program has changed counts as lag too."""
+        """Whether external znode edits count as lag, which they do once the log's segments are deleted."""
         return self._deletes_segments and self._has_edits
 
     def _true_cause(self, stage):
@@ -172,13 +175,16 @@ class _Judge:
         return cause
 
     def _why_no_copy(self):
-        """The next step is to wait for the copy, and the cluster has settled."""
+        """Return the known reason why the metadata copy has not begun although the status is healthy, or else fail."""
         if self._operator.has_undecodable_secret():
             return "a secret"
         return self._fail("on track, but the copy does not begin")
 
     async def _probe(self, *, is_dual_write):
-        """Create a topic. If it does not arrive everywhere, return the entry of the manual that says why."""
+        """Create a topic and check that it reaches ZooKeeper and all brokers.
+
+        Return None if it does, or the documented blind spot of the status that explains why not. Otherwise fail.
+        """
         self._probes += 1
         name, brokers = f"probe-{self._probes}", self._quorum.image.brokers
         unfenced = sorted(broker.id for broker in brokers.values() if not broker.fenced)

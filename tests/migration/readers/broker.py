@@ -15,12 +15,12 @@ from tests.with_kafka.oracle.unusual_metadata import MECHANISMS, escaped
 
 CONFIG_CHANGES = "/config/changes"
 ACL_STORES = {"/kafka-acl-changes": "/kafka-acl", "/kafka-acl-extended-changes": "/kafka-acl-extended/prefixed"}
-"""The parent of the ACLs, by the parent of their notifications."""
+"""Maps each ACL notification path to the path under which those ACLs are stored."""
 ENTITY_TYPES = ("topics", "clients", "users", "brokers", "ips")
 
 
 class Applied(NamedTuple):
-    """The values that a broker has for a subject, and how its start has come by them."""
+    """The config values that a broker has applied for one entity, and any race that affected their read at startup."""
 
     values: dict
     was_outdated: bool = False
@@ -30,10 +30,11 @@ class Applied(NamedTuple):
 
 
 class Broker:
-    """`zookeeper` has `get` and `get_children`, which raise KeyError for a missing znode.
+    """A model of a ZooKeeper-mode broker that reads its configs and ACLs.
 
-    `applied` is keyed by subjects such as ("credentials", "ann") and ("users", "ann", "clients", None), in which None
-    is the default entity. `logs` has the topic id of each log on the disk.
+    `zookeeper` has `get` and `get_children`, which raise KeyError for a missing znode. `applied` is keyed by subjects
+    such as ("credentials", "ann") and ("users", "ann", "clients", None), in which None is the default entity. `logs`
+    has the topic id of each log on the disk.
     """
 
     def __init__(self, zookeeper, logs=()):
@@ -57,7 +58,7 @@ class Broker:
         self.is_serving = True
 
     def read_configs(self):
-        """ZkConfigManager.startup reads all entities of a type before it applies the first."""
+        """Read all configs as ZkConfigManager.startup does: all entities of a type are read before any is applied."""
         self.is_listening = True
         types = list(ENTITY_TYPES)
         while types:
@@ -72,7 +73,7 @@ class Broker:
                 yield from self._read_and_apply(clients)
 
     def follow_notifications(self):
-        """The listeners. They begin with all notifications that no broker has purged, and end when none is left."""
+        """Process all config and ACL change notifications that are neither purged nor handled yet."""
         for parent, last in self._followed.items() if self.is_listening else ():
             for name in (name for name in self._children(parent) if name > last):
                 content = self._zookeeper.get(f"{parent}/{name}")
@@ -97,7 +98,10 @@ class Broker:
             self.requests.popleft()
 
     def create_log(self, name, topic_id):
-        """Partition.createLog reads the config again if a notification has arrived meanwhile."""
+        """Create a log with its config.
+
+        Like Partition.createLog, reread the config if a notification arrived meanwhile.
+        """
         entity = f"topics/{name}"
         self._initializing[name] = False
         yield "read", [entity]
@@ -121,7 +125,7 @@ class Broker:
             self._apply(entity, Applied(config or {}, config != self._config(entity), config is None))
 
     def _apply(self, entity, read):
-        """Replace all values of an entity. Quotas count only below the escaped name of a user."""
+        """Replace all values of an entity. A user's quotas apply only if the znode has the escaped user name."""
         parts = entity.split("/")
         subject = tuple(None if part == "<default>" else unquote_plus(part) for part in parts)
         if parts[0] == "topics":
@@ -140,7 +144,7 @@ class Broker:
             self.applied[subject] = read
 
     def _load_acls(self):
-        """The authorizer holds its lock meanwhile, so its listeners wait."""
+        """Load all ACLs. Kafka's authorizer holds its lock meanwhile, so its notification listeners wait."""
         for store in ACL_STORES.values():
             for kind in self._children(store):
                 yield "list", [f"{store}/{kind}"]

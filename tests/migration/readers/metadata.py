@@ -31,7 +31,7 @@ def credential_text(salt, stored_key, server_key, iterations=4096):
 
 
 def values_of_log(image):
-    """Return what a broker must have, by the subjects of `Broker.applied`."""
+    """Return the configs, quotas, credentials and ACLs of `image`, keyed like `Broker.applied`."""
     values = {("topics", name): {} for name in image.topics_by_name}
     for (kind, name), configs in image.configs.items():
         values["topics" if kind == TOPIC else "brokers", name or None] = dict(configs)
@@ -117,7 +117,7 @@ class Metadata:
     # -- changes -------------------------------------------------------------------------------------------------
 
     def changes(self, image):
-        """Yield the records of one kind of change, commit by commit. It concerns one name, or many."""
+        """Yield the record batches of one random kind of change, applied to one or many entities."""
         rng = self._rng
         kind, names = rng.choice(
             [

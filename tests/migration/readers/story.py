@@ -21,14 +21,14 @@ from .broker import CONFIG_CHANGES, Broker, steps
 from .metadata import FOREIGN_CHILD, Metadata, values_of_log
 
 MANY = 520
-"""More users and topics than a read or a transaction holds."""
+"""A number of users and topics that exceeds one batch of reads and one ZooKeeper transaction."""
 SMALL_REQUEST_BYTES = 16_000
 LONG_CHROOT = "/kafka" * 40
 SETTLE_S = 300
 
 
 class SlowPort(FakeZooKeeperPort):
-    """Delays transactions and loses some. It limits their size as a real port does, and shows the applied ones."""
+    """A ZooKeeper port that delays and drops transactions, limits their size, and has the story check applied ones."""
 
     def __init__(self, story):
         super().__init__(story.zookeeper, False, frozenset(), story.request_bytes_max, 10)
@@ -73,7 +73,7 @@ class Story:
         self._topic_configs = set()
         """The name and the config of each topic that the log has had."""
         self._removed = set()
-        """The users and client ids of which the log has removed everything at some time."""
+        """The users and client ids that have lost all their quotas and credentials at some point."""
         self.findings = []
 
     def new_rng(self):
@@ -218,7 +218,11 @@ class Story:
         return broker.is_serving and not broker.requests and next(broker.follow_notifications(), None) is None
 
     def _compare(self, who, broker):
-        """Kafka's controller cannot help a change between a read and its use either, and it removes no entity."""
+        """Add a finding for each value in which the broker differs from the log.
+
+        Two races are excused: a znode that changed between its read and its use, which Kafka's controller cannot
+        prevent either, and an entity that was removed and recreated during the broker's start.
+        """
         for subject in broker.applied.keys() | self._values.keys():
             applied, wanted = broker.applied.get(subject), self._values.get(subject, {})
             if (values := applied.values if applied else {}) == wanted:
@@ -233,7 +237,7 @@ def _topic_ids(image):
 
 
 def _entity(subject):
-    """A user's credentials and quotas share their znode."""
+    """Map a user's credentials to the same entity as its quotas, since they share a znode."""
     return ("users", subject[1]) if subject[0] == "credentials" else subject
 
 

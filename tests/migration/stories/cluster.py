@@ -117,7 +117,10 @@ class Cluster:
         return await getattr(self, f"_{kind.replace('-', '_')}")(*arguments)
 
     async def _copy(self):
-        """A fifth broker in /brokers/ids delays the copy until all the others are unfenced."""
+        """Register and unfence the brokers, then wait for dual write.
+
+        A fifth entry in /brokers/ids delays the metadata copy until they are all unfenced.
+        """
         for each in BROKERS:
             while (await self._register(each, "zookeeper")).error_code:  # noqa: ASYNC110 - until it is active
                 await trio.sleep(0.1)
@@ -181,7 +184,10 @@ class Cluster:
         return await self._ask(directories.AssignReplicasToDirsRequestData(leader.id, leader.epoch, [directory]))
 
     async def _token(self, action):
-        """Tokens need an authenticated user, so the request is forwarded as a broker would."""
+        """Create, renew or expire a delegation token.
+
+        The request is sent in an Envelope, to have an authenticated user.
+        """
         key = ApiKey[f"{action.upper()}_DELEGATION_TOKEN"]
         if action == "create":
             request = request_class(key)(max_lifetime_ms=-1)
@@ -254,7 +260,7 @@ class Cluster:
         return self.image.topics_by_name[MARKER].partitions[0]
 
     async def _mark_end(self):
-        """Change the marker, wait until that has arrived everywhere, and return each broker's earlier requests."""
+        """Change the marker topic, wait until ZooKeeper and all brokers have that, and return the earlier requests."""
         epoch, replicas = self._marker.partition_epoch + 1, list(self._marker.replicas[::-1])
         assert not error_codes(plain(await self._ask(admin.reassign(MARKER, 0, replicas))))
 

@@ -13,14 +13,21 @@ _TOPIC_RECORDS = ("TopicRecord", "PartitionRecord")
 
 @dataclass
 class Verdict:
-    """`counts` has the operations: all, those with requests, the equal ones, and those that need each difference."""
+    """The result of comparing a story under both controllers.
+
+    `counts` counts the operations: all, those with requests, the equal ones, and those that show each documented
+    difference.
+    """
 
     counts: Counter = field(default_factory=Counter)
     unlisted: list = field(default_factory=list)
 
 
 def compare(recording, outcomes, *, like_kafka):
-    """With `like_kafka` no difference is explained, apart from the order that WRITE_ORDER describes."""
+    """Compare pykraft's outcomes with Kafka's recording and return a `Verdict`.
+
+    With `like_kafka`, the only tolerated difference is the order that WRITE_ORDER describes.
+    """
     verdict, explanations = Verdict(), Explanations()
     for step, pair in enumerate(zip(recording["outcomes"], outcomes, strict=True)):
         kafka, pykraft = map(_ordered, pair)

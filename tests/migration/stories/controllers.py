@@ -40,7 +40,7 @@ class Kafka:
         self._node.process.wait_log("to DUAL_WRITE state", TIMEOUT_S)
 
     def wait_idle(self):
-        """Kafka passes each batch on by itself, however far behind it is."""
+        """Do nothing: Kafka propagates each batch separately, however far behind it is."""
 
 
 class Pykraft:
@@ -55,7 +55,9 @@ class Pykraft:
         self.handle.migration.wait("DUAL_WRITE", TIMEOUT_S)
 
     def wait_idle(self):
-        """By default pykraft merges the changes that wait, so the marker must not follow an operation at once."""
+        """Wait until all writes and broker requests are done, so that pykraft cannot merge them
+        with the next change.
+        """
 
         async def wait(node):
             with trio.fail_after(TIMEOUT_S):

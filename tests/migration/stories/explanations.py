@@ -1,7 +1,7 @@
-"""What each entry of the table of differences may change in the outcome of an operation, and nothing more.
+"""Removes the documented differences between Kafka and pykraft from the outcomes of an operation.
 
-Each method takes its difference out of the two outcomes. What is then unequal is not in the table. The methods use
-only the story, its outcomes and the log, and none of pykraft's migration code.
+Each method removes one difference, so whatever remains unequal is undocumented. The methods use only the story, its
+outcomes and the log, and none of pykraft's migration code.
 """
 
 from copy import deepcopy
@@ -15,7 +15,7 @@ _SYNCS = ("copy", "failover")
 
 
 class Explanations:
-    """Follows one story."""
+    """Removes the documented differences from each pair of outcomes, keeping state across one story."""
 
     def __init__(self):
         self._trees = {}, {}
@@ -23,7 +23,7 @@ class Explanations:
         self._replicas, self._removed = set(), set()
 
     def remove_listed(self, kafka, pykraft, facts):
-        """Change both outcomes, and return the differences that this took."""
+        """Remove the documented differences from both outcomes in place, and return those that occurred."""
         kind, *arguments = kafka["operation"]
         self._returned = str(arguments[0]) if kind == "unfence" else None
         self._facts, used = facts, []
@@ -47,7 +47,9 @@ class Explanations:
         return used
 
     def _recreated_topic(self, _kafka, pykraft):
-        """A broker that returns may first be told to delete the replicas that it has lost since its last return."""
+        """Remove the requests in which pykraft tells a returning broker to delete the replicas that
+        it lost meanwhile.
+        """
         requests = pykraft["requests"].get(self._returned, [])
         lost = {each for each in self._removed if each[0] == self._returned}
         self._removed -= lost
@@ -131,7 +133,7 @@ class Explanations:
                 _drop(pykraft, path)
 
     def _rewrites(self, kafka, pykraft):
-        """Writes that leave the meaning of a znode as it was do not count, nor do the versions that they raise."""
+        """Remove writes that do not change a znode's meaning, and the znode versions that they raise."""
         is_equal = (kafka["znodes"], kafka["notifications"]) == (pykraft["znodes"], pykraft["notifications"])
         if kafka["operation"] == ["copy"]:  # An empty config may be deleted before it is first seen.
             pykraft["znodes"] = dict.fromkeys(kafka["znodes"]) | pykraft["znodes"]
@@ -177,7 +179,7 @@ def _stopped(request, broker):
 
 
 def _as_full(kafkas, pykrafts):
-    """Kafka's first UpdateMetadata and its LeaderAndIsr have the content of pykraft's FULL requests."""
+    """Normalize both request lists in place, so that Kafka's first UpdateMetadata and LeaderAndIsr count as FULL."""
     kafkas[:] = [each | {"type": FULL} for each in kafkas if each is kafkas[0] or each["api"] == "LeaderAndIsr"]
     pykrafts[:] = [each for each in pykrafts if each["topic_states"]]
     if pykrafts[1:] and pykrafts[1] == pykrafts[0] | {"type": INCREMENTAL}:

@@ -15,7 +15,7 @@ from tests.migration.stories.generator import draw_operation, draw_znodes
 
 
 def record(directory, server, version, seed, steps):
-    """`server` is the address of a ZooKeeper server."""
+    """Run a generated story under Kafka's controller and return the recording. `server` is ZooKeeper's address."""
     rng, zookeeper = Random(f"operations {seed}"), trio.run(_loaded, server, seed)
 
     def draw(image, step):
