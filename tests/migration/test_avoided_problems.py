@@ -64,14 +64,14 @@ def cluster():
         ([[DELETE], [UnregisterBrokerRecord(broker_id=1)], [register(1, fenced=True)]], {}),
     ],
 )
-def test_a_broker_that_returns_has_the_replicas_that_were_removed_while_it_was_away(cluster, meanwhile, expected):
+def test_replicas_removed_while_a_broker_is_fenced_are_reported_when_it_returns(cluster, meanwhile, expected):
     assert cluster.commit(FENCE) == {"FENCED_BROKER_LISTED": "fenced broker 1"}
     assert [cluster.commit(*each) for each in meanwhile] == [{}] * len(meanwhile)
     assert cluster.commit(UNFENCE) == expected
     assert cluster.commit(*topic(9, "other")) == {}
 
 
-def test_a_stray_replica_meets_a_topic_that_is_created_after_the_return_once(cluster):
+def test_a_topic_recreated_over_a_stray_replica_is_reported_once(cluster):
     cluster.commit(FENCE), cluster.commit(DELETE), cluster.commit(UNFENCE)
     assert cluster.commit(*topic(6, "t", 2, replicas=[1], isr=[1])) == RECREATED
     assert cluster.commit(*topic(7, "u")) == {}
@@ -89,7 +89,7 @@ def test_the_queued_deletions_of_a_broker_are_lost_only_when_it_is_fenced(cluste
 
 @pytest.mark.parametrize("is_back", [False, True])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_new_controller_removes_the_strays_of_only_the_brokers_that_are_there(cluster, is_back, restarts):
+def test_a_failover_clears_the_stray_replicas_of_unfenced_brokers_only(cluster, is_back, restarts):
     cluster.commit(FENCE), cluster.commit(DELETE)
     if is_back:
         cluster.commit(UNFENCE)
@@ -127,12 +127,12 @@ def test_a_token_and_a_fenced_broker_matter_only_while_a_broker_is_in_zookeeper_
         ({"ip": "::1"}, ["ESCAPED_ADDRESS"], ["LAST_QUOTA"]),
     ],
 )
-def test_which_quotas_kafka_writes_wrongly(cluster, entity, when_set, when_removed):
+def test_quota_changes_that_kafka_would_write_incorrectly_are_reported(cluster, entity, when_set, when_removed):
     assert list(cluster.commit(quota("rate", 1, {"ip": "a/b"}), quota("rate", 1, entity))) == when_set
     assert list(cluster.commit(quota("rate", 0, entity, remove=True))) == when_removed
 
 
-def test_a_subject_names_five_topics_and_counts_the_rest():
+def test_a_report_names_five_topics_and_counts_the_rest():
     subjects = [named_topics(set("abcdefghijkl"[:count])) for count in (1, 2, 5, 6, 12)]
     five = "topics a, b, c, d, e"
     assert subjects == ["topic a", "topics a, b", five, f"{five} and 1 more", f"{five} and 7 more"]

@@ -192,7 +192,7 @@ ALL_COPIED: Final = {
 
 
 @pytest.mark.parametrize(("path", "text"), BAD, ids=lambda value: repr(value[:60]))
-async def test_it_is_named_and_waited_for(
+async def test_the_migration_names_a_malformed_znode_and_waits_for_its_repair(
     path: str, text: str, autojump_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = sound()
@@ -229,7 +229,7 @@ async def test_it_is_named_and_waited_for(
         (BLOCK, None, {}),
     ],
 )
-async def test_what_kafka_reads_all_the_same(
+async def test_unusual_znodes_that_kafka_accepts_do_not_block_the_migration(
     path: str, text: str | None, lacks: object, autojump_clock: trio.testing.MockClock
 ) -> None:
     """The znodes have no data, have an unknown version, or are not migrated."""
@@ -247,7 +247,7 @@ async def test_what_kafka_reads_all_the_same(
         assert copied(h)["topics"] == ALL_COPIED["topics"]
 
 
-async def test_two_topics_with_one_id_prevent_the_claim(autojump_clock: trio.testing.MockClock) -> None:
+async def test_two_topics_with_the_same_id_prevent_claiming_zookeeper(autojump_clock: trio.testing.MockClock) -> None:
     server = sound()
     make(server, {paths.topic("twin"): json.dumps(DATA[TOPIC])})
     async with migrating_controller(server.connect()) as h:

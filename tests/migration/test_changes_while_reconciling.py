@@ -50,7 +50,7 @@ def topic_config(value: str) -> ConfigRecord:
     ],
     ids=["config", "topic", "acl"],
 )
-async def test_a_change_that_the_reconcile_saw_and_that_is_taken_back_is_taken_back_in_zookeeper(
+async def test_a_change_made_and_reverted_during_a_reconcile_is_reverted_in_zookeeper(
     there: list[Any], back: list[Any], autojump_clock: trio.testing.MockClock
 ) -> None:
     server = zookeeper()

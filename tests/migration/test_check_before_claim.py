@@ -41,7 +41,7 @@ def claimed():
         yield m
 
 
-async def test_the_check_waits_until_every_broker_with_replicas_has_registered(checks, autojump_clock):
+async def test_znode_validation_waits_until_every_broker_with_replicas_has_registered(checks, autojump_clock):
     zookeeper = FakeZooKeeper()
     assignment = '{"version":3,"topic_id":"MkU3OEVBNTcwNTJENDM2Qg","partitions":{"0":[1,2]}}'
     make(zookeeper, {"/controller_epoch": "1", "/brokers/ids/1": "{}", "/brokers/topics/orders": assignment})
@@ -54,7 +54,7 @@ async def test_the_check_waits_until_every_broker_with_replicas_has_registered(c
         assert len(checks) == 1
 
 
-def test_a_result_without_the_check_leads_to_another_read_and_not_to_a_claim():
+def test_the_driver_reads_again_instead_of_claiming_if_znodes_were_not_validated():
     harness = DriverHarness()
     harness.reach(MigrationDriverState.WAIT_FOR_BROKERS)
     harness.register_brokers([0, 1])
@@ -78,7 +78,7 @@ def test_like_kafka_claims_zookeeper_with_credentials_that_the_metadata_version_
 
 
 @pytest.mark.integration
-def test_the_successor_of_the_leader_that_holds_the_claim_does_not_repeat_the_check(claimed, checks):
+def test_a_new_leader_skips_znode_validation_if_zookeeper_is_already_claimed(claimed, checks):
     claimed.controller.restart()
     claimed.controller.migration.go()
     claimed.controller.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
@@ -86,7 +86,7 @@ def test_the_successor_of_the_leader_that_holds_the_claim_does_not_repeat_the_ch
 
 
 @pytest.mark.integration
-def test_a_successor_makes_the_check_if_a_broker_becomes_the_controller_just_before_its_claim(claimed):
+def test_a_new_leader_validates_znodes_if_a_broker_has_just_become_the_controller(claimed):
     controller, zookeeper = claimed.controller, claimed.zookeeper
     controller.stop()
     controller.migration.hold(before="BECOME_CONTROLLER")

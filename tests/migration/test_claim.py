@@ -84,7 +84,7 @@ def operation(*ops: Op) -> list[ZkOperation]:
 # -- the state in /migration -------------------------------------------------------------------------------------
 
 
-async def test_migration_is_created_with_nothing_known_and_read_back(
+async def test_the_migration_znode_is_created_with_unknown_values_and_read_back(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     first = await zookeeper.read_migration_state()
@@ -120,7 +120,7 @@ async def test_a_broken_migration_znode_is_named(
 # -- the claim ---------------------------------------------------------------------------------------------------
 
 
-async def test_c56_a_claim_tells_brokers_that_the_controller_is_krafts(
+async def test_c56_a_claim_writes_a_persistent_controller_znode_with_the_kraft_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -136,7 +136,7 @@ async def test_c56_a_claim_tells_brokers_that_the_controller_is_krafts(
 
 
 @pytest.mark.parametrize("kraft_epoch", [None, -1, KRAFT_EPOCH - 1])
-async def test_over_another_controller(
+async def test_a_claim_replaces_a_zookeeper_controller_or_an_older_kraft_controller(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, kraft_epoch: int | None
 ) -> None:
     make(server, {paths.CONTROLLER: controller(1, kraft_epoch)})
@@ -145,7 +145,7 @@ async def test_over_another_controller(
 
 
 @pytest.mark.parametrize("kraft_epoch", [KRAFT_EPOCH, KRAFT_EPOCH + 1])
-async def test_not_over_a_kraft_controller_that_is_as_new(
+async def test_a_claim_is_refused_if_a_kraft_controller_has_the_same_or_a_later_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, kraft_epoch: int
 ) -> None:
     make(server, {paths.CONTROLLER: controller(3001, kraft_epoch)})
@@ -155,7 +155,9 @@ async def test_not_over_a_kraft_controller_that_is_as_new(
     assert text(server, paths.CONTROLLER_EPOCH) == "50"
 
 
-async def test_without_a_controller_epoch(zookeeper: MigrationZooKeeper, server: FakeZooKeeper) -> None:
+async def test_a_claim_is_refused_without_a_controller_epoch_znode(
+    zookeeper: MigrationZooKeeper, server: FakeZooKeeper
+) -> None:
     server.tree.multi([Delete(paths.CONTROLLER_EPOCH, ANY_VERSION)], 0, ())
     outcome = await zookeeper.claim(LEADER)
     assert isinstance(outcome, ClaimRefusal)
@@ -182,7 +184,7 @@ async def test_l21_a_claim_can_be_made_twice_in_one_epoch(server: FakeZooKeeper,
     assert text(server, paths.CONTROLLER_EPOCH) == "51"
 
 
-async def test_l21_a_claim_whose_answer_was_lost_is_found_out_about(
+async def test_l21_retrying_a_claim_after_a_lost_response_does_not_bump_the_epoch_again(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     server.inject(Fault(FaultKind.LOSE_AFTER_APPLY, On.WRITE, paths.CONTROLLER_EPOCH))
@@ -196,7 +198,7 @@ def found(data: str, version: int) -> DataResult:
     return DataResult(data.encode(), Stat(1, 1, 1, version, 0, 0))
 
 
-def test_an_epoch_that_changed_beside_an_own_controller_is_not_trusted() -> None:
+def test_an_existing_claim_is_not_trusted_if_the_controller_epoch_changes_between_reads() -> None:
     plan = plan_claim(found("4", 4), found(controller(KRAFT_ID, KRAFT_EPOCH), 0), found("5", 5), LEADER, 1)
     assert isinstance(plan, ClaimRefusal)
     plan = plan_claim(found("5", 5), found(controller(KRAFT_ID, KRAFT_EPOCH), 0), found("5", 5), LEADER, 1)
@@ -237,7 +239,7 @@ async def elect_in_zookeeper(server: FakeZooKeeper, broker: int, epoch: str) -> 
 
 
 @pytest.mark.parametrize("still_there", [True, False])
-async def test_c67_no_claim_of_a_migrated_zookeeper_that_was_rolled_back(
+async def test_c67_a_claim_is_refused_after_the_migration_was_rolled_back(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, still_there: bool
 ) -> None:
     """The reverse of KAFKA-17146: the log has migrated metadata, but a ZooKeeper controller has taken over since."""
@@ -279,7 +281,7 @@ async def test_a_first_migration_takes_over_from_any_zookeeper_controller(
         ([ZkCode.OK, ZkCode.OK, ZkCode.NODE_EXISTS], "another controller created /controller"),
     ],
 )
-def test_a_lost_race_is_told(codes: Sequence[ZkCode], expected: str) -> None:
+def test_a_claim_that_loses_a_race_is_refused_with_the_reason(codes: Sequence[ZkCode], expected: str) -> None:
     plan = plan_claim(found("4", 9), found(controller(1), 3), found("4", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     outcome = claim_result(plan, [OpResult(code) for code in codes], LEADER)
@@ -292,7 +294,7 @@ def test_a_lost_race_is_told(codes: Sequence[ZkCode], expected: str) -> None:
 # -- the fence ---------------------------------------------------------------------------------------------------
 
 
-async def test_c3_every_transaction_checks_and_only_the_last_stores(
+async def test_c3_only_the_last_transaction_of_a_write_updates_the_migration_znode(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -308,7 +310,7 @@ async def test_c3_every_transaction_checks_and_only_the_last_stores(
     assert await zookeeper.write([], same, store=False) == same
 
 
-def test_c3_the_fence_is_epoch_first_then_migration() -> None:
+def test_c3_a_fenced_write_checks_controller_epoch_before_the_migration_znode() -> None:
     state = LEADER.with_zk_controller(2, 5).with_migration_version(8)
     op = Create("/x")
     assert fenced([op], state, store=False) == [Check(paths.CONTROLLER_EPOCH, 5), Check(paths.MIGRATION, 8), op]
@@ -332,7 +334,7 @@ def test_c3_the_fence_is_epoch_first_then_migration() -> None:
         ([ZkCode.OK, ZkCode.NO_AUTH], Rejected(-1, ZkCode.NO_AUTH)),
     ],
 )
-def test_what_results_mean(codes: Sequence[ZkCode], expected: object) -> None:
+def test_a_transaction_is_classified_by_its_result_codes(codes: Sequence[ZkCode], expected: object) -> None:
     assert transaction_result([OpResult(code) for code in codes]) == expected
 
 
@@ -356,7 +358,7 @@ async def test_a_write_after_another_election_changes_nothing(
     assert "/x" not in server.tree.nodes
 
 
-async def test_c49_a_late_write_of_the_predecessor_to_migration_is_written_over(
+async def test_c49_a_late_write_of_the_previous_leader_to_the_migration_znode_is_overwritten(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -370,7 +372,7 @@ async def test_c49_a_late_write_of_the_predecessor_to_migration_is_written_over(
     assert json.loads(text(server, paths.MIGRATION))["kraft_controller_id"] == KRAFT_ID
 
 
-async def test_l14_a_lost_answer_does_not_fence_its_sender(
+async def test_l14_a_write_can_be_retried_after_a_lost_response(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -382,7 +384,9 @@ async def test_l14_a_lost_answer_does_not_fence_its_sender(
     assert again.migration_zk_version == server.tree.nodes[paths.MIGRATION].version
 
 
-async def test_migration_deleted_by_hand_comes_back(server: FakeZooKeeper, zookeeper: MigrationZooKeeper) -> None:
+async def test_a_manually_deleted_migration_znode_is_recreated(
+    server: FakeZooKeeper, zookeeper: MigrationZooKeeper
+) -> None:
     state = await claimed(zookeeper)
     server.tree.multi([Delete(paths.MIGRATION, ANY_VERSION)], 0, ())
     with pytest.raises(MigrationChangedError):
@@ -393,7 +397,7 @@ async def test_migration_deleted_by_hand_comes_back(server: FakeZooKeeper, zooke
 # -- operations that do not fit ----------------------------------------------------------------------------------
 
 
-async def test_what_exists_decides_and_not_what_was_guessed(
+async def test_writes_are_adapted_to_the_znodes_that_actually_exist(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -420,7 +424,7 @@ async def test_what_exists_decides_and_not_what_was_guessed(
     assert nodes["/box"].version == 0
 
 
-async def test_l3_the_version_is_carried_over_what_existed_already(
+async def test_l3_the_migration_znode_version_is_tracked_after_node_exists_errors(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     """Kafka keeps the old version after NODEEXISTS although the last transaction of the topic was applied."""
@@ -437,7 +441,7 @@ async def test_l3_the_version_is_carried_over_what_existed_already(
     assert text(server, paths.topic_partition_state("t", 0)) == "new"
 
 
-async def test_operations_split_over_transactions_are_put_right_in_order(
+async def test_writes_split_over_several_transactions_are_repaired_in_order(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -449,7 +453,9 @@ async def test_operations_split_over_transactions_are_put_right_in_order(
     assert text(server, "/t/599") == "new"
 
 
-async def test_a_topics_znode_is_never_made_up(server: FakeZooKeeper, zookeeper: MigrationZooKeeper) -> None:
+async def test_a_partition_write_fails_instead_of_creating_a_missing_topic_znode(
+    server: FakeZooKeeper, zookeeper: MigrationZooKeeper
+) -> None:
     state = await claimed(zookeeper)
     make(server, {paths.BROKER_TOPICS: None})
     with pytest.raises(UnrepairableError, match="/brokers/topics/t is gone"):
@@ -457,7 +463,7 @@ async def test_a_topics_znode_is_never_made_up(server: FakeZooKeeper, zookeeper:
     assert paths.topic("t") not in server.tree.nodes
 
 
-async def test_l5_a_refusal_that_repeating_does_not_help_is_raised(
+async def test_l5_a_no_auth_error_is_raised_instead_of_retried(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -483,7 +489,7 @@ def test_splitting_keeps_order_and_limits() -> None:
     assert max(len(part) for part in split(ops, 10_000)) < 60
 
 
-def test_repair_looks_at_ancestors_and_follows_its_own_steps() -> None:
+def test_repair_creates_missing_ancestors_and_accounts_for_earlier_operations() -> None:
     ops: list[Op] = [
         Delete("/a/b", -1),
         Create("/a/b", b"1"),
@@ -501,7 +507,7 @@ def test_repair_looks_at_ancestors_and_follows_its_own_steps() -> None:
     ]
 
 
-def test_descendants_go_before_their_parents_and_only_once() -> None:
+def test_descendants_are_deleted_once_and_before_their_parents() -> None:
     ops: list[Op] = [Delete("/t/p/0/state", -1), Delete("/t", -1)]
     repaired = delete_descendants(ops, 1, ["/t/p", "/t/p/0", "/t/p/0/state", "/t/p/1"])
     assert [op.path for op in repaired] == ["/t/p/0/state", "/t/p/0", "/t/p/1", "/t/p", "/t"]
@@ -550,7 +556,7 @@ class Refusing:
         ([ZkCode.OK, ZkCode.BAD_VERSION], False, 10, None),
     ],
 )
-async def test_only_what_a_repair_can_help_is_repeated_and_only_ten_times(server, codes, knows_version, count, path):
+async def test_only_repairable_errors_are_retried_and_at_most_ten_times(server, codes, knows_version, count, path):
     port, state = Refusing(server.connect(), codes), LEADER.with_migration_version(0) if knows_version else LEADER
     with pytest.raises(RequestFailedError if path else MigrationChangedError) as raised:
         await MigrationZooKeeper(port, lambda: 1).write(operation(Create("/x")), state, store=True)
@@ -587,7 +593,7 @@ async def test_only_a_lost_race_to_create_migration_is_tried_again(server, zooke
 
 
 @pytest.mark.parametrize(("held", "claimed_epoch"), [(41, 43), (42, 43), (43, 44), (1001, 1002)])
-def test_a_claim_takes_the_epoch_after_the_higher_one(held, claimed_epoch):
+def test_a_claim_writes_one_more_than_the_higher_of_the_zookeeper_and_kraft_epochs(held, claimed_epoch):
     assert plan_claim(found(str(held), 9), None, found(str(held), 9), LEADER, 1).zk_controller_epoch == claimed_epoch
 
 

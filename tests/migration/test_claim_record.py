@@ -79,30 +79,32 @@ async def test_another_log_with_the_same_epochs_and_offsets_is_refused_for_good(
     assert (await site.guard(EARLIER_ATTEMPT)).take_refusal_to_store().logs == (NEXT,)
 
 
-async def test_the_record_binds_before_the_first_sync(site):
+async def test_another_log_is_refused_even_before_the_first_sync(site):
     site.server.set(paths.MIGRATION, MIGRATION.with_offset(-1, -1).encode())
     assert await site.refused() == [False, True]
 
 
-async def test_the_record_binds_after_controller_is_deleted(site):
+async def test_another_log_is_refused_even_after_the_controller_znode_is_deleted(site):
     site.server.delete(paths.CONTROLLER)
     assert await site.refused() == [False, True]
 
 
-async def test_the_record_binds_while_later_claims_have_not_reached_migration(site):
+async def test_another_log_is_refused_while_later_claims_have_not_updated_the_migration_znode(site):
     for epoch in 3, 4:
         await site.claim(EpochStart(epoch, 300 * epoch, site.now_ms), MIGRATION.with_leader(NODE, epoch))
         site.server.set(paths.MIGRATION, MIGRATION.encode())
         assert await site.refused() == [False, True]
 
 
-async def test_an_accepted_loss_overrides_the_record(site):
+async def test_no_log_is_refused_after_the_operator_accepts_data_loss(site):
     site.server.set(paths.MIGRATION, MIGRATION.with_offset(50, 0).encode())
     assert await site.refused() == [False, False]
 
 
 @pytest.mark.parametrize("is_controller_deleted", [False, True])
-async def test_a_later_claim_without_a_record_voids_it_even_with_the_same_id_and_epoch(site, is_controller_deleted):
+async def test_a_later_claim_without_a_record_voids_the_old_record_despite_equal_id_and_epoch(
+    site, is_controller_deleted
+):
     site.roll_back_by_hand()
     await site.claim(None)
     if is_controller_deleted:
@@ -110,18 +112,18 @@ async def test_a_later_claim_without_a_record_voids_it_even_with_the_same_id_and
     assert await site.refused() == [False, False]
 
 
-async def test_a_claim_that_takes_over_that_of_a_lost_log_replaces_the_record(site):
+async def test_a_claim_from_another_log_replaces_the_claim_record(site):
     await site.claim(EARLIER_ATTEMPT[1])
     assert await site.refused() == [True, False]
 
 
-async def test_a_claim_that_is_found_again_writes_nothing(site):
+async def test_repeating_a_claim_leaves_its_record_and_the_controller_znode_unchanged(site):
     before = site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)
     await site.claim(CLAIMED)
     assert (site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)) == before
 
 
-async def test_an_unreadable_record_holds_every_log_back_but_refuses_none_for_good(site):
+async def test_an_unreadable_claim_record_blocks_every_log_until_it_is_deleted(site):
     site.server.set(claim_record.PATH, b"{")
     assert await site.refused() == [True, True]
     assert (await site.guard(OWN_LOG)).take_refusal_to_store() is None
@@ -146,12 +148,14 @@ def test_a_later_format_is_unreadable():
         (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
     ],
 )
-def test_a_log_that_has_deleted_its_beginning_passes_unless_its_rest_is_older(first, may_have_had):
+def test_a_log_with_deleted_segments_is_accepted_unless_its_remainder_predates_the_claim(first, may_have_had):
     assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
 
 
 @pytest.mark.parametrize(("written_after_claim_ms", "is_refused"), [(-5_000, True), (999, True), (1_000, False)])
-def test_a_log_that_has_written_under_the_claim_of_a_lost_one_is_no_backup(written_after_claim_ms, is_refused):
+def test_a_log_that_wrote_zookeeper_after_a_lost_logs_claim_is_not_refused_as_a_backup(
+    written_after_claim_ms, is_refused
+):
     """/controller can still hold the claim of a lost log after the operator has accepted the loss."""
     claim = znodes.Controller(broker_id=NODE, timestamp_ms=NOW_MS, kraft_controller_epoch=2)
     assert (

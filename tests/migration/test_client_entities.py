@@ -31,13 +31,13 @@ def test_rates_are_integers_percentages_are_not() -> None:
     assert quota_text("controller_mutation_rate", 2.5) == "2.5"
 
 
-def test_the_entity_of_a_path() -> None:
+def test_a_config_path_is_parsed_into_its_quota_entity() -> None:
     assert path_entity("/config/users/a%40b") == [("user", "a@b")]
     assert path_entity("/config/users/<default>/clients/c%20d") == [("user", None), ("client-id", "c d")]
     assert path_entity("/config/ips/<default>") == [("ip", None)]
 
 
-def test_a_credential_there_and_back() -> None:
+def test_a_scram_credential_round_trips_through_its_text_form() -> None:
     credential = ScramCredential(b"salt", b"stored", b"server", 8192)
     assert scram_credential("/p", scram_text(credential)) == credential
     reordered = ",".join(reversed(scram_text(credential).split(",")))
@@ -50,7 +50,7 @@ def test_a_broken_credential_is_named(text: str) -> None:
         scram_credential("/config/users/u", text)
 
 
-def test_properties_are_compared_by_what_they_mean() -> None:
+def test_quota_properties_are_compared_by_their_parsed_values() -> None:
     assert same_properties("/p", {"producer_byte_rate": "+05"}, {"producer_byte_rate": "5"})
     assert not same_properties("/p", {"producer_byte_rate": "5.0"}, {"producer_byte_rate": "5"})
     assert not same_properties("/p", {"producer_byte_rate": str(2**63)}, {"producer_byte_rate": str(2**63 - 1)})
@@ -88,7 +88,7 @@ def test_kafkas_secrets_are_read() -> None:
 
 
 @pytest.mark.parametrize("password", ["", "short", "exactly 16 bytes", "longer than one block of AES, with \U0001f511"])
-def test_secrets_there_and_back(password: str) -> None:
+def test_an_encrypted_password_decrypts_only_with_the_same_secret(password: str) -> None:
     encoded = encoder().encode(password)
     assert encoder().decode(encoded) == password
     with pytest.raises(ValueError):
@@ -105,7 +105,7 @@ def test_secrets_there_and_back(password: str) -> None:
         FROM_JAVA.replace("NFyYbac", "NFyYbad"),
     ],
 )
-def test_what_is_no_secret_of_ours_is_refused(encoded: str) -> None:
+def test_a_malformed_encrypted_password_is_rejected(encoded: str) -> None:
     with pytest.raises(ValueError):
         encoder().decode(encoded)
 
@@ -145,7 +145,7 @@ def test_a_secret_in_gcm_is_read():
         encoder().decode(encoded)
 
 
-def test_a_quota_is_a_number_as_java_reads_it_and_a_rate_is_cut_off():
+def test_quotas_are_parsed_as_in_java_and_byte_rates_are_truncated():
     assert [quota_value("/p", "k", each) for each in (" 5d ", "-.5e1F", "+7.")] == [5, -5, 7]
     assert quota_text("producer_byte_rate", 5.9) == "5"
     assert [quota_text("producer_byte_rate", each) for each in (2.0**63, float("nan"))] == [str(2**63 - 1), "0"]
@@ -155,7 +155,7 @@ def test_a_quota_is_a_number_as_java_reads_it_and_a_rate_is_cut_off():
             quota_value("/p", "k", each)
 
 
-def test_a_greater_quota_or_another_credential_differs_and_the_order_of_its_parts_does_not():
+def test_comparison_detects_changed_values_but_ignores_the_order_of_credential_fields():
     low, high = (scram_text(ScramCredential(b"s", b"k", b"v", each)) for each in (4096, 8192))
     turned = ",".join(reversed(low.split(",")))
     pairs = (low, turned), (low, high), (high, low), (low, f"{low},more=1"), (low.replace("salt=", "salt=!"), low)

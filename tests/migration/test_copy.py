@@ -63,7 +63,7 @@ def partitions(records: list[ApiMessageAndVersion]) -> list[PartitionRecord]:
 # -- records -----------------------------------------------------------------------------------------------------
 
 
-def test_a_reassigned_partition_without_leader() -> None:
+def test_a_leaderless_partition_is_copied_with_its_ongoing_reassignment() -> None:
     topic = ZkTopic(
         exists=True,
         assignment=assignment(partitions={0: [0, 1, 2]}, adding_replicas={0: [2]}, removing_replicas={0: [1]}),
@@ -108,7 +108,9 @@ def test_a_partition_without_state_starts_with_all_replicas_in_sync() -> None:
         (assignment(partitions={0: []}), "gives partition 0 no replicas"),
     ],
 )
-def test_a_topic_that_makes_no_sense_is_named(topic: TopicAssignment, expected: str) -> None:
+def test_an_invalid_topic_assignment_raises_an_error_that_names_the_znode(
+    topic: TopicAssignment, expected: str
+) -> None:
     with pytest.raises(ZnodeError, match=f"znode /brokers/topics/t {expected}"):
         topic_records("t", ZkTopic(exists=True, assignment=topic))
 
@@ -180,7 +182,7 @@ def test_c34_the_next_producer_id_is_the_first_of_the_next_block() -> None:
     )
 
 
-def test_c31_the_default_of_all_brokers_has_the_empty_name() -> None:
+def test_c31_the_default_broker_config_gets_the_empty_resource_name() -> None:
     """KAFKA-15374: `<default>` must not be taken for a broker id."""
     contents = ZkContents(broker_configs={"/config/brokers/<default>": {"a": "1"}, "/config/brokers/7": {"a": "2"}})
     records: list[Any] = [message for batch in other_records(contents, Random(1)) for message, _ in batch]
@@ -208,7 +210,7 @@ def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[
     assert [(part.entity_type, part.entity_name) for part in message.entity] == entity
 
 
-async def test_l13_nothing_is_copied_without_a_beginning() -> None:
+async def test_l13_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
     """Kafka continues in this case, and writes the records outside any transaction."""
 
     class Refuses:
@@ -258,7 +260,7 @@ async def until_copied(h: MigratingController) -> None:
     await h.until_written()
 
 
-async def test_c36_c41_topics_pending_deletion_stay_behind(autojump_clock: trio.testing.MockClock) -> None:
+async def test_c36_c41_topics_pending_deletion_are_not_copied(autojump_clock: trio.testing.MockClock) -> None:
     server = server_with({**topic_nodes("kept"), **topic_nodes("going"), paths.delete_topic("going"): None})
     async with migrating_controller(server.connect()) as h:
         await until_copied(h)
@@ -316,7 +318,7 @@ async def test_c35_a_copy_that_loses_zookeeper_half_way_is_aborted_and_done_agai
 
 
 @pytest.mark.integration
-async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_next(
+async def test_c35_a_new_copy_aborts_the_transaction_of_a_cancelled_one(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = server_with({**topic_nodes("a", 1_500), **topic_nodes("b", 1_500)})
@@ -335,7 +337,9 @@ async def test_c35_a_copy_called_off_leaves_no_transaction_in_the_way_of_the_nex
         assert 2 in h.image.brokers, "the abort takes back the copy, not the broker that registered meanwhile"
 
 
-async def test_where_the_copy_ended_is_stored_before_anything_else(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_end_offset_of_the_copy_is_stored_before_zookeeper_is_synced(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     """Otherwise a new leader would find a migrated log, although /migration says that nothing was migrated."""
     server = server_with({})
     async with migrating_controller(server.connect()) as h:
@@ -383,7 +387,7 @@ def scram_nodes(user: str) -> dict[str, bytes | str | None]:
     return {f"/config/users/{user}": json.dumps({"config": {"SCRAM-SHA-256": credential}})}
 
 
-async def test_c16_credentials_wait_for_a_level_that_has_a_record_for_them(
+async def test_c16_credentials_and_tokens_block_a_migration_whose_metadata_version_lacks_them(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = server_with({**topic_nodes("t"), **scram_nodes("a%40b")})
@@ -449,7 +453,7 @@ async def bootstrap(h: MigratingController, version: MetadataVersion) -> None:
     h.runner.leader_changed(NODE_ID, 1)
 
 
-def test_leftovers_are_all_removed() -> None:
+def test_leftover_records_remove_everything_that_an_unfinished_copy_wrote() -> None:
     sides = Sides()
     sides.apply(
         *topic(1, "t", 2),
@@ -464,7 +468,7 @@ def test_leftovers_are_all_removed() -> None:
     assert [image.topics_by_id, image.configs, image.client_quotas, image.scram, image.acls] == [{}] * 5
 
 
-async def test_a_connection_that_comes_and_goes_is_not_tried_without_pause(
+async def test_a_flapping_connection_is_retried_with_backoff(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = server_with({})
@@ -480,7 +484,9 @@ async def test_a_connection_that_comes_and_goes_is_not_tried_without_pause(
 # -- what ZooKeeper may lack -------------------------------------------------------------------------------------
 
 
-async def test_a_zookeeper_without_controller_epoch(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_migration_waits_until_the_controller_epoch_znode_exists(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = FakeZooKeeper()
     make(server, BROKERS)
     async with migrating_controller(server.connect()) as h:
@@ -491,7 +497,9 @@ async def test_a_zookeeper_without_controller_epoch(autojump_clock: trio.testing
         await h.until_written()
 
 
-async def test_a_zookeeper_without_broker_registrations(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_migration_waits_until_a_broker_is_registered_in_zookeeper(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = FakeZooKeeper()
     make(server, CONTROLLER)
     async with migrating_controller(server.connect()) as h:
@@ -501,14 +509,16 @@ async def test_a_zookeeper_without_broker_registrations(autojump_clock: trio.tes
         await h.until_written()
 
 
-async def test_a_broker_with_a_broken_registration_still_counts(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_migration_waits_for_a_broker_whose_znode_is_malformed(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = server_with({})
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0)
         await h.until(lambda: "broker 1 not registered" in h.waiting())
 
 
-async def test_credentials_that_zookeeper_refuses_are_told(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_zookeeper_auth_error_is_reported_and_retried(autojump_clock: trio.testing.MockClock) -> None:
     server = server_with({})
     fault = server.inject(Fault(FaultKind.NO_AUTH, On.ANY, paths.CONTROLLER_EPOCH, times=3))
     async with migrating_controller(server.connect()) as h:
@@ -540,7 +550,7 @@ async def test_reading_ahead_keeps_order_and_overlaps(autojump_clock: trio.testi
 
 
 @pytest.mark.parametrize("fails", ["source", "sink"])
-async def test_what_either_side_raises_comes_out(fails: str) -> None:
+async def test_read_ahead_propagates_errors_of_its_source_and_sink(fails: str) -> None:
     async def source() -> Any:
         yield 1
         if fails == "source":
@@ -555,7 +565,7 @@ async def test_what_either_side_raises_comes_out(fails: str) -> None:
         await read_ahead(source(), sink)
 
 
-async def test_a_config_written_by_hand_without_value_is_read_as_none() -> None:
+async def test_a_config_znode_without_data_produces_no_records() -> None:
     """A znode that was created but never set has null data."""
     server = server_with({**topic_nodes("t"), paths.topic_config("t"): None, "/config/users/u/clients/c": None})
     async with migrating_controller(server.connect()) as h:
@@ -564,7 +574,7 @@ async def test_a_config_written_by_hand_without_value_is_read_as_none() -> None:
         assert not any(isinstance(message, ConfigRecord) for message, _ in h.log.decoded())
 
 
-async def test_the_copy_reports_its_batches_and_each_topic_that_stays_behind(autojump_clock, caplog) -> None:
+async def test_the_copy_reports_its_batch_count_and_each_skipped_topic(autojump_clock, caplog) -> None:
     caplog.set_level("INFO", "pykraft")
     server = server_with({**topic_nodes("kept"), **topic_nodes("going"), paths.delete_topic("going"): None})
     async with migrating_controller(server.connect()) as h:
@@ -584,7 +594,9 @@ async def test_a_value_that_has_grown_too_long_since_the_check_aborts_the_copy(a
 
 
 @pytest.mark.parametrize(("configured", "batches"), [(2, 3), (6, 2)])
-async def test_a_batch_has_the_configured_size_or_that_of_a_write(autojump_clock, monkeypatch, configured, batches):
+async def test_the_batch_size_is_the_larger_of_the_configured_and_the_built_in_minimum(
+    autojump_clock, monkeypatch, configured, batches
+):
     monkeypatch.setattr("pykraft.server.migration.jobs.COPY_RECORDS_PER_WRITE_MIN", 4)
     server = server_with({path: data for name in "abcdef" for path, data in topic_nodes(name).items()})
     async with migrating_controller(server.connect(), lead=False) as h:

@@ -42,7 +42,7 @@ def secret(stored):
     ],
     ids=["two spellings", "unknown operation", "no object", "other cipher", "unsupported cipher"],
 )
-async def test_the_refusal_names_the_cause_and_kafkas_problem(znodes, named, problems):
+async def test_znode_validation_names_the_cause_and_the_problem_that_kafka_would_have(znodes, named, problems):
     sides, avoided = Sides(), []
     make(sides.server, {path: json.dumps(value) for path, value in znodes.items()})
     source = CopySource(sides.port, CBC, DifferencePolicy(on_avoided=lambda problem, _: avoided.append(problem)))
@@ -52,7 +52,7 @@ async def test_the_refusal_names_the_cause_and_kafkas_problem(znodes, named, pro
 
 
 @pytest.mark.parametrize(("cipher", "warns"), [(GCM_ALGORITHM, False), ("AES/CTR/NoPadding", True)])
-def test_a_controller_says_at_its_start_that_it_cannot_write_a_form(cipher, warns, caplog):
+def test_an_unsupported_password_cipher_gets_a_warning_at_startup(cipher, warns, caplog):
     passwords = controllers_passwords(
         ControllerConfig.from_properties({"password.encoder.secret": "s", "password.encoder.cipher.algorithm": cipher})
     )

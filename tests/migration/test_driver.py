@@ -28,7 +28,7 @@ from tests.migration.driver_harness import NODE, DriverHarness, only, topic_id
         (14, ["u"], ["t"], None),
     ],
 )
-def test_c16_what_the_log_has_no_record_for_holds_the_migration_up(
+def test_c16_credentials_and_tokens_need_a_metadata_version_that_supports_them(
     version: int, users: list[str], tokens: list[str], expected: str | None
 ) -> None:
     """Kafka 3.4 defines these records with a different, unused layout, so its brokers cannot read them."""
@@ -55,7 +55,7 @@ def test_c16_what_the_log_has_no_record_for_holds_the_migration_up(
         (S.KRAFT_CONTROLLER_TO_BROKER_COMM, effects.SendFullRpcs),
     ],
 )
-def test_held_before_a_state_it_enters_that_and_does_nothing(state: S, work: type[effects.Effect]) -> None:
+def test_a_driver_paused_at_a_state_enters_it_but_starts_no_job(state: S, work: type[effects.Effect]) -> None:
     harness = DriverHarness()
     harness.step(events.HeldBefore(frozenset({state})))
     if state is S.INACTIVE:
@@ -68,7 +68,7 @@ def test_held_before_a_state_it_enters_that_and_does_nothing(state: S, work: typ
     only(work, harness.step(events.HeldBefore(frozenset())))
 
 
-def test_held_at_the_very_beginning_it_leaves_what_it_has_asked_for_already() -> None:
+def test_a_driver_paused_in_uninitialized_discards_its_pending_read() -> None:
     harness = DriverHarness()
     only(effects.ReadMigrationState, harness.step(events.Poll()))
     harness.step(events.HeldBefore(frozenset({S.UNINITIALIZED})))
@@ -79,7 +79,7 @@ def test_held_at_the_very_beginning_it_leaves_what_it_has_asked_for_already() ->
     assert (held, harness.driver.state) == (S.UNINITIALIZED, S.INACTIVE)
 
 
-def test_held_before_dual_write_it_informs_brokers_and_remembers_the_rest() -> None:
+def test_a_driver_paused_in_dual_write_updates_brokers_and_defers_zookeeper_writes() -> None:
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.step(events.HeldBefore(frozenset({S.DUAL_WRITE})))
@@ -87,7 +87,7 @@ def test_held_before_dual_write_it_informs_brokers_and_remembers_the_rest() -> N
     assert only(effects.WriteZk, harness.step(events.HeldBefore(frozenset()))).operations
 
 
-def test_c40_a_reason_is_given_once_and_polls_get_rarer_up_to_a_minute() -> None:
+def test_c40_the_waiting_reason_is_reported_once_and_polls_back_off_to_a_minute() -> None:
     harness = DriverHarness()
     harness.reach(S.WAIT_FOR_BROKERS)
     waits, reasons = [], 0
@@ -103,7 +103,7 @@ def test_c40_a_reason_is_given_once_and_polls_get_rarer_up_to_a_minute() -> None
         assert abs(wait - expected) <= 0.02 * expected + 1
 
 
-def test_c28_the_merged_delta_does_not_touch_the_deltas_of_others() -> None:
+def test_c28_merging_does_not_mutate_the_published_deltas() -> None:
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.create_topic("t")
@@ -114,7 +114,7 @@ def test_c28_the_merged_delta_does_not_touch_the_deltas_of_others() -> None:
     assert repr(delta) == before
 
 
-def test_nothing_is_remembered_until_a_reconcile_that_is_due_anyway() -> None:
+def test_no_changes_are_buffered_while_a_reconcile_is_pending() -> None:
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.set_config("2")
@@ -123,7 +123,7 @@ def test_nothing_is_remembered_until_a_reconcile_that_is_due_anyway() -> None:
     assert harness.driver._merged.delta is None
 
 
-def test_too_much_to_remember_becomes_a_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_buffered_changes_trigger_a_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(merged_changes, "PENDING_KEYS_MAX", 1_000)
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
@@ -165,7 +165,7 @@ def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: p
 
 
 @pytest.mark.parametrize("module", [events, effects])
-def test_events_and_effects_are_values_that_nobody_changes_on_their_way(module):
+def test_events_and_effects_are_immutable_and_hashable(module):
     for kind in get_args(events.Event if module is events else effects.Effect):
         made = kind(*(None for _ in fields(kind)))
         for each in fields(kind):
@@ -225,7 +225,7 @@ def test_a_loaded_snapshot_makes_a_waiting_driver_look_for_brokers_at_once() -> 
     only(effects.ReadBrokerIds, harness.load_image())
 
 
-def test_changes_that_the_image_has_together_are_written_together():
+def test_a_backlog_of_deltas_is_merged_into_one_zookeeper_write():
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.create_topic("orders")

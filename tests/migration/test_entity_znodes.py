@@ -43,7 +43,7 @@ async def configs_of(sides):
 
 
 @pytest.mark.parametrize("held", [{RAW: CURRENT}, {ESCAPED: CURRENT}, {RAW: CURRENT, ESCAPED: CURRENT}])
-async def test_a_reconcile_leaves_a_user_alone_whom_a_broker_reads_right(held):
+async def test_a_reconcile_leaves_a_correct_user_znode_alone_whether_escaped_or_not(held):
     sides = sides_with(held, scram("ann@x"))
     assert await sides.reconcile() == {}
 
@@ -52,7 +52,7 @@ async def test_a_reconcile_leaves_a_user_alone_whom_a_broker_reads_right(held):
     "held",
     [{RAW: OUTDATED}, {RAW: {}, ESCAPED: CURRENT}, {RAW: CURRENT, ESCAPED: {}}, {RAW: OUTDATED, ESCAPED: CURRENT}],
 )
-async def test_a_reconcile_repairs_every_spelling_and_announces_only_the_escaped_one(held):
+async def test_a_reconcile_repairs_both_user_znodes_and_notifies_only_for_the_escaped_one(held):
     sides = sides_with(held, scram("ann@x"))
     assert await sides.reconcile() == {"UpdateClientQuota": 1}
     assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT}
@@ -95,7 +95,7 @@ async def test_the_first_quota_of_a_users_client_creates_no_empty_znode_of_that_
     assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT, f"{ESCAPED}/clients/c": RATE}
 
 
-async def test_a_spelling_that_the_operator_has_deleted_is_not_created_again():
+async def test_an_unescaped_znode_that_the_operator_deleted_is_not_recreated():
     sides = await synced_with({RAW: CURRENT, f"{RAW}/clients/c": {}}, scram("ann@x"))
     sides.server.delete(RAW, recursive=True)
     await sides.both(quota("producer_byte_rate", 5, {"user": "ann@x", "client-id": "c"}))
@@ -104,7 +104,7 @@ async def test_a_spelling_that_the_operator_has_deleted_is_not_created_again():
 
 @pytest.mark.parametrize("has_child", [False, True])
 @pytest.mark.parametrize("is_missed", [False, True], ids=["dual write", "reconcile"])
-async def test_the_spelling_of_a_removed_user_is_deleted_unless_it_has_children(has_child, is_missed):
+async def test_the_unescaped_znode_of_a_removed_user_is_deleted_unless_it_has_children(has_child, is_missed):
     sides = await synced_with({RAW: CURRENT}, scram("ann@x"))
     if has_child:
         sides.server.create(f"{RAW}/owner", "payments")
@@ -117,12 +117,12 @@ async def test_the_spelling_of_a_removed_user_is_deleted_unless_it_has_children(
     assert children(sides.server, RAW) == ["owner"] * has_child
 
 
-async def test_a_removed_quota_is_deleted_from_a_spelling_in_which_no_broker_applies_it():
+async def test_a_reconcile_deletes_an_unescaped_znode_that_has_only_a_removed_quota():
     sides = await synced_with({RAW: RATE})
     assert await configs_of(sides) == {ESCAPED: {}}
 
 
-async def test_a_name_with_which_no_broker_can_start_is_moved_with_its_clients():
+async def test_a_user_znode_with_an_undecodable_name_is_renamed_with_its_clients():
     held = {"/config/users/100%": CURRENT, "/config/users/100%/clients/c": RATE}
     sides = await synced_with(held, scram("100%"), quota("producer_byte_rate", 5, {"user": "100%", "client-id": "c"}))
     assert await configs_of(sides) == {"/config/users/100%25": CURRENT, "/config/users/100%25/clients/c": RATE}
@@ -172,7 +172,7 @@ async def test_an_acl_below_another_spelling_of_its_resource_type_is_not_read():
 
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("held", [OUTDATED, CURRENT])
-async def test_kafkas_controller_does_not_write_the_other_spelling(like_kafka, held):
+async def test_an_unescaped_znode_is_updated_and_reported_except_in_like_kafka_mode(like_kafka, held):
     avoided = []
     sides = sides_with({RAW: held}, scram("ann@x"))
     differences = DifferencePolicy(like_kafka, lambda *problem: avoided.append(problem))
@@ -181,7 +181,7 @@ async def test_kafkas_controller_does_not_write_the_other_spelling(like_kafka, h
     assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])
 
 
-async def test_each_sync_emits_every_other_spelling_and_only_the_first_logs_it(caplog):
+async def test_every_sync_reports_each_unescaped_znode_and_only_the_first_logs_it(caplog):
     emit, znodes = Mock(), [RAW, "/config/users/bob@x"]
     planner = ZkPlanner(EPOCH, differences=reporting_differences(Mock(like_kafka=False), emit))
     sides = sides_with(dict.fromkeys(znodes, CURRENT), scram("ann@x"), scram("bob@x"))
@@ -223,7 +223,7 @@ def test_two_znodes_conflict_if_a_broker_could_take_either_value(held, is_ambigu
 
 
 @pytest.mark.parametrize("others", [{}, {ESCAPED: RATE}, {f"{RAW}/clients/c": {}}])
-async def test_the_message_before_a_rollback_shows_the_other_spelling_beside_the_value_of_the_log(others):
+async def test_the_rollback_diff_shows_an_unescaped_znode_beside_the_value_in_the_log(others):
     sides = sides_with({RAW: {}, **others}, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
     lines = await both_values(sides.port, await planned(sides, DIFF))
     (line,) = [line for line in lines if line.startswith(f"{RAW}: ")]

@@ -159,7 +159,9 @@ async def undisturbed() -> tuple[FakeZooKeeper, int]:
     return server, requests
 
 
-async def test_the_undisturbed_migration(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_migration_without_failures_writes_every_kind_of_change_to_zookeeper(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server, _ = await undisturbed()
     nodes = server.tree.nodes
     assert json.loads(nodes[paths.topic("old")].data or b"")["topic_id"] == uuid_to_text(AGAIN)
@@ -194,7 +196,7 @@ async def test_c11_a_lost_request_loses_and_doubles_nothing(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("moment", ["before", "after"])
-async def test_a_controller_that_dies_at_a_request_is_carried_on(
+async def test_the_next_leader_completes_the_work_after_a_crash_at_any_request(
     moment: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     expected, requests = await undisturbed()
@@ -245,7 +247,9 @@ def another_takes_over(server: FakeZooKeeper, kraft_epoch: int) -> None:
 
 
 @pytest.mark.integration
-async def test_a_controller_that_is_taken_over_writes_nothing_more(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_controller_fenced_by_a_zookeeper_broker_writes_nothing_more(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     """A broker elected before the claim is deposed by it. One elected after the claim fences this controller."""
     _, requests = await undisturbed()
     fenced = 0
@@ -295,7 +299,9 @@ async def test_a_kraft_controller_of_a_later_epoch_cannot_be_claimed_over(
     assert server.tree.nodes[paths.CONTROLLER_EPOCH].data == b"77"
 
 
-async def test_zookeeper_away_for_half_a_minute_holds_nobody_up(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_zookeeper_outage_blocks_no_commits_and_is_caught_up_afterwards(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = zookeeper()
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
@@ -316,7 +322,7 @@ async def test_zookeeper_away_for_half_a_minute_holds_nobody_up(autojump_clock: 
         assert h.runner.metrics.zk_write_behind_lag == 0
 
 
-async def test_c11_an_expired_session_in_the_middle_of_it_all(autojump_clock: trio.testing.MockClock) -> None:
+async def test_c11_dual_write_resumes_after_a_session_expiry(autojump_clock: trio.testing.MockClock) -> None:
     server = zookeeper()
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
@@ -346,7 +352,9 @@ async def test_a_topic_deleted_by_hand_comes_back_with_the_next_leader(autojump_
     assert server.tree.nodes.keys() >= set(doomed)
 
 
-async def test_c26_a_leader_change_is_heard_of_without_any_metadata(autojump_clock: trio.testing.MockClock) -> None:
+async def test_c26_the_driver_learns_of_a_leader_change_without_new_records(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     """A controller that has lost the quorum gets no further records from which it could learn that."""
     server = zookeeper()
     async with migrating_controller(server.connect()) as h:
@@ -363,7 +371,9 @@ async def test_c26_a_leader_change_is_heard_of_without_any_metadata(autojump_clo
 
 
 @pytest.mark.integration
-async def test_c49_the_predecessor_may_write_migration_at_any_moment(autojump_clock: trio.testing.MockClock) -> None:
+async def test_c49_a_late_migration_znode_write_by_the_previous_leader_is_tolerated(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     """KAFKA-16171: a version of `/migration` that was read is no longer right when the claim is made."""
     counted = Meddled(zookeeper().connect())
     async with migrating_controller(counted) as h:
@@ -385,7 +395,7 @@ async def test_c49_the_predecessor_may_write_migration_at_any_moment(autojump_cl
         assert (stored["kraft_controller_id"], stored["kraft_metadata_offset"] > 0) == (NODE_ID, True), f"request {at}"
 
 
-async def test_c49_two_controllers_in_turn_each_fence_the_one_before(autojump_clock: trio.testing.MockClock) -> None:
+async def test_c49_a_new_leader_fences_the_previous_one(autojump_clock: trio.testing.MockClock) -> None:
     server, log = zookeeper(), Log()
     async with migrating_controller(server.connect(), log=log) as first:
         await first.register_brokers(0, 1)

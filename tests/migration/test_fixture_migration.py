@@ -201,7 +201,7 @@ async def test_l8_a_migration_that_finds_everything_equal_writes_nothing(harness
 
 
 @pytest.mark.parametrize("merged", [False, True], ids=["one by one", "all at once"])
-async def test_dual_writes_leave_what_kafka_left(harness: Harness, merged: bool) -> None:
+async def test_dual_writes_produce_the_same_znodes_as_kafka(harness: Harness, merged: bool) -> None:
     """Separate writes also match Kafka's versions and notifications. Merged writes set each znode only once."""
     async with harness.open() as port:
         await load_tree(port, without_migration(recorded_tree("after-migration")), ephemerals=Ephemerals.EPHEMERAL)
@@ -280,7 +280,7 @@ def requests_of_the_specification() -> list[Any]:
     ]
 
 
-async def test_the_specifications_dual_writes_through_the_controller(harness: Harness) -> None:
+async def test_the_recorded_admin_requests_produce_the_same_znodes_as_kafka(harness: Harness) -> None:
     async with harness.open() as port:
         await load_tree(port, without_migration(recorded_tree("after-migration")), ephemerals=Ephemerals.EPHEMERAL)
         async with migrating_controller(port) as h:

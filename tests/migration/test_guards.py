@@ -34,13 +34,13 @@ GUARDS = {difference.label for difference in Difference if difference.value.is_g
 
 
 @pytest.mark.parametrize("name", MISTAKES)
-def test_like_kafka_ends_as_kafka_does(name):
+def test_each_operator_mistake_has_kafkas_outcome_in_like_kafka_mode(name):
     outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)
     assert (ending(outcome), told) == (MISTAKES[name].kafka, [])
 
 
 @pytest.mark.parametrize("name", MISTAKES)
-def test_the_default_keeps_the_guard_and_reports_it_once(name):
+def test_each_operator_mistake_triggers_its_guard_once_by_default(name):
     outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=False)
     assert ending(outcome) == MISTAKES[name].pykraft
     assert [problem for problem in told if problem in GUARDS] == list(GUARDS & {name})
@@ -61,7 +61,7 @@ def test_only_a_restart_after_a_deletion_is_reported_as_a_replayed_log(deletion,
         (False, "create-topic", ErrorCode.NOT_CONTROLLER, ErrorCode.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
-def test_a_change_before_the_copy(has_migration, change, kafkas, own):
+def test_the_error_for_a_change_in_pre_migration_depends_on_like_kafka(has_migration, change, kafkas, own):
     story = short_story([*MIGRATE, ["erase-disks"], START, ["start-controllers", has_migration], [change, "orders"]])
     for like_kafka, error in (True, kafkas), (False, own):
         outcome, _ = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
@@ -89,7 +89,9 @@ def driver_at(state, way, **log):
 @pytest.mark.parametrize(
     ("name", "protocol", "tokens"), [("unreachable-broker", 3, []), ("unsupported-record", 0, ["t"])]
 )
-def test_a_precondition_of_the_claim(way, told, name, protocol, tokens):
+def test_an_unreachable_broker_or_unsupported_record_blocks_the_claim_unless_like_kafka(
+    way, told, name, protocol, tokens
+):
     harness = driver_at("WAIT_FOR_BROKERS", way, metadata_version=13)
     harness.zookeeper(tokens=tokens)
     harness.register_brokers([0, 1], security_protocol=protocol)
@@ -109,7 +111,7 @@ async def test_an_epoch_is_reported_only_if_kafkas_would_be_too_low_after_a_roll
     assert (claimed.zk_controller_epoch, len(told)) == expected
 
 
-async def test_a_start_without_zookeeper(way, told, autojump_clock):
+async def test_a_start_without_zookeeper_waits_by_default_and_fails_in_like_kafka_mode(way, told, autojump_clock):
     port = small_zookeeper().connect()
     port.first_connect = lambda: trio.sleep_until(30)
     session = ZooKeeperSession(ControllerConfig(zookeeper_connect="zk:2181"), port, way)
@@ -121,7 +123,9 @@ async def test_a_start_without_zookeeper(way, told, autojump_clock):
         assert told == ["start-without-zookeeper"]
 
 
-async def test_a_dead_broker_before_the_copy_and_a_fenced_leader_after_it(way, told, nursery, autojump_clock):
+async def test_dead_brokers_are_fenced_in_pre_migration_and_lose_leadership_unless_like_kafka(
+    way, told, nursery, autojump_clock
+):
     async with migrating_controller(small_zookeeper().connect(), register_controller=False) as c:
         await c.write(RegisterBrokerRecord(broker_id=0, fenced=True), RegisterBrokerRecord(broker_id=2, fenced=False))
         for session in SessionStarted(0, fenced=True), SessionStarted(2, fenced=False):
@@ -186,7 +190,7 @@ REMOVE_T = RemoveTopicRecord(topic_id=topic_id(5))
         ([], [scram("a"), *topic(5, "t"), REMOVE_T], False),
     ],
 )
-def test_a_snapshot_protects_against_a_replayed_log(snapshot, log, is_at_risk):
+def test_a_removal_is_safe_from_kafkas_replay_bug_if_the_snapshot_has_the_entity(snapshot, log, is_at_risk):
     image = MetadataImage()
     for records in snapshot, log:
         for record in records:
@@ -201,7 +205,7 @@ def test_no_setting_turns_the_guards_off(key):
 
 
 @pytest.mark.parametrize("arguments", [(), ("--like-kafka",)])
-def test_the_command_warns_at_its_start(tmp_path, arguments):
+def test_the_like_kafka_flag_logs_a_data_loss_warning_at_startup(tmp_path, arguments):
     with Lab(tmp_path) as lab:
         node = lab.pykraft(arguments=arguments)
         node.stop()

@@ -21,14 +21,14 @@ def pauses(found):
     return [effect.from_offset for effect in found if isinstance(effect, effects.PauseRpcs)]
 
 
-def test_a_topic_with_a_config_waits_for_its_own_write(harness):
+def test_broker_requests_for_a_topic_with_a_config_wait_for_its_zookeeper_write(harness):
     assert pauses(harness.change_isr("old", [0])) == []
     assert pauses(harness.create_topic("new", configured=True)) == [harness.image.offset]
     assert pauses(harness.responded() + harness.done()) == []
     assert pauses(harness.done()) == [None]
 
 
-def test_a_topic_without_a_config_waits_only_for_a_response_since_its_creation(harness):
+def test_broker_requests_for_a_topic_without_a_config_wait_for_any_later_zookeeper_response(harness):
     before = harness.image.offset
     harness.create_topic("new")
     assert pauses(harness.step(events.ZooKeeperResponded(before))) == []

@@ -52,7 +52,7 @@ async def test_a_refused_abort_does_not_hide_why_the_copy_failed(autojump_clock,
     assert "node 3001 leads" in caplog.text
 
 
-async def test_a_broken_source_is_not_taken_for_a_complete_one():
+async def test_read_ahead_propagates_a_broken_resource_error_of_its_source():
     async def source():
         yield 0
         raise trio.BrokenResourceError
@@ -62,7 +62,7 @@ async def test_a_broken_source_is_not_taken_for_a_complete_one():
 
 
 @pytest.mark.parametrize("like_kafka", [False, True])
-async def test_a_copied_topic_that_is_marked_for_deletion_stays_only_in_kafkas_way(autojump_clock, like_kafka):
+async def test_a_migrated_topic_marked_for_deletion_is_kept_only_in_like_kafka_mode(autojump_clock, like_kafka):
     server = zookeeper()
     async with migrating_controller(server.connect()) as controller:
         await controller.register_brokers(0, 1)

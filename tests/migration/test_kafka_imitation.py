@@ -38,7 +38,7 @@ def site():
     return Site()
 
 
-async def test_the_claim_of_an_earlier_process_stops_only_kafka(site):
+async def test_the_claim_of_an_earlier_process_is_an_error_only_in_like_kafka_mode(site):
     await site.claim(like_kafka=False)
     with pytest.raises(ReproducedError, match="leftover-claim"):
         await site.claim(like_kafka=True)
@@ -46,7 +46,7 @@ async def test_the_claim_of_an_earlier_process_stops_only_kafka(site):
     assert (state.zk_controller_epoch, site.avoided) == (51, ["leftover-claim"])
 
 
-async def test_a_repeated_claim_counts_as_interrupted(site):
+async def test_a_repeated_claim_is_reported_as_an_interrupted_write(site):
     zookeeper, _ = await site.claim(like_kafka=False)
     assert (await zookeeper.claim(LEADER)).zk_controller_epoch == 51
     assert site.avoided == ["interrupted-write"]
@@ -119,7 +119,7 @@ async def test_pykraft_replaces_a_leftover_config(site):
 
 
 @pytest.mark.parametrize(("quorum_epoch", "avoided"), [(52, []), (53, ["controller-epoch"])])
-async def test_a_quorum_that_is_two_epochs_ahead_is_no_problem(site, quorum_epoch, avoided):
+async def test_a_quorum_epoch_is_reported_only_if_more_than_two_above_zookeepers(site, quorum_epoch, avoided):
     await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))
     assert site.avoided == avoided
 

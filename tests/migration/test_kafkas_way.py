@@ -86,7 +86,9 @@ def counted(plan):
         ([ProducerIdsRecord(next_producer_id=5000)], [], {}, {"UpdateProducerId": 1}, []),
     ],
 )
-async def test_what_a_new_controller_writes(sides, written, unwritten, own, kafkas, avoided):
+async def test_a_reconcile_plans_the_expected_writes_with_and_without_like_kafka(
+    sides, written, unwritten, own, kafkas, avoided
+):
     await sides.follow(*written)
     sides.apply(*unwritten)
     contents, reported = await read_contents(sides.port, PlainPasswords(), strict=False), []
@@ -137,7 +139,7 @@ def written_paths(sides, planner, delta):
         ),
     ],
 )
-def test_what_a_change_writes(sides, before, records, own, kafkas):
+def test_a_delta_plans_the_expected_writes_with_and_without_like_kafka(sides, before, records, own, kafkas):
     sides.apply(*before), sides.image.take_delta(), sides.apply(*records)
     delta = sides.image.take_delta()
     assert [
@@ -280,12 +282,12 @@ def test_only_a_problem_that_was_avoided_is_reported(like_kafka):
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 
 
-def test_kafka_keeps_the_notification_before_an_idle_deletion():
+def test_kafka_keeps_a_notification_that_precedes_the_deletion_of_a_missing_znode():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
     assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
 
 
-def test_kafka_writes_no_assignment_for_directories_that_are_named_again(sides):
+def test_kafka_does_not_rewrite_an_assignment_for_unchanged_directories(sides):
     sides.apply(*topic(1, "t", directories=DIRECTORIES))
     sides.image.take_delta()
     sides.apply(change(directories=DIRECTORIES))
@@ -304,7 +306,7 @@ async def test_kafka_writes_a_state_whose_version_is_not_its_partition_epoch(sid
 
 
 @pytest.mark.usefixtures("requests_of")
-def test_a_deleted_partition_is_announced_without_epochs_in_pykrafts_way_too(sides):
+def test_a_deleted_partition_is_sent_with_zero_epochs_in_default_mode_too(sides):
     sides.apply(DELETE)
     requests = Propagator(3000, "PLAINTEXT").delta(sides.image, sides.image.take_delta(), [0], 6)[0]
     [metadata] = [each for each in requests if hasattr(each, "live_brokers")]
@@ -313,7 +315,7 @@ def test_a_deleted_partition_is_announced_without_epochs_in_pykrafts_way_too(sid
     } == {(-2, 0, 0)}
 
 
-def test_a_rejected_change_leaves_the_queue_when_its_offset_is_rejected_too():
+def test_a_rejected_change_is_dropped_even_if_storing_its_offset_fails_too():
     queue = write_queue.WriteQueue()
     queue.add(["an operation"], 9, 1)
     assert queue.on_rejected() is None

@@ -59,7 +59,7 @@ async def test_many_entities_are_converted_and_compared_in_a_thread(monkeypatch)
     assert "other-spelling" in [each.get("problem") for each in c.events]
 
 
-async def test_the_comparison_of_entities_is_that_of_one_moment():
+async def test_the_image_copy_for_a_reconcile_is_not_affected_by_later_changes():
     sides = Sides()
     user = {"user": "u"}
     sides.apply(*topic(1, "t"), config(TOPIC, "t", "k", "v"), config(BROKER, "0", "k", "v"))
@@ -91,7 +91,7 @@ async def test_other_tasks_run_while_many_znodes_are_decoded(monkeypatch, nurser
             seen.append(len(decoded))
 
 
-async def test_what_a_copy_without_a_transaction_has_left_is_removed_in_slices(monkeypatch, autojump_clock):
+async def test_leftovers_of_a_non_transactional_copy_are_removed_in_batches(monkeypatch, autojump_clock):
     monkeypatch.setattr(jobs, "LEFTOVER_RECORDS_PER_WRITE_MAX", 2)
     async with migrating_controller(zookeeper().connect()) as c:
         monkeypatch.setattr(MetadataVersion, "is_metadata_transaction_supported", False)

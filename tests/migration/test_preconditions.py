@@ -47,7 +47,7 @@ def test_a_log_is_behind_zookeeper_by_its_epoch_first_and_then_by_its_offset(ima
     assert behind == [False, False, False, True, True]
 
 
-def test_one_feature_at_offset_0_is_metadata_and_offset_1_is_a_copy(image):
+def test_offset_0_counts_as_metadata_but_a_completed_migration_needs_offset_1(image):
     first = MetadataImage()
     first.apply(FeatureLevelRecord(name="metadata.version", feature_level=21), 0, 1)
     assert [preconditions.has_metadata(each) for each in (MetadataImage(), image, first)] == [False, False, True]
@@ -60,7 +60,7 @@ def test_a_message_has_ten_names_and_counts_the_rest(count, rest):
 
 
 @pytest.mark.parametrize(("epoch", "is_refused"), [(-1, True), (0, False), (1, False)])
-def test_a_copy_in_the_log_needs_a_claim_of_any_epoch_in_zookeeper(image, epoch, is_refused):
+def test_a_migrated_log_is_refused_if_the_migration_znode_has_no_controller_epoch(image, epoch, is_refused):
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
     assert (preconditions.left_from_another_attempt(image, EMPTY.with_leader(3000, epoch)) is not None) is is_refused
 
@@ -69,12 +69,12 @@ def test_a_copy_in_the_log_needs_a_claim_of_any_epoch_in_zookeeper(image, epoch,
     ("offset", "epoch", "is_lacking"),
     [(5, 1, False), (19, 2, False), (20, 2, True), (19, 3, True), (20, 4, False), (31, 5, True), (99, 0, False)],
 )
-def test_a_new_leader_has_the_record_that_zookeeper_names(offset, epoch, is_lacking):
+def test_a_log_without_the_offset_and_epoch_in_the_migration_znode_has_diverged(offset, epoch, is_lacking):
     state = EMPTY.with_leader(3000, 5).with_offset(offset, epoch)
     assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking
 
 
-def test_an_older_log_waits_for_the_same_reason_while_it_grows(image):
+def test_the_reason_why_a_log_is_behind_zookeeper_stays_the_same_as_it_grows(image):
     state = EMPTY.with_offset(1000, 4)
     reason = preconditions.log_behind_zookeeper(image, state)
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
@@ -84,7 +84,7 @@ def test_an_older_log_waits_for_the_same_reason_while_it_grows(image):
 @pytest.mark.parametrize(
     ("claimed_epoch", "is_lacking"), [(1, False), (2, False), (3, True), (4, False), (5, True), (6, True)]
 )
-def test_a_new_leader_has_the_epoch_of_the_last_claim(claimed_epoch, is_lacking):
+def test_a_log_without_the_epoch_of_the_last_claim_is_refused(claimed_epoch, is_lacking):
     epochs = [(2, 10), (4, 20), (5, 30)]
     stored = EMPTY.with_leader(3000, claimed_epoch)
     assert bool(preconditions.log_lacks_last_claim(epochs, stored.with_offset(5, 1), 5)) == is_lacking

@@ -89,7 +89,7 @@ def kinds(requests: list[ControlRequest]) -> list[str]:
     return [type(request).__name__.removesuffix("RequestData") for request in requests]
 
 
-def test_c5_c6_c42_everything_goes_out_as_metadata_first_then_leadership_with_nothing_left_out(
+def test_c5_c6_c42_a_full_update_sends_complete_update_metadata_and_then_leader_and_isr(
     cluster: Cluster,
 ) -> None:
     requests = cluster.propagator.full(cluster.image, [0, 2], ZK_EPOCH)
@@ -110,7 +110,7 @@ def test_c5_c6_c42_everything_goes_out_as_metadata_first_then_leadership_with_no
     assert [(leader.broker_id, leader.port) for leader in leadership.live_leaders] == [(0, 9090), (1, 9091)]
 
 
-def test_c41_l18_a_broker_that_hosts_nothing_is_told_so_that_its_strays_are_found(cluster: Cluster) -> None:
+def test_c41_l18_a_broker_without_replicas_gets_an_empty_full_leader_and_isr(cluster: Cluster) -> None:
     leadership = cluster.propagator.full(cluster.image, [2], ZK_EPOCH)[2][1]
     assert isinstance(leadership, LeaderAndIsrRequestData)
     assert leadership.topic_states == []
@@ -152,7 +152,7 @@ def test_c60_controllers_are_no_live_brokers(cluster: Cluster) -> None:
                 assert [broker.id for broker in metadata.live_brokers] == [0, 1, 2]
 
 
-def test_c5_every_request_names_one_controller_that_is_krafts(cluster: Cluster) -> None:
+def test_c5_every_request_has_the_kraft_controllers_id_flag_and_epoch(cluster: Cluster) -> None:
     cluster.apply(TopicRecord(name="payments", topic_id=PAYMENTS), partition(PAYMENTS, 0, [0, 1]))
     full = cluster.propagator.full(cluster.image, [0], ZK_EPOCH)[0]
     cluster.image.take_delta()
@@ -168,7 +168,7 @@ def test_c5_every_request_names_one_controller_that_is_krafts(cluster: Cluster) 
         assert (request.controller_epoch, request.broker_epoch) == (ZK_EPOCH, 100)
 
 
-def test_c28_a_new_partition_is_in_leadership_and_metadata(cluster: Cluster) -> None:
+def test_c28_a_new_partition_is_sent_in_leader_and_isr_and_update_metadata(cluster: Cluster) -> None:
     requests = cluster.changed(partition(ORDERS, 2, [1, 2]))
     assert kinds(requests[1]) == ["LeaderAndIsr", "UpdateMetadata"]
     assert kinds(requests[0]) == ["UpdateMetadata"]
@@ -177,7 +177,7 @@ def test_c28_a_new_partition_is_in_leadership_and_metadata(cluster: Cluster) -> 
         assert [[state.partition_index for state in topic.partition_states] for topic in request.topic_states] == [[2]]
 
 
-def test_l10_a_deleted_topic_is_stopped_first_and_unlearnt_by_all(cluster: Cluster) -> None:
+def test_l10_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_brokers(cluster: Cluster) -> None:
     requests = cluster.changed(RemoveTopicRecord(topic_id=ORDERS))
     assert kinds(requests[0]) == ["StopReplica", "UpdateMetadata"]
     assert kinds(requests[2]) == ["UpdateMetadata"]

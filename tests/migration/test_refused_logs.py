@@ -30,13 +30,13 @@ NEWEST_LOG = [SHARED, EpochStart(2, 40, 2_000), EpochStart(5, 70, 3_000), EpochS
     ],
     ids=["refused", "newest", "refused-without-its-beginning", "newest-without-its-beginning"],
 )
-def test_a_refusal_binds_only_the_refused_log(log, is_refused):
+def test_a_stored_refusal_applies_only_to_the_refused_log(log, is_refused):
     assert bool(preconditions.log_refused_before(log, MIGRATION, REFUSAL)) == is_refused
 
 
 @pytest.mark.parametrize("stored", [REFUSAL, Unreadable("cut short")])
 @pytest.mark.parametrize("migration", [MIGRATION.with_offset(900, 0), EMPTY], ids=["accepted", "rolled-back"])
-def test_an_acceptance_or_a_rollback_ends_a_refusal(stored, migration):
+def test_accepting_data_loss_or_rolling_back_clears_a_stored_refusal(stored, migration):
     assert preconditions.log_refused_before(REFUSED_LOG, MIGRATION, stored)
     assert preconditions.log_refused_before(REFUSED_LOG, migration, stored) is None
     assert refused_logs.after_claim(REFUSED_LOG, stored, migration) is None
@@ -70,7 +70,7 @@ def test_the_znode_keeps_its_format():
     ("log", "claimed_epoch", "is_repeated"),
     [(REFUSED_LOG, 5, True), (NEWEST_LOG, 5, False), (REFUSED_LOG, 6, False), (REFUSED_LOG[2:], 5, False)],
 )
-def test_an_epoch_that_began_after_its_claim_is_not_the_claimed_one(log, claimed_epoch, is_repeated):
+def test_an_epoch_that_began_after_its_zookeeper_claim_is_detected_as_reused(log, claimed_epoch, is_repeated):
     claim = Controller(broker_id=NODE, timestamp_ms=3_000, kraft_controller_epoch=claimed_epoch)
     assert bool(preconditions.log_repeats_claimed_epoch(log, MIGRATION, claim)) == is_repeated
 
@@ -92,6 +92,6 @@ def test_a_refusal_is_stored_first_and_is_reported_even_if_that_fails():
     assert "keep a copy of the newest directory" in report.reason
 
 
-def test_a_mere_lag_is_not_stored():
+def test_no_refusal_is_stored_for_a_log_that_merely_lags():
     _, (*_, report, _) = elected(NEWEST_LOG, MIGRATION)
     assert "has not reached that" in report.reason

@@ -27,7 +27,9 @@ DELETE_USER = RemoveUserScramCredentialRecord(name="gone", mechanism=1)
         ([DELETE_USER], 4, []),
     ],
 )
-def test_a_removal_endangers_only_what_the_snapshot_lacks(tmp_path, later, records_in_snapshot, subjects):
+def test_only_entities_created_and_removed_after_the_snapshot_are_at_risk(
+    tmp_path, later, records_in_snapshot, subjects
+):
     values = [encode_record(record, 0) for record in [*CREATED, *later]]
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(offset, [value]) for offset, value in enumerate(values)])

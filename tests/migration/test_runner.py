@@ -65,7 +65,7 @@ def emitted(c, name, field):
         pytest.param(KeyError("x"), "DEFECT", False, marks=pytest.mark.defect("KeyError: 'x'")),
     ],
 )
-async def test_each_error_of_a_write_has_its_kind_and_is_named(
+async def test_each_write_error_is_classified_and_shown_as_the_waiting_reason(
     autojump_clock, c, monkeypatch, error, failure, is_lost_by_kafka
 ):
     async def fail(*_, **__):
@@ -96,7 +96,7 @@ async def test_the_first_change_of_a_partition_in_each_outage_is_reported(autoju
         assert emitted(c, "kafka_problem_avoided", "subject") == ["topic old"] * outages
 
 
-async def test_a_problem_of_a_committed_change_is_reported(autojump_clock, c):
+async def test_fencing_a_broker_reports_the_avoided_kafka_problem(autojump_clock, c):
     await c.write(BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=c.image.brokers[1].epoch, fenced=1))
     assert emitted(c, "kafka_problem_avoided", "problem") == ["fenced-broker-listed"]
 
@@ -134,7 +134,7 @@ async def test_the_copy_reports_how_long_it_took_and_read(server, autojump_clock
     assert (read_ms > 0, read_ms % 250, duration_ms - read_ms) == (True, 0, 3000)
 
 
-async def test_a_copied_topic_that_zookeeper_has_marked_is_deleted(autojump_clock, c, server):
+async def test_a_reconcile_deletes_a_topic_that_is_marked_for_deletion_in_zookeeper(autojump_clock, c, server):
     await c.write(RemoveTopicRecord(topic_id=GROWN))
     await c.until_written()
     server.stop()
@@ -157,7 +157,7 @@ async def test_a_write_is_tried_100_ms_after_zookeeper_is_back_however_long_the_
         assert c.runner.is_writing is is_writing
 
 
-async def test_only_the_topic_with_the_id_of_the_marked_one_is_deleted(autojump_clock, c, server):
+async def test_a_deletion_marker_does_not_delete_a_recreated_topic(autojump_clock, c, server):
     server.stop()
     await c.write(RemoveTopicRecord(topic_id=OLD), RemoveTopicRecord(topic_id=GROWN))
     for name, topic_id in ("old", bytes(15) + b"\xfe"), ("grown", b"\xfa" * 16):
@@ -169,7 +169,7 @@ async def test_only_the_topic_with_the_id_of_the_marked_one_is_deleted(autojump_
     assert sorted(c.image.topics_by_name) == sorted(server.get_children(paths.BROKER_TOPICS)) == ["grown", "old"]
 
 
-async def test_the_next_part_is_read_while_one_is_written_and_no_further(autojump_clock):
+async def test_read_ahead_reads_at_most_one_item_ahead(autojump_clock):
     read_s = []
 
     async def source():
@@ -248,7 +248,7 @@ async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
 
 
 @pytest.mark.parametrize("can_commit", [True, False], ids=["restored", "deposed"])
-async def test_only_a_leader_that_can_still_commit_stores_a_refusal(c, server, can_commit, autojump_clock):
+async def test_only_a_leader_that_can_still_commit_marks_its_log_as_refused(c, server, can_commit, autojump_clock):
     """A deposed leader finds a later epoch in /migration too, and has the log of its successor."""
     epoch = c.runner.driver.leadership.kraft_controller_epoch
     successor = c.runner.driver.leadership.with_leader(NODE_ID + 1, epoch + 2)

@@ -29,7 +29,7 @@ DUAL_WRITE                       INACTIVE
 """
 
 
-def test_the_table_is_that_of_kafka_3_9() -> None:
+def test_the_transition_table_matches_kafka_3_9() -> None:
     rows = [row.split() for row in KAFKA_3_9.strip().splitlines()]
     assert {S(state): set(map(S, following)) for state, *following in rows} == {
         state: set(moves.values()) for state, moves in TRANSITIONS.items()
@@ -38,7 +38,7 @@ def test_the_table_is_that_of_kafka_3_9() -> None:
 
 @pytest.mark.parametrize("trigger", Trigger)
 @pytest.mark.parametrize("current", S)
-def test_a_move_that_the_table_lacks_is_an_error_and_changes_nothing(current: S, trigger: Trigger) -> None:
+def test_an_invalid_transition_raises_and_changes_nothing(current: S, trigger: Trigger) -> None:
     driver = MigrationDriver(1, [1], Random(1))
     driver.state = current
     if trigger in TRANSITIONS[current]:
@@ -52,7 +52,7 @@ def test_a_move_that_the_table_lacks_is_an_error_and_changes_nothing(current: S,
     assert driver._effects == []
 
 
-def test_nothing_is_known_at_first_and_no_version_matches_any() -> None:
+def test_the_initial_leadership_state_has_unknown_znode_versions_and_no_migration() -> None:
     assert (EMPTY.migration_zk_version, EMPTY.controller_epoch_zk_version) == (-2, -2)
     assert not EMPTY.initial_migration_complete
     assert not EMPTY.with_offset(0, 0).initial_migration_complete
@@ -67,7 +67,7 @@ def test_a_new_leader_forgets_the_claim_but_not_the_migration() -> None:
     assert (followed.zk_controller_epoch, followed.controller_epoch_zk_version) == (-1, -2)
 
 
-def test_only_four_numbers_are_stored() -> None:
+def test_the_migration_znode_stores_controller_id_controller_epoch_and_log_position() -> None:
     state = EMPTY.with_leader(3, 4).with_offset(100, 2).with_zk_controller(7, 9)
     stored = znodes.decode_migration(state.encode())
     assert (stored.kraft_controller_id, stored.kraft_controller_epoch) == (3, 4)

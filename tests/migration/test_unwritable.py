@@ -29,11 +29,11 @@ from tests.migration.zk_sides import BROKER, TOPIC, acl, config, quota, scram, t
         (EndTransactionRecord(), None),
     ],
 )
-def test_the_znode_of_each_kind_of_record(message, path):
+def test_each_kind_of_record_maps_to_its_source_znode(message, path):
     assert znode_of(message, {topic_id(1): "t"}) == path
 
 
-def test_the_first_record_that_does_not_fit_names_the_error():
+def test_the_error_names_the_znode_of_the_first_unencodable_record():
     good, bad = ([ApiMessageAndVersion(each, 0) for each in topic(1, "t", leader_epoch=epoch)] for epoch in (1, 2**31))
     require_encodable(good)
     assert unwritable(good, error := EncodeError("field", "other")) is error
@@ -41,7 +41,7 @@ def test_the_first_record_that_does_not_fit_names_the_error():
         require_encodable([*bad, ApiMessageAndVersion(scram("u" * 40_000), 0)])
 
 
-def test_a_throttle_that_is_too_long_has_its_own_remedy():
+def test_an_oversized_throttled_replica_list_suggests_kafka_reassign_partitions():
     record = ConfigRecord(2, "t", "leader.replication.throttled.replicas", "0:1," * 10_000)
     with pytest.raises(ZnodeError, match="kafka-reassign-partitions"):
         require_encodable([ApiMessageAndVersion(record, 0)])

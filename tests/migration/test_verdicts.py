@@ -44,7 +44,7 @@ def test_a_hidden_fault_in_dual_write_gets_the_right_verdict(fault):
 
 
 @pytest.mark.parametrize("seed", seeds(22, nightly=200))
-def test_generated_procedures(seed):
+def test_the_status_is_correct_after_each_step_of_a_generated_procedure(seed):
     story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")
     story["hidden_faults"] = rng.sample(list(HIDDEN_FAULTS), 3)
     story["hidden_faults_from"] = rng.randrange(len(story["steps"]))

@@ -41,7 +41,7 @@ async def change_at_random(sides, rng, *, is_written=True):
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_changes_that_zookeeper_gets_are_no_difference(seed, autojump_clock):
+async def test_concurrent_changes_that_reach_zookeeper_are_not_reported(seed, autojump_clock):
     sides, rng = Sides(), Random(seed)
     await change_at_random(sides, rng)
 
@@ -86,7 +86,7 @@ async def test_only_what_differed_is_read_again_even_without_a_timeout(autojump_
     assert {paths.topic_of(path) or path for path in read_paths} == {"t1", paths.PRODUCER_ID_BLOCK}
 
 
-async def test_a_true_difference_stays_alone_while_its_topic_keeps_changing(autojump_clock):
+async def test_only_the_real_difference_is_reported_while_its_topic_keeps_changing(autojump_clock):
     sides = Sides()
     await sides.follow(*topic(1, "orders", 200))
     wrong = paths.topic_partition_state("orders", 0)

@@ -14,7 +14,7 @@ from tests.migration.zk_sides import BROKER, TOPIC, config, topic
 
 
 @pytest.mark.parametrize("code", [each for each in ZkCode if each and each is not ZkCode.NO_NODE])
-def test_only_a_missing_znode_is_no_content(code):
+def test_a_missing_znode_yields_none_and_other_read_errors_are_raised(code):
     missing = ReadError(ZkCode.NO_NODE)
     assert data_of("/a", missing) is None
     with pytest.raises(RequestFailedError) as raised:
@@ -22,13 +22,13 @@ def test_only_a_missing_znode_is_no_content(code):
     assert raised.value.code is code
 
 
-def test_a_result_of_another_request_is_an_error():
+def test_a_read_result_of_the_wrong_type_is_a_marshalling_error():
     with pytest.raises(RequestFailedError) as raised:
         data_of("/a", object())
     assert raised.value.code is ZkCode.MARSHALLING_ERROR
 
 
-def test_each_secret_is_decoded_in_a_copy():
+def test_decoding_passwords_does_not_mutate_its_input():
     given = {"ssl.key.password": "a", "k": "b", "ssl.keystore.password": "c"}
     decoded = decode_passwords("/a", given, SimpleNamespace(decode=str.upper))
     assert ("".join(given.values()), "".join(decoded.values())) == ("abc", "AbC")

@@ -39,7 +39,7 @@ from .zk_sides import (
 # -- everything --------------------------------------------------------------------------------------------------
 
 
-async def test_c19_c21_c22_an_empty_zookeeper_gets_everything(sides: Sides) -> None:
+async def test_c19_c21_c22_a_reconcile_writes_all_metadata_to_an_empty_zookeeper(sides: Sides) -> None:
     sides.apply(
         *topic(1, "foo", 2),
         *topic(2, "bar"),
@@ -81,7 +81,7 @@ async def test_c19_c21_c22_an_empty_zookeeper_gets_everything(sides: Sides) -> N
         paths.delegation_token("tok"),
     ],
 )
-async def test_what_cannot_be_read_is_written_anew(sides: Sides, path: str) -> None:
+async def test_a_reconcile_rewrites_an_unreadable_znode(sides: Sides, path: str) -> None:
     await sides.follow(
         *topic(1, "t", 2),
         config(TOPIC, "t", "k", "v"),
@@ -126,7 +126,7 @@ async def test_c28_writing_does_not_change_the_delta(sides: Sides) -> None:
     assert repr(delta) == before
 
 
-async def test_c31_c54_configs_are_written_deleted_and_told(sides: Sides) -> None:
+async def test_c31_c54_configs_are_written_and_deleted_with_change_notifications(sides: Sides) -> None:
     await sides.both(*topic(1, "t"))
     assert await sides.both(config(TOPIC, "t", "k", "v"), config(BROKER, "", "d", "1")) == {"UpdateConfig": 2}
     assert content(sides.server, "/config/brokers/<default>") == {"version": 1, "config": {"d": "1"}}
@@ -183,7 +183,9 @@ async def test_c21_secrets_are_encoded_and_compared_in_clear(sides: Sides) -> No
         ({"ip": None}, "/config/ips/<default>"),
     ],
 )
-async def test_c53_l6_quotas_of_every_kind_of_entity(sides: Sides, entity: Entity, path: str) -> None:
+async def test_c53_l6_quotas_of_every_entity_type_are_written_to_their_znode(
+    sides: Sides, entity: Entity, path: str
+) -> None:
     assert await sides.both(quota("producer_byte_rate", 1024, entity)) == {"UpdateClientQuota": 1}
     assert content(sides.server, path) == {"version": 1, "config": {"producer_byte_rate": "1024"}}
     assert await sides.both(quota("request_percentage", 58.58, entity)) == {"UpdateClientQuota": 1}
@@ -195,7 +197,7 @@ async def test_c53_l6_quotas_of_every_kind_of_entity(sides: Sides, entity: Entit
 
 
 @pytest.mark.parametrize("entity", [{"user": ""}, {"ip": "0x7f.1"}, {"ip": "1/2"}, {"ip": "1", "user": "u"}])
-async def test_c53_what_has_no_place_in_zookeeper_is_left_out(sides: Sides, entity: Entity) -> None:
+async def test_c53_quotas_and_acls_without_a_valid_znode_path_are_skipped(sides: Sides, entity: Entity) -> None:
     assert await sides.both(quota("producer_byte_rate", 1, entity), acl(31, "a/b"), acl(32, "")) == {}
 
 
@@ -260,7 +262,7 @@ async def test_c12_c52_l5_acls_of_one_pattern_are_written_as_a_whole(sides: Side
     assert children(sides.server, "/kafka-acl-extended/prefixed/Topic") == ["foo"]
 
 
-async def test_c19_a_reconcile_puts_acls_right(sides: Sides) -> None:
+async def test_c19_a_reconcile_creates_updates_and_deletes_acl_znodes(sides: Sides) -> None:
     entry = '{"version":1,"acls":[{"principal":"User:x","permissionType":"Allow","operation":"Read","host":"*"}]}'
     make(
         sides.server,

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.integration
 @pytest.mark.reaches("a topic is deleted", "a topic is recreated", "a partition changes", "an ACL is removed")
 @settings(max_examples=60)
 @given(seed=st.integers(0, 2**32), size=st.integers(1, 12))
-async def test_deltas_of_any_length_lead_to_what_a_reconcile_wants(seed: int, size: int) -> None:
+async def test_writing_random_deltas_leaves_nothing_to_reconcile(seed: int, size: int) -> None:
     rng, sides = Random(seed), Sides()
     for _ in range(12):
         for _ in range(size):

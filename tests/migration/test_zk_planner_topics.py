@@ -35,7 +35,7 @@ async def test_a_topic_is_created_as_kafka_writes_it(sides: Sides) -> None:
     assert sides.config_changes() == ["topics/t"]
 
 
-async def test_c24_growing_changing_and_reassigning(sides: Sides) -> None:
+async def test_c24_new_partitions_leader_changes_and_reassignments_update_their_znodes(sides: Sides) -> None:
     await sides.both(*topic(1, "t"))
     assert await sides.both(partition(1, 1)) == {"UpdateTopic": 1, "UpdatePartition": 1}
     moved = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, leader=1, isr=[1], leader_recovery_state=1)
@@ -62,7 +62,7 @@ async def test_l24_the_version_of_a_state_follows_the_partition_epoch(sides: Sid
     assert await sides.reconcile() == {}
 
 
-async def test_a_deleted_topic_goes_with_all_that_is_below_it(sides: Sides) -> None:
+async def test_deleting_a_topic_removes_its_config_and_all_descendant_znodes(sides: Sides) -> None:
     await sides.both(*topic(1, "t", 2), config(TOPIC, "t", "k", "v"))
     make(sides.server, {"/brokers/topics/t/partitions/7/odd": "x"})
     assert await sides.both(RemoveTopicRecord(topic_id=topic_id(1))) == {"DeleteTopic": 1}
@@ -105,7 +105,7 @@ async def test_c51_l16_a_reconcile_finds_a_topic_created_again(sides: Sides) -> 
     assert await sides.reconcile() == {}
 
 
-async def test_c24_l1_l2_missing_and_extra_partitions(sides: Sides) -> None:
+async def test_c24_l1_l2_a_reconcile_creates_missing_partitions_and_deletes_extra_ones(sides: Sides) -> None:
     """ZooKeeper has partitions 0, 1 and 5, and the image 0, 1 and 2. The state znode of partition 1 is missing."""
     await sides.follow(*topic(1, "t", 2))
     sides.set(
@@ -155,7 +155,7 @@ async def test_c41_pending_deletions_are_carried_out_and_cleared(sides: Sides) -
     assert children(sides.server, paths.DELETE_TOPICS) == children(sides.server, paths.BROKER_TOPICS) == []
 
 
-async def test_configs_of_topics_that_do_not_exist_go(sides: Sides) -> None:
+async def test_a_reconcile_deletes_the_configs_of_nonexistent_topics(sides: Sides) -> None:
     make(sides.server, {paths.topic_config("ghost"): '{"config":{"k":"v"}}', paths.topic_config("empty"): "{}"})
     assert await sides.reconcile() == {"DeleteTopicConfig": 2}
     assert await sides.reconcile() == {}
@@ -174,7 +174,7 @@ async def test_a_new_controller_writes_a_reassignment_that_has_changed_no_replic
     ("isr", "counts"), [([0, 1], {}), ([0], {"UpdatePartition": 1}), ([1], {"UpdatePartition": 1})]
 )
 @pytest.mark.parametrize("by_delta", [False, True])
-async def test_within_one_partition_epoch_only_another_state_is_written(sides, isr, counts, by_delta):
+async def test_at_the_same_partition_epoch_a_state_is_written_only_if_it_differs(sides, isr, counts, by_delta):
     await sides.both(*topic(1, "t"))
     if by_delta:
         assert await sides.follow(partition(1, 0, isr=isr)) == counts
