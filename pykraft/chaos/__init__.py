@@ -1,1 +1,1 @@
-"""A cluster's faults by name, schedules of them, and the verdict on an application that has gone through one."""
+"""Defines cluster faults and fault schedules, and decides whether an application has survived a schedule."""

@@ -31,34 +31,34 @@ from pykraft.chaos.service import Service
 from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
-"""How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
+"""How long to wait after the faults for a silent producer without a failure, which may have nothing more to send."""
 CATCH_UPS_MAX: Final = 5
-"""Consumers that are behind and advance get this many times the patience."""
+"""Lagging consumers that still make progress get up to this multiple of `patience_s` to catch up."""
 
 
 class Phase(Enum):
-    """The clients for which a healed cluster waits. The phases follow each other in this order."""
+    """The phases of waiting for clients after all faults have ended, in the order in which they occur."""
 
     PRODUCERS = auto()
     """Producers have to succeed again and end their transactions."""
     CONSUMERS = auto()
-    """Consumers have to fetch, and groups to commit, what the partitions held when this phase began."""
+    """Consumers have to fetch and commit all records that the partitions held when this phase began."""
     DECIDED = auto()
     """Each client has caught up, has stalled, or has run out of time. New output or input leads back to CONSUMERS."""
 
 
 class Conclusion(NamedTuple):
-    """What the clients had shown when the waiting ended."""
+    """Whether the clients caught up after the faults, and the evidence about those that did not."""
 
     has_caught_up: bool
     evidence: list[Evidence | Doubt]
 
 
 class CatchUp:
-    """Takes the clients through the phases. A client that does not advance for `patience_s` has stalled.
+    """Tracks whether clients recover after the faults end. A client without progress for `patience_s` has stalled.
 
-    A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
-    producer that is silent after the healing has run out of work.
+    A consumer that was at the log end before `first_fault_s` and has not fetched since is done. With an `input_topic`,
+    a producer that is silent after the faults has run out of work.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class CatchUp:
         self.phase = Phase.PRODUCERS
         self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
-        """These two are the offsets and the time at the end of the phase PRODUCERS."""
+        """The time at which the phase PRODUCERS ended. `_wanted` has the partitions' offsets at that time."""
         self._failed_producers: list[Evidence] = []
         self._never_fetched: list[Evidence] = []
         self._left_open: list[Evidence] = []
@@ -87,7 +87,7 @@ class CatchUp:
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
-        """By group, the offsets at which it is behind, and the time since which it is there."""
+        """For each lagging group, its current offsets and the time at which it reached them."""
         self._slow: set[str | None] = set()
         self._retrying: list[Evidence] = []
         self._silent: list[str] = []
@@ -96,7 +96,10 @@ class CatchUp:
         self._conclusion: Conclusion | None = None
 
     def on_output(self, now_s: float, inputs_found: int) -> bool:
-        """Return whether the output has more inputs than before. Then consumers advance, even without a commit."""
+        """Record how many input records have reached the output, and return whether the count has grown.
+
+        Growth counts as consumer progress, even without a commit.
+        """
         if has_grown := self._outputs is not None and inputs_found > self._outputs:
             self._output_grown_s = now_s
             if self.phase is Phase.DECIDED:
@@ -105,15 +108,17 @@ class CatchUp:
         return has_grown
 
     def offer_further_input(self, now_s: float) -> None:
-        """Give more time to the clients that may only lack work. If the next `advance` has not decided, there are such
-        clients, and the caller writes input until it has. A service that is still busy needs none."""
+        """Extend the wait for clients that may only lack input, unless a consumer is still making progress.
+
+        The caller then writes input records until `advance` returns DECIDED.
+        """
         if not self._slow:
             self._further_input_s = now_s
             self.phase = Phase.CONSUMERS
 
     @property
     def _tested_service(self) -> Service | None:
-        """The service, once further input has been offered."""
+        """The application under test if `offer_further_input` has extended the wait, or else None."""
         return self._service if self._further_input_s > -math.inf else None
 
     def advance(
@@ -175,7 +180,7 @@ class CatchUp:
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
-        """The verdict on the last look, given the contents of the partitions in the ledger."""
+        """The stalls, open transactions and doubts as of the last call of `advance`."""
         return [
             *(self._stalled_producer(failure) for failure in self._failed_producers if failure not in self._retrying),
             *(failure for failure in self._never_fetched + self._left_open if failure not in self._retrying),
@@ -196,7 +201,10 @@ class CatchUp:
         return len(self._ledger.consumers.commits) + len(self._ledger.consumers.without_commits()) == 1
 
     def _owed(self, group: GroupCommits, lags: list[Lag]) -> list[Lag]:
-        """Return the lags without those that the output makes up for. It does not make up for a failed commit."""
+        """Return a group's lags, except where the uncommitted records' results are known to be in the output.
+
+        After a failed commit, all lags count.
+        """
         tested = self._tested_service
         if tested is None or group.failed_s or not self._has_one_consumer:
             return lags
@@ -249,7 +257,7 @@ class CatchUp:
     def _unless_habit(
         self, stalls: Sequence[Evidence | Doubt], group: GroupCommits | None = None
     ) -> Sequence[Evidence | Doubt]:
-        """Return the stalls, or a doubt in their place if the service has shown before that it works so rarely."""
+        """Return the stalls, or a doubt in their place if the application pauses that long even without faults."""
         return (self._habits(group) or stalls) if stalls else stalls
 
     def _habits(self, group: GroupCommits | None) -> list[Doubt]:
@@ -266,13 +274,15 @@ class CatchUp:
 
     @property
     def has_caught_up(self) -> bool:
-        """Whether no client is stalled or on its way."""
+        """Whether no client is stalled or still catching up."""
         is_behind = self._slow or self._tested_groups or self._awaits_output
         return not is_behind and not any(isinstance(each, Evidence) for each in self._found)
 
     def conclude(self) -> Conclusion:
-        """Return the verdict as of the first call. Made before the application is ended, that call keeps a flush or a
-        commit at SIGTERM from excusing a stall."""
+        """Return whether the clients have caught up, with the evidence. Later calls return the first result.
+
+        Call this before the application is stopped, so that a flush or a commit at SIGTERM cannot hide a stall.
+        """
         if self._conclusion is None:
             is_output_complete = self._service is not None and self._service.is_output_complete
             evidence = list(self.evidence(is_output_complete=is_output_complete))

@@ -29,7 +29,7 @@ _CONSUMER_APIS: Final = frozenset(
     }
 )
 _ELSEWHERE_S: Final = 5.0
-"""A fault of another broker or API counts as this much further away in time."""
+"""When faults are ranked as causes by their distance in time, a fault of another broker or API gets this penalty."""
 _AFTERMATH_S: Final = 10.0
 """A fault has no effect on a request that comes this long after its end."""
 
@@ -55,7 +55,7 @@ class Cause:
 
     @property
     def took_effect(self) -> bool:
-        """Whether the fault was carried out and met something to act on."""
+        """Whether the fault was injected and actually affected something."""
         return self.skipped is None and not isinstance(self.note, NoEffect)
 
     @property
@@ -64,7 +64,10 @@ class Cause:
 
 
 def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
-    """Return the nearest fault in time that can have the effect. Only a loss can be the work of a later fault."""
+    """Return the fault that is closest in time and can explain the evidence, or None.
+
+    Only lost records can be blamed on a fault that began later.
+    """
     if evidence.kind == "crashed":
         return _only_fault_at(evidence.from_s, faults)
 

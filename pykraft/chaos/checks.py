@@ -20,7 +20,10 @@ class Check(msgspec.Struct, frozen=True):
 
 
 def checks_of(findings: Iterable[Finding], allowed: Iterable[Finding], doubts: Sequence[Doubt]) -> list[Check]:
-    """Return the result of each kind. A finding outweighs a doubt, and the gravest doubt gives the reason."""
+    """Return for each kind of finding whether it passed, failed or was not checked.
+
+    A finding makes its kind fail. Otherwise a doubt leaves it unchecked, with the most serious doubt as the reason.
+    """
     checks = {kind: Check(kind, "passed") for kind in KINDS}
     accepted = Doubt(tuple({each.kind for each in allowed}), "allowed")
     ranked = sorted([accepted, *doubts], key=lambda each: not each.voids_run)

@@ -18,7 +18,7 @@ from pykraft.image.model import TopicPartition
 STEPS_KEPT_MAX: Final = 64
 TIMES_KEPT_MAX: Final = 100_000
 STEPS_BEHIND_MAX: Final = 2
-"""A group that commits after a number of records may be this many of its usual steps behind: one commit may fail."""
+"""A group may lag by this many times the records that it usually commits at once, since one commit may fail."""
 _ADVICE: Final = "keep polling and committing after errors, and end the process when its consumer thread dies"
 _OWN_PARTITIONS: Final = "commit only the offsets of partitions that the consumer still owns"
 
@@ -31,12 +31,14 @@ class _Committed:
     offset: int
     steps: deque[int] = field(default_factory=lambda: deque(maxlen=STEPS_KEPT_MAX))
     moved_back_from: int | None = None
-    """The offset before a commit of a lower one, unless the group has advanced since."""
+    """The previous offset if a commit moved the offset backwards; None once the group has advanced again."""
 
 
 class Lag(NamedTuple):
-    """A partition in which a group has not committed `records` records from `offset` on. The last `further` of them
-    came after the healing."""
+    """The `records` that a group has not committed in a partition, starting at `offset`.
+
+    The last `further` of these records were written after the faults had ended.
+    """
 
     topic: str
     key: TopicPartition
@@ -52,7 +54,7 @@ class GroupCommits:
         self.name, self.client = name, client
         self.failed_s: float | None = None
         self.advanced_s: deque[float] = deque(maxlen=TIMES_KEPT_MAX)
-        """The times of the group's advances."""
+        """The times at which the group committed a higher offset."""
         self._moved_s, self._interval_s = now_s, 0.0
         self._partitions: dict[TopicPartition, _Committed] = {}
 
@@ -63,7 +65,7 @@ class GroupCommits:
 
     @property
     def offsets(self) -> dict[TopicPartition, int]:
-        """The offsets from which the group would go on."""
+        """The offset at which the group would resume each partition."""
         return {key: each.offset for key, each in self._partitions.items()}
 
     @property
@@ -76,12 +78,14 @@ class GroupCommits:
         self._partitions.setdefault(key, _Committed(topic, start))
 
     def begin_again(self, key: TopicPartition, offset: int) -> None:
-        """Note that the group begins a partition without a commit at a later offset."""
+        """Record that the group had no commit for a partition and has restarted it at a later offset."""
         if key in self._partitions:
             self._partitions[key].offset = offset
 
     def add(self, key: TopicPartition, offset: int, now_s: float) -> bool:
-        """Note an accepted commit for an expected partition, and return whether it is an advance."""
+        """Record an accepted commit for a partition known from `expect`, and return whether the
+        offset has increased.
+        """
         known = self._partitions[key]
         step, known.offset = offset - known.offset, offset
         if step < 0:
@@ -111,7 +115,8 @@ class GroupCommits:
         return [lag for lag in behind if lag.records > lag.further]
 
     def _got_a_batch(self, lags: list[Lag]) -> bool:
-        """Return whether some partitions have got as many further records as the group usually commits at once.
+        """Return whether the lagging partitions got as many records after the faults as the group usually commits at
+        once.
 
         The input's rate is constant, so a group that commits by a timer has then had its usual time too.
         """
@@ -120,7 +125,9 @@ class GroupCommits:
         return sum(lag.further for lag in lags) >= batch
 
     def stalled(self, lags: list[Lag], *, had_further_input: bool) -> Iterator[Evidence | Doubt]:
-        """Yield the verdict on lags that have stopped shrinking."""
+        """Yield evidence of a stall for lags that have stopped shrinking, or a doubt if they are small enough to be
+        normal.
+        """
         has_ignored_a_batch = had_further_input and self._got_a_batch(lags)
         if had_further_input:
             lags = [lag._replace(records=lag.records - lag.further) for lag in lags]

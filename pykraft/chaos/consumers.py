@@ -20,7 +20,7 @@ from pykraft.protocol.errors import ErrorCode
 PartitionName: TypeAlias = tuple[str, int]
 _KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
 _FOLLOWER_RESPONSES: Final = 10
-"""A reader without a group follows a partition once this many responses have brought it to the end."""
+"""A consumer without a group counts as tailing a partition once this many responses have brought it to the log end."""
 _RESTORE_CONSUMER: Final = "-restore-consumer"
 """The end of the client id with which Kafka Streams restores a store. Its changelog may be one of the input topics."""
 
@@ -54,7 +54,7 @@ class Fetched(NamedTuple):
 
 @dataclass(slots=True)
 class _Position:
-    """A client at one partition: the offset up to which it has been sent, or from which it fetches."""
+    """A consumer's fetch position in one partition. `offset` is the next offset that it needs."""
 
     topic_id: bytes
     offset: int
@@ -71,7 +71,7 @@ class _Position:
 
 
 class _Joined(NamedTuple):
-    """A group's first request to join, and the topics of all."""
+    """The client, broker and time of a group's first join request, and all topics that its members subscribe to."""
 
     client: str
     topics: set[str]
@@ -88,9 +88,9 @@ class LateStart(NamedTuple):
 
 
 class Behind(NamedTuple):
-    """A group, or the consumers without one, that has not reached an offset of a partition.
+    """A group, or the consumers without a group, that has not fetched a partition up to the offset `wanted`.
 
-    `may_be_done`: the reader has no group, has got records and does not follow the partition.
+    `may_be_done` is true if the consumer has no group, has received records and is not tailing the partition.
     """
 
     name: PartitionName
@@ -200,8 +200,10 @@ class Consumers:
         return ", ".join(self._groups_of(client, topic)) or None
 
     def committing(self) -> list[GroupCommits]:
-        """Return the groups that commit their progress, with all partitions that they read of their topics. A single
-        commit from outside a group is no progress: tools set offsets so."""
+        """Return the groups that commit their progress, after adding to each the fetched partitions of its topics.
+
+        A single commit from outside a group does not count, since admin tools set offsets that way.
+        """
         for (topic, partition), positions in self._positions.items():
             for client, each in positions.items():
                 for group in filter(None, map(self.commits.get, self._groups_of(client, topic))):
@@ -225,7 +227,7 @@ class Consumers:
         return sorted(found)
 
     def committed_offsets(self) -> dict[TopicPartition, int]:
-        """Return for each partition the offset that all its groups have committed."""
+        """Return for each partition the lowest offset among the groups that commit it."""
         offsets = (each for group in self.committing() for each in group.offsets.items())
         return dict(sorted(offsets, key=lambda each: -each[1]))
 
@@ -240,7 +242,10 @@ class Consumers:
     def on_start_at_end(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
     ) -> None:
-        """Note that a group without a commit begins at the end. One that has read the partition skips records."""
+        """Record that a group without a commit starts at the log end.
+
+        If it read the partition before, it skips records.
+        """
         key = TopicPartition(bounds.topic_id, name[1])
         self.late_starts.append(LateStart(key, offset, now_s))
         what = "{records} {were} passed over: the partition had no commit, and a consumer began at its end"
@@ -319,7 +324,7 @@ class Consumers:
     def on_failed_commit(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
     ) -> None:
-        """Note an offset that got an error or no response."""
+        """Record an offset commit that got an error or no response."""
         commits = self._commits_of(name, bounds, client, group, offset, now_s)
         commits.failed_s = commits.failed_s or now_s
 
@@ -355,8 +360,10 @@ class Consumers:
                 self._passed.append((bounds.topic_id, found._replace(start=first, records=after - first)))
 
     def skipped(self, ends: Mapping[tuple[bytes, int], int]) -> Iterator[tuple[bytes, Evidence]]:
-        """Yield the offsets that a commit or a reset has passed, with their topic id. `ends` has each partition's last
-        high watermark."""
+        """Yield the topic id and the evidence for records that a commit or an offset reset skipped.
+
+        `ends` has each partition's last high watermark.
+        """
         changelogs = self.changelogs
         for topic_id, found in self._passed:
             if found.harm == NEW_ASSIGNMENT and (found.group not in self.commits or found.topic in changelogs):
@@ -365,8 +372,10 @@ class Consumers:
                 yield topic_id, found._replace(records=records)
 
     def behind(self, wanted: Mapping[PartitionName, Bounds], since_s: float) -> Iterator[Behind]:
-        """Yield who has not reached the `wanted` ends. A client that read to the end before `since_s` and has not
-        fetched again is done."""
+        """Yield the groups and standalone consumers that have not fetched up to the `wanted` end offsets.
+
+        A client that read to the end before `since_s` and has not fetched again is done.
+        """
         changelogs = self.changelogs
         for name, bounds in wanted.items():
             if name[0] in changelogs:
@@ -388,7 +397,9 @@ class Consumers:
             yield from (each for each in best.values() if max(each.offset, bounds.start) < each.wanted)
 
     def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
-        """Measure how long consumers stay where they are while records wait for them."""
+        """Update `longest_stall_s`, the longest time for which a consumer made no progress although records were
+        available.
+        """
         before, self._behind_since_s = self._behind_since_s, {}
         for each in self.behind(current, since_s):
             if each.may_be_done:

@@ -1,4 +1,4 @@
-"""What the ledgers of a chaos run find, before it is grouped and blamed on a fault."""
+"""The raw observations of a chaos run, before they are grouped into findings and attributed to faults."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ PRODUCER_APIS: Final = frozenset(
 
 
 class Doubt(NamedTuple):
-    """The reason why some kinds cannot pass. With `voids_run`, a run without a finding has no verdict."""
+    """The reason why some kinds of findings could not be checked.
+
+    With `voids_run`, a run without a finding gets no verdict instead of passing.
+    """
 
     kinds: tuple[Kind, ...]
     reason: str
@@ -53,9 +56,9 @@ class Evidence(NamedTuple):
     api: str | None = None
     broker: int | None = None
     harm: Harm = DISTURBANCE
-    """The harms of which a fault needs one to be the cause; NONE if the application needs no fault for this."""
+    """A fault must have one of these effects to count as the cause; NONE if the problem needs no fault."""
     error: str | None = None
     token: str | None = None
-    """The token of an input record, as the application got it."""
+    """The unique id in the affected input record, in the form that the application received."""
     context: tuple[tuple[float, str], ...] = ()
     """The time and the description of events nearby, of which none is known to be the cause."""

@@ -36,7 +36,7 @@ from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 SECONDS_MAX: Final = 86_400.0
 TEXT_OPTIONS: Final = ("topic", "group", "release", "rack", "transactional_id")
-"""The options that a command line gives as texts, even if they look like numbers."""
+"""The options whose command-line values stay strings, even if they look like numbers."""
 
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
 Number: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
@@ -131,7 +131,7 @@ class Condition(OfBroker, frozen=True, kw_only=True):
 
 
 class Comeback(OfBroker, frozen=True, kw_only=True):
-    """A fault at whose end brokers start, possibly changed."""
+    """The base of faults that end with a broker start, optionally on another port, release or an empty disk."""
 
     harms = LOST_RECORDS
     port: Annotated[Annotated[int, Meta(ge=0, le=65535)] | None, _about("come back on this port; 0: a free one")] = None
@@ -159,7 +159,7 @@ class Outage(Comeback, frozen=True, kw_only=True):
 
 
 class OfPartitions(Fault, frozen=True, kw_only=True):
-    """A fault of one partition, of a topic's, or of all."""
+    """The base of faults that affect one partition, all partitions of a topic, or all topics."""
 
     topic: Topic = None
     partition: Partition = None
@@ -614,7 +614,7 @@ FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
 STEPS: Final[Mapping[str, type[Fault]]] = MappingProxyType(
     {**FAULTS, **{kind.name: kind for kind in (On, RestartApplication, PauseApplication)}}
 )
-"""What a step of a schedule can be."""
+"""The fault classes that a step of a schedule can use, by name."""
 
 
 def is_lasting(fault: Fault | type[Fault]) -> bool:
@@ -661,7 +661,7 @@ def _takes_text(annotation: object) -> bool:
 
 
 def converted(name: str, value: object, annotation: Any) -> Any:
-    """Return the value of an option in its type. Raises FaultError."""
+    """Convert an option's value to the annotated type. Raises FaultError."""
     try:
         return msgspec.convert(value, annotation)
     except msgspec.ValidationError as error:

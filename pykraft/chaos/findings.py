@@ -62,7 +62,7 @@ def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: 
 
 
 def merged(findings: Iterable[Finding]) -> list[Finding]:
-    """Return one finding for each flaw, for people to read: the gravest of those that have the same remedy."""
+    """Merge the findings that have the same remedy into the most serious of them, to shorten the printed report."""
     flaws = defaultdict[tuple[object, ...], list[Finding]](list)
     for finding in findings:
         is_of_one_client = finding.kind in ("stalled", "left_open") or finding.advice is None

@@ -1,4 +1,4 @@
-"""What a fault impairs, which harms it can cause, and how its effect is seen. Each fault's class states all three."""
+"""The types with which a fault declares how it impairs brokers, how it can harm clients, and why it had no effect."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ Impaired: TypeAlias = Sequence[tuple[int, Impairment]]
 
 
 class Harm(Flag):
-    """What can happen to clients. A report blames a finding only on a fault that has a harm which explains it."""
+    """The effects that a fault can have on clients.
+
+    A finding is attributed only to a fault whose effects explain it.
+    """
 
     NONE = 0
     DISTURBS_CONSUMERS = auto()
@@ -36,7 +39,7 @@ class Harm(Flag):
     """A replica loses records that it had."""
     DELETES_RECORDS = auto()
     MOVES_PARTITIONS = auto()
-    """From one member of a group to another."""
+    """Partitions move from one member of a consumer group to another."""
     ENDS_APPLICATION = auto()
 
 
@@ -48,7 +51,7 @@ LOST_RECORDS: Final = LOST_LEADERS | Harm.DROPS_RECORDS
 
 
 class NoEffect(StrEnum):
-    """The note of a fault that began and found nothing to act on."""
+    """The reasons why an injected fault had no effect, as shown in the report."""
 
     NO_MATCH = "no request matched"
     NO_COMMIT = "no transaction committed"

@@ -1,4 +1,4 @@
-"""All that the verdict on a chaos run depends on. The format is internal; a history can be pickled, to decide again."""
+"""The data from which the verdict on a chaos run is computed. It can be pickled, but its format is internal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pykraft.chaos.ledger import Ledger
 
 @dataclass(kw_only=True)
 class History:
-    """One run, with the options that concern its verdict. Times are seconds since 1970."""
+    """The recorded data of one chaos run, and the options that affect its verdict. Times are seconds since 1970."""
 
     ledger: Ledger
     schedule: str
@@ -27,10 +27,10 @@ class History:
     input: WrittenInput | None = None
     output: ReadOutput | None = None
     catch_up: CatchUp | None = None
-    """The clients' state when waiting ended; None if the run ended before that."""
+    """How far the clients caught up after the faults; None if the run ended before the wait for them was over."""
     faults: list[Cause] = field(default_factory=list)
     scheduled: AbstractSet[int] | None = None
-    """The numbers of the faults that were steps of the schedule; None if that was meant to have no step."""
+    """The numbers of the faults that the schedule injected; None if the schedule was empty on purpose."""
     is_complete: bool = False
     exited_s: float | None = None
     """The time at which the application ended by itself. `crash` says how it failed."""
@@ -40,5 +40,5 @@ class History:
     lacks_instance: bool = False
     """Whether a restarted instance did not join its group again."""
     expired_sessions: Counter[str] = field(default_factory=Counter)
-    """By client id, the connections that brokers closed after their SASL session."""
+    """By client id, the number of connections that brokers closed because their SASL session had expired."""
     notes: list[str] = field(default_factory=list)

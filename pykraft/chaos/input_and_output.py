@@ -1,4 +1,4 @@
-"""What a run has written to the input of a service, and what it has read from its output."""
+"""The input records that a chaos run wrote for the application, and the output that it read back."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ class WrittenInput:
     acknowledged: list[Input] = field(default_factory=list)
     failure: str | None = None
     further: list[Input] = field(default_factory=list)
-    """The records that were written after the healing, only to provoke work. They are not among `acknowledged`."""
+    """The records written after the faults ended, only to make the application work. They are not in `acknowledged`."""
     initial_partitions: int = 0
-    """The topic's size when the run began. A correct consumer may take minutes to learn of an added partition."""
+    """The topic's partition count when the run began.
+
+    A correct consumer may take minutes to notice an added partition.
+    """
 
 
 @dataclass
 class ReadOutput:
-    """The latest read of the output. `topics` is empty for a command or a function."""
+    """The application's output as last read. `topics` is empty if a command or a function supplies the output."""
 
     input: WrittenInput
     topics: tuple[str, ...]
@@ -33,10 +36,10 @@ class ReadOutput:
     failure: str | None = None
     is_growing: bool = False
     gone: AbstractSet[int] = frozenset()
-    """The numbers of the absent tokens that the input topic no longer has either."""
+    """The numbers of the input records that are missing from the output and also gone from the input topic."""
 
     def inputs_with(self, copies_min: int) -> list[Input]:
-        """Return the acknowledged inputs that the output has at least this often."""
+        """Return the acknowledged input records that occur at least `copies_min` times in the output."""
         return [record for record in self.input.acknowledged if self.tally.copies[record.number] >= copies_min]
 
     @property

@@ -1,4 +1,4 @@
-"""What a chaos run has recorded of its clients and partitions. It is plain data, without a clock or a broker."""
+"""Holds the data that a chaos run records about clients and partitions. It needs no clock and no broker."""
 
 from __future__ import annotations
 
@@ -29,9 +29,10 @@ class Occasion(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """A moment at which work in hand may be dropped or repeated, with the offsets of the input's partitions then.
+    """A moment at which a consumer gave up its partitions, with the input topic's committed and fetched offsets.
 
-    `killed_after_s` is the grace period if that has run out.
+    Records in progress may then be dropped or repeated. `killed_after_s` is the grace period after SIGTERM, if that ran
+    out.
     """
 
     occasion: Occasion
@@ -42,7 +43,10 @@ class Handover:
 
 
 class Ledger:
-    """A `Recorder` fills this in. Times are seconds since 1970."""
+    """The client activity and partition state that a `Recorder` collects in a chaos run.
+
+    Times are seconds since 1970.
+    """
 
     def __init__(self) -> None:
         self.producers = Producers()
@@ -52,7 +56,7 @@ class Ledger:
         self.bounds: dict[TopicPartition, Bounds] = {}
         """The last known offsets of each partition that clients have used."""
         self.contents: dict[TopicPartition, Contents] = {}
-        """What those partitions hold at the end."""
+        """The committed and aborted offsets of each used partition at the end of the run."""
         self.shrunk_topics: set[str] = set()
         """The topics from which a deletion or compaction has removed records of the run."""
         self.attempts = 0
@@ -60,14 +64,14 @@ class Ledger:
         self.acknowledged = Counter[int]()
         self.delivered = Counter[int]()
         self.failed = Counter[int]()
-        """These three count by the second: acknowledged and delivered records, and failed batches."""
+        """The number of failed batches in each second. `acknowledged` and `delivered` count records in the same way."""
         self.reauthenticated: set[str] = set()
         self._input_commits = defaultdict[TopicPartition, list[tuple[int, float]]](list)
         """The offset and the time of each commit that was the highest so far."""
         self.handovers: list[Handover] = []
         self.restarts: list[Handover] = []
         self.absences: list[tuple[float, float]] = []
-        """From each restart until the application fetched again or, without a consumer, produced."""
+        """The periods from each restart until the application fetched again, or produced if it has no consumer."""
 
     @property
     def is_restarting(self) -> bool:
@@ -89,7 +93,7 @@ class Ledger:
     def on_handover(
         self, occasion: Occasion, now_s: float, topic_id: bytes, killed_after_s: float | None = None
     ) -> None:
-        """Note the offsets of the input topic at a handover."""
+        """Record the input topic's committed and fetched offsets when a consumer gives up its partitions."""
         committed, fetched = (
             {key: offset for key, offset in offsets.items() if key.topic_id == topic_id}
             for offsets in (self.consumers.committed_offsets(), self.consumers.sent_offsets())
@@ -97,7 +101,10 @@ class Ledger:
         self.handovers.append(Handover(occasion, now_s, committed, fetched, killed_after_s))
 
     def on_restart(self, open_peers: Container[str]) -> None:
-        """Note that the last handover has ended a process. The connections in `open_peers` are those of others."""
+        """Record that an application process ended at the last `on_handover`.
+
+        `open_peers` are other processes' connections.
+        """
         restart = self.handovers[-1]
         self.on_return(restart.time_s)
         self.restarts.append(restart)
@@ -106,7 +113,7 @@ class Ledger:
         self.transactions.on_restart(self.producers.transactional_ids)
 
     def on_return(self, now_s: float) -> None:
-        """Note that the application works."""
+        """Record that the application is working again after a restart."""
         if self.is_restarting:
             self.absences[-1] = self.absences[-1][0], now_s
 
@@ -130,7 +137,7 @@ class Ledger:
         }
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield what has become of the produced records."""
+        """Yield the evidence and doubts about produced records that were lost, duplicated, reordered or abandoned."""
         topics = defaultdict[str, list[PartitionWrites]](list)
         for writes in self.writes.values():
             topics[writes.topic].append(writes)
@@ -140,7 +147,9 @@ class Ledger:
             yield from TopicWrites(partitions, len(self.restarts), rebalances_s, may_reprocess=may_reprocess).evidence()
 
     def unused(self) -> Iterator[Doubt]:
-        """Yield the kinds for which the application did nothing that could be checked."""
+        """Yield a doubt for the checks that do not apply because the application never produced, committed or used a
+        transaction.
+        """
         if not self.attempts:
             yield Doubt(("lost", "duplicated", "reordered", "abandoned"), "the application produced no record")
         if not self.consumers.commits:
@@ -149,7 +158,7 @@ class Ledger:
             yield Doubt(("left_open",), "the application used no transaction")
 
     def skipped(self) -> list[Evidence]:
-        """Return the records that a commit or a reset has passed."""
+        """Return the evidence for records that a commit or an offset reset skipped."""
         return self.of_records(self.consumers.skipped({key: bounds.end for key, bounds in self.bounds.items()}))
 
     def left_open(self, since_s: float) -> list[Evidence]:
@@ -161,7 +170,9 @@ class Ledger:
         return self.transactions.has_orphans(lambda key: self.bounds_of(key).stable)
 
     def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:
-        """Narrow evidence about offsets, each with its topic id, to the records that a consumer has to read."""
+        """Narrow the offset ranges in (topic id, evidence) pairs to committed data records, which a
+        consumer must read.
+        """
         narrowed = []
         for topic_id, evidence in found:
             due = self.contents[TopicPartition(topic_id, evidence.partition or 0)].due

@@ -1,4 +1,4 @@
-"""Tells from a partition's transaction markers which of its records count; no IO."""
+"""Uses a partition's transaction markers to tell committed records from aborted ones; no IO."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ class Markers:
         return markers[index].is_commit if index < len(markers) else None
 
     def outcome_at(self, producer_id: int, time_s: float) -> bool | None:
-        """Return the same for a record that is not stored, by the time at which it was sent."""
+        """Return whether the producer's first transaction marker from `time_s` on is a commit; None if there is none.
+
+        This serves for records that were not stored and so have no offset.
+        """
         markers = self._markers.get(producer_id, [])
         index = bisect_left(markers, int(time_s * 1000), key=lambda each: each.timestamp_ms)
         return markers[index].is_commit if index < len(markers) else None
@@ -62,7 +65,7 @@ class Contents(NamedTuple):
 
 
 def contents_of(batches: Iterable[bytes]) -> Contents:
-    """Sort out the records of a log from some offset to its end."""
+    """Classify the offsets in `batches` as committed or aborted. The batches must reach to the log's end."""
     markers, data = Markers(), list[tuple[BatchHeader, bytes]]()
     for batch in batches:
         if (header := read_header(batch)).is_control:

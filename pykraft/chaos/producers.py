@@ -25,10 +25,10 @@ from pykraft.chaos.harms import Harm
 from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
-"""A producer that succeeds at other partitions keeps failing at one if it has failed there this often."""
+"""After this many failures at one partition, a producer counts as stalled there even if it succeeds elsewhere."""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
-"""A pause may hide dropped records if it lasts as long as several usual ones, and this much longer than any wait."""
+"""A producer's unusually long pause may hide dropped records if it exceeds the longest send latency by this much."""
 _OWN_ERRORS: Final = frozenset(
     {
         "MESSAGE_TOO_LARGE",
@@ -41,7 +41,7 @@ _OWN_ERRORS: Final = frozenset(
         "UNSUPPORTED_COMPRESSION_TYPE",
     }
 )
-"""A broker rejects the records for what they are, so no retry is due."""
+"""The errors that the application's own records or permissions cause, so that no retry is expected."""
 
 
 class Step(NamedTuple):
@@ -58,7 +58,7 @@ class Step(NamedTuple):
 
 @dataclass(slots=True)
 class _Progress:
-    """A producer at one partition. `failures` are the first failure since the last success, and the latest ones."""
+    """A producer's writes to one partition. `failures` has the first and the latest failures since the last success."""
 
     failures: list[Attempt]
     success: Attempt | None = None
@@ -68,10 +68,11 @@ class _Progress:
 
 @dataclass(slots=True)
 class _Producer:
-    """`failed_steps` are the first and the latest failure since the producer last got on.
+    """The successes and failures of one producer.
 
-    `has_reconnected`: without idempotence, it has written to a partition on a new connection. `has_failed`: one of
-    its Produce requests is known to have failed, which shows whether it retries.
+    `failed_steps` are its first and latest failed requests other than Produce since it last made progress.
+    `has_reconnected` means that it wrote to a partition on a new connection without idempotence. `has_failed` means
+    that a Produce request is known to have failed, which shows whether the producer retries.
     """
 
     client: str
@@ -96,9 +97,10 @@ class _Producer:
 
 
 class Producers:
-    """A producer is known by its transactional id, or else by its client id and its producer id.
+    """Tracks all producers, each identified by its transactional id, or else by its client id and producer id.
 
-    `clients` have sent records. `longest_pause_s` is the longest time between two successes at a partition.
+    `clients` has the client ids that sent records. `longest_pause_s` is the longest time between two successes at a
+    partition.
     """
 
     def __init__(self) -> None:
@@ -126,7 +128,7 @@ class Producers:
         return self._producers[key]
 
     def add(self, topic: str, partition: int, attempt: Attempt) -> None:
-        """Note an attempt that has ended."""
+        """Record the outcome of one batch in a Produce request."""
         if attempt.was_abandoned or attempt.error in _OWN_ERRORS:
             return
         self.clients.add(attempt.client)
@@ -149,7 +151,7 @@ class Producers:
             del progress.failures[1:-FAILURES_MIN]
 
     def on_step(self, step: Step, peer: str) -> None:
-        """Note another request of a producer that has ended."""
+        """Record the outcome of a producer's request other than Produce."""
         producer = self._producer(step, -1, peer)
         failed = producer.failed_steps
         if step.error is not None:
@@ -165,7 +167,7 @@ class Producers:
             producer.failed_steps = [each for each in failed if each.api != step.api]
 
     def _was_replaced(self, old: _Producer, since_s: float) -> bool:
-        """Return whether a producer that began after the last success of `old` has written its topics since a time."""
+        """Return whether a newer producer has taken over a topic of `old`, and has had a success after `since_s`."""
         topics, last_s = old.topics, max(old.success_s, old.first_s)
         return any(
             each.first_s > last_s and each.success_s > since_s and (not topics or topics & each.topics)
@@ -173,7 +175,7 @@ class Producers:
         )
 
     def silent(self, healed_s: float) -> list[str]:
-        """Return the client ids of the producers that have written, but not since the healing."""
+        """Return the client ids of the producers that have written, but not since the faults ended at `healed_s`."""
         quiet = (each for each in self._producers.values() if each.partitions and each.success_s < healed_s)
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
 

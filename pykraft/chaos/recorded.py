@@ -24,21 +24,24 @@ from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import Progress, StoredLog
 
 GAP_S: Final = 10.0
-"""By default, quiet periods are cut to this."""
+"""The default limit to which a quiet period between two recorded events is shortened."""
 CATCH_UP_MS: Final = 5_000
-"""A replica that has joined its ISR within this time needs no steps of its own."""
+"""A replica that rejoined its ISR within this time needs no schedule step to hold it back."""
 TOGETHER_MS: Final = 1_000
-"""A controller writes the partition changes that follow from a fencing within this time before it."""
+"""Partition changes up to this long before a broker's fencing record count as effects of that fencing."""
 _SETTLE_S: Final = {"start": 2.5, "shut_down": 2.0, "add_broker": 2.0, "fail_log_dir": 2.0}
-"""The time that a step needs to take effect, where it is not a second or a broker session."""
+"""The seconds that a fault needs to take effect. Others get one second, plus a broker session for `_STOPS`."""
 _STOPS: Final = ("kill", "freeze")
 _IN_BULK: Final = ("reassign", "create_topic", "create_partitions", "delete_topic", "alter_configs", "hold_replicas")
-"""Several of these in a row need no time between them."""
+"""The faults that need no pause between consecutive steps of the same kind."""
 
 
 @dataclass(eq=False)
 class _Event:
-    """A fault at a position in the log. One that is the `end` of another has no step of its own."""
+    """A fault derived from a position in the log.
+
+    An event that only ends another fault does not become a schedule step.
+    """
 
     position: float
     time_ms: int
@@ -51,9 +54,10 @@ class _Event:
 
 @dataclass
 class _Lag:
-    """A replica's time outside the ISR. From `enabled_ms` on, its broker and a leader were there for it to catch up.
+    """A period that a replica spent outside the ISR.
 
-    `is_held` says that the cluster from the log holds it already.
+    From `enabled_ms` on, it could have caught up, since its broker and a leader were running. `is_held` means that a
+    cluster started from the log already holds the replica back.
     """
 
     position: float
@@ -66,7 +70,10 @@ class _Lag:
 
 @dataclass
 class _Broker:
-    """`outage` is the fault that keeps a fenced broker down, unless it was down from the beginning."""
+    """A broker's state while the log is read.
+
+    `outage` is the fault that stopped it; None if it was down from the start.
+    """
 
     is_up: bool = False
     is_known: bool = False
@@ -80,10 +87,11 @@ class _Broker:
 def recorded_schedule(
     log: StoredLog, first: int, last: int, session_s: float, gap_s: float = GAP_S, progress: Progress | None = None
 ) -> Schedule:
-    """Return what happened after offset `first` and through `last`, for a cluster with the state at `first`.
+    """Return a schedule that reproduces the log's events after offset `first`, up to and including `last`.
 
-    Steps keep their recorded distance up to `gap_s`, and get the time that each needs on a cluster whose broker
-    session is `session_s`. Raises FaultError for too many steps, LogError, OSError.
+    The schedule is for a cluster with the state at `first` and a broker session timeout of `session_s`. Steps keep
+    their recorded distance up to `gap_s`, and get the time that they need to take effect. Raises FaultError for too
+    many steps, LogError or OSError.
     """
     playback = Playback(log, Window(first + 1, last), progress, is_whole=False)
     incident = _Incident(log.image(first))
@@ -107,7 +115,7 @@ def recorded_schedule(
 
 
 class _Incident:
-    """Collects the events in the changes of a log."""
+    """Derives fault events from the changes in a metadata log."""
 
     def __init__(self, image: MetadataImage) -> None:
         self._events: list[_Event] = []
@@ -123,7 +131,7 @@ class _Incident:
                 lag.is_held = lag.is_slow = broker.is_up
 
     def at(self, offset: int, time_ms: int) -> _Incident:
-        """Go to the record whose changes come next."""
+        """Set the offset and timestamp for the following changes, and return self."""
         self._position, self._time_ms = offset, time_ms
         return self
 
@@ -140,7 +148,7 @@ class _Incident:
         return sorted(self._events, key=lambda each: each.position)
 
     def on_delta(self, delta: MetadataDelta, image: MetadataImage) -> None:
-        """Take a change of anything but the leader and ISR of one partition."""
+        """Derive events from the changes to brokers, topics and topic configs in a metadata delta."""
         for key, before in delta.brokers.items():
             self._on_broker(key, before, image.brokers.get(key))
         created = set()
@@ -201,7 +209,7 @@ class _Incident:
             lag.enabled_ms = None
 
     def _explain_lags(self, key: int) -> None:
-        """Put the replicas that have just left their ISRs down to the broker's fault."""
+        """Attribute a broker's recent ISR departures to its failure, so that they need no steps of their own."""
         for lag in self._brokers[key].lags.values():
             if lag.has_dropped_out and self._time_ms - lag.time_ms <= TOGETHER_MS:
                 lag.position, lag.enabled_ms, lag.has_dropped_out, lag.is_slow = (
@@ -231,7 +239,7 @@ class _Incident:
     # -- partitions --------------------------------------------------------------------------------------------------
 
     def on_partition(self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration) -> None:
-        """Take a change of a partition."""
+        """Derive reassignments, leader elections and replica lags from a partition change."""
         if (target := _target(after)) != _target(before):
             self._add("reassign", topic=name[0], partition=name[1], replicas=target)
         elif is_unclean(before, after):
@@ -243,7 +251,7 @@ class _Incident:
     def _follow_lags(
         self, name: tuple[str, int], before: PartitionRegistration, after: PartitionRegistration | None
     ) -> None:
-        """Begin and end the lags of a partition; `after` is None if it is deleted."""
+        """Track which replicas of a partition leave or rejoin the ISR. `after` is None if the partition was deleted."""
         behind = () if after is None else [each for each in after.replicas if each not in after.isr]
         for key in {*before.replicas, *behind}:
             broker = self._brokers[key]
@@ -266,7 +274,7 @@ class _Incident:
                     self._add("release_replicas", broker=key, partitions={name[0]: [name[1]]})
 
     def _hold(self, key: int, name: tuple[str, int], lag: _Lag) -> bool:
-        """Add the step that holds a replica if it needs one, and return whether the replica is held."""
+        """Add a `hold_replicas` event if the replica's lag needs one, and return whether the replica is held back."""
         is_needed = (lag.is_slow or lag.has_dropped_out) and self._brokers[key].is_known
         if is_needed and not lag.is_held:
             options = {"broker": key, "partitions": {name[0]: [name[1]]}}

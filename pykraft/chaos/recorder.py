@@ -1,4 +1,4 @@
-"""Reads each request of a chaos run as it ends, and the partitions' leaders, into the run's ledger."""
+"""Records the completed requests of a chaos run, and the leaders' logs, in the run's `Ledger`."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ from pykraft.protocol.frame import decode_request, decode_request_header, decode
 from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 
 ATTEMPTS_MAX: Final = 2_000_000
-"""A batch in a Produce request takes about 600 bytes here, and each of its records 16."""
+"""The limit on recorded Produce batches. Each takes about 600 bytes of memory, plus 16 per record."""
 _GROUP_KEY: Final = 0
 _TRANSACTION_KEY: Final = 1
 _SESSION_S: Final = 45.0
-"""Kafka's default for a member of a group."""
+"""Kafka's default session timeout for a member of a consumer group."""
 _READ_COMMITTED: Final = 1
 _OFFSET_MAX: Final = 2**63 - 1
 
@@ -60,11 +60,11 @@ class Recorder:
         """Called when records are acknowledged, delivered or committed, before the client has the response."""
         self.session_s = 0.0
         self.transaction_s = 0.0
-        """These two are the longest timeouts that clients have stated."""
+        """The longest transaction timeout that a client requested. `session_s` is the longest group session timeout."""
         self.heard_s: dict[str, float] = {}
-        """The arrival of the last request of each connection, by its peer, and of each member, by its id."""
+        """The arrival time of the latest request, by a connection's peer address and by a group member's id."""
         self.first_records_s: dict[str, float] = {}
-        """By its peer, the time at which a connection first wrote to a topic or fetched from one."""
+        """By peer address, the time at which a connection first produced or fetched."""
         self._input = written
         self._starts = Starts()
         self._redeliveries = Redeliveries()
@@ -117,12 +117,12 @@ class Recorder:
         self.ledger.on_handover(occasion, self.now_s(), inputs[-1].key.topic_id if inputs else b"", killed_after_s)
 
     def on_restart(self, open_peers: Container[str] = (), killed_after_s: float | None = None) -> None:
-        """Note that an instance has been ended, and that the connections in `open_peers` are those of others."""
+        """Record that an application instance was stopped. `open_peers` are the connections of the other instances."""
         self.on_handover(Occasion.RESTART, killed_after_s)
         self.ledger.on_restart(open_peers)
 
     def on_resume(self) -> None:
-        """Note that a paused instance goes on with work that others have taken over."""
+        """Record that a paused application instance resumes, after other members have taken over its partitions."""
         self.on_handover(Occasion.REBALANCE)
         self.ledger.transactions.on_pause()
 
@@ -157,7 +157,7 @@ class Recorder:
 
     @staticmethod
     def _topic(exchange: Exchange, name: str, topic_id: bytes) -> tuple[str, bytes] | None:
-        """Return the name and the id of a topic that a request names by either."""
+        """Look up a topic by name or id, and return its name and id; None for an unknown or internal topic."""
         image = exchange.broker.metadata_log.image
         topic = image.topics_by_name.get(name) if name else image.topics_by_id.get(topic_id)
         return None if topic is None or topic.name in INTERNAL_TOPICS else (topic.name, topic.id)
@@ -447,7 +447,10 @@ class Recorder:
         return 0 if (leader := self._leader_of(key)) is None else count_committed(leader.log, offset)
 
     def read_contents(self) -> None:
-        """Note what the partitions hold. Whatever is deleted, or has no leader to tell, counts as due."""
+        """Record each partition's committed and aborted offsets.
+
+        Deleted offsets and leaderless partitions count as committed.
+        """
         for key in self.ledger.bounds:
             if (leader := self._leader_of(key)) is None:
                 contents, known_from = Contents(Ranges(), Ranges()), _OFFSET_MAX

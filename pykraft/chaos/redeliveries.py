@@ -11,11 +11,11 @@ from collections.abc import Collection
 from typing import Final
 
 AFTERMATH_S: Final = 10.0
-"""A result without a token may be that of any record which was delivered again within this time."""
+"""An output record without an input's id may stem from any record that was redelivered within this time."""
 
 
 class Redeliveries:
-    """The tokens that consumers were sent again, and the last time for each topic."""
+    """Tracks which input records consumers received again, and the time of each topic's last redelivery."""
 
     def __init__(self) -> None:
         self._delivered: set[tuple[str, int]] = set()

@@ -1,4 +1,4 @@
-"""The remedies for an application's flaws. Findings with one remedy are printed as one."""
+"""The advice that chaos reports give for an application's flaws. Findings with the same advice are printed together."""
 
 from typing import Final
 

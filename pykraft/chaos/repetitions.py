@@ -21,14 +21,14 @@ from pykraft.chaos.writes import Attempt, PartitionWrites
 SINGLES_MIN: Final = 3
 TIMEOUT_S_MIN: Final = 0.2
 USUAL_WAITS: Final = 3
-"""An application's own timeout is at least this many of its usual waits for an acknowledgement."""
+"""An application's own send timeout is assumed to be at least this multiple of its usual acknowledgement latency."""
 QUEUE_GAP_S_MAX: Final = 0.1
 BACKOFF_S_MAX: Final = 1.0
 """An application that has stopped waiting may send a record again this long after its acknowledgement."""
 
 
 class Send(NamedTuple):
-    """A record of an attempt. Its `turn` changes with each restart or rebalance, after which input comes again."""
+    """One record in a produced batch. `turn` changes with each restart or rebalance, which may redeliver input."""
 
     writes: PartitionWrites
     attempt: Attempt
@@ -53,15 +53,14 @@ class Send(NamedTuple):
 
 
 class Habits(NamedTuple):
-    """What is known of a topic's writers: the shortest time after which they might stop waiting for a send, and
-    whether they were given input again."""
+    """The shortest send timeout that a topic's producers might use, and whether their input was redelivered."""
 
     timeout_s: float
     may_reprocess: bool
 
     @classmethod
     def of(cls, stored: Iterable[Attempt], *, may_reprocess: bool) -> Habits:
-        """Faults delay many attempts, so the usual wait is that of the quickest tenth."""
+        """Estimate the send timeout from the stored batches' latency. Faults delay many, so use the 10th percentile."""
         waits_s = sorted(attempt.ended_s - attempt.made_s(0) for attempt in stored) or [0.0]
         return cls(max(TIMEOUT_S_MIN, USUAL_WAITS * waits_s[len(waits_s) // 10]), may_reprocess)
 
@@ -71,19 +70,23 @@ class Habits(NamedTuple):
 
 
 def twice_in_one_batch(sends: Sequence[Send], habits: Habits) -> bool:
-    """Example: a loop sends "tick" twice within a millisecond. Clients batch them, and no retry is that quick."""
+    """Return whether one batch has the same record twice with one timestamp, which is too quick for a retry."""
     return len({(send.attempt, send.made_s) for send in sends}) < len(sends)
 
 
 def acknowledged_at_once_and_again(sends: Sequence[Send], habits: Habits) -> bool:
-    """Example: a heartbeat is acknowledged in 2 ms, and sent again. No client retries a quick success."""
+    """Return whether a record was acknowledged quickly and then produced again, as a heartbeat is.
+
+    No client retries a quick success.
+    """
     return len(successes(sends)) > 1 and not habits.was_delayed(sends[0])
 
 
 def acknowledged_to_two_producers(sends: Sequence[Send], habits: Habits) -> bool:
-    """Example: two instances store the result of one input, since the partition's old owner finishes its batch.
+    """Return whether two producers each got an acknowledgement for the same record.
 
-    Instances share a client id, so after input was given again, producer ids and connections count too.
+    For example, a partition's old owner finishes its batch while the new owner processes the same input. Instances
+    share a client id, so after a redelivery, producer ids and connections distinguish producers too.
     """
     attempts = [send.attempt for send in successes(sends)]
     if len({attempt.client for attempt in attempts}) > 1:
@@ -93,7 +96,7 @@ def acknowledged_to_two_producers(sends: Sequence[Send], habits: Habits) -> bool
 
 
 def made_after_the_acknowledgement(sends: Sequence[Send], habits: Habits) -> bool:
-    """Example: a delayed heartbeat is acknowledged, and the next one is made five seconds later.
+    """Return whether an equal record was created after the first was acknowledged, and so is not a retry.
 
     Two behaviours blur that moment. An application with a timeout of its own does not see a late acknowledgement, and
     sends again after a backoff. And kafkajs and kafka-go stamp records as they send them, so that queued retries follow
@@ -119,7 +122,7 @@ RULES: Final[Sequence[Callable[[Sequence[Send], Habits], bool]]] = (
     acknowledged_to_two_producers,
     made_after_the_acknowledgement,
 )
-"""Each shows that the application meant a content several times. If none holds, the sends may be one logical record."""
+"""Predicates that show that an application sent equal records on purpose. If none holds, the sends may be retries."""
 
 
 def _may_be_one(sends: Sequence[Send], habits: Habits) -> bool:
@@ -129,9 +132,10 @@ def _may_be_one(sends: Sequence[Send], habits: Habits) -> bool:
 def logical_records(
     sends: Mapping[Hashable, list[Send]], stored: Counter[int], habits: Habits
 ) -> tuple[set[Hashable], bool]:
-    """Return the contents that are one logical record each, and whether another repetition may be a retry too.
+    """Return the records that the application meant to send once, and whether any other repetition may be a retry.
 
-    `sends` are those of the contents that failed or have several copies, and `stored` counts the copies of all.
+    A record is identified by the hash of its key and value. `sends` covers the records that failed or were stored
+    several times, and `stored` counts the copies of every record.
     """
     single = {content for content, own in sends.items() if _may_be_one(own, habits)}
     repeated = {content for content, own in sends.items() if len(successes(own)) > 1 and len(by_turn(own)) == 1}
@@ -144,7 +148,7 @@ def logical_records(
 
 
 def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: int) -> bool:
-    """Example: a sensor reports the same few values again and again, and a slow broker delays some of them.
+    """Return whether equal records are normal in a topic, as when a sensor reports the same few values.
 
     Without a failure, a repetition stands out only in a topic whose contents otherwise occur once.
     """
@@ -153,14 +157,14 @@ def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: i
 
 
 def retried_and_reprocessed(sends: Sequence[Send], stored: Counter[int], habits: Habits) -> bool:
-    """Example: a retry stores a result twice, and a restart a third time, as with any at-least-once service."""
+    """Return whether a record was duplicated both by a retry and by reprocessing after a restart or rebalance."""
     turns = by_turn(sends)
     has_extra_copy = 1 < len(turns) < stored[sends[0].content]
     return has_extra_copy and all(len(successes(turn)) <= 1 and _may_be_one(turn, habits) for turn in turns)
 
 
 def repeated_only_by_redelivery(sends: Sequence[Send]) -> bool:
-    """Example: the write of a result fails, and two rebalances each bring its input again. Any copy is that result."""
+    """Return whether redelivered input explains all sends of a record, except the original and its retries."""
     originals = [send for send in sends if not send.attempt.may_be_reprocessed]
     timestamps = {send.attempt.records.timestamps[send.position] for send in originals}
     return len(originals) < len(sends) and len(timestamps) <= 1
@@ -173,7 +177,7 @@ def successes(sends: Iterable[Send]) -> list[Send]:
 
 
 def by_turn(sends: Iterable[Send]) -> list[list[Send]]:
-    """Return the sends in groups between which the application may have been given its input again."""
+    """Group the sends by the period between restarts or rebalances in which they occurred."""
     turns = defaultdict[tuple[int, ...], list[Send]](list)
     for send in sends:
         turns[send.turn].append(send)

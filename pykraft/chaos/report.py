@@ -33,7 +33,7 @@ _OUTCOMES: Final[Mapping[Kind, str]] = {
     "missing": "{records} missing from the output",
     "repeated": "{records} repeated in the output",
 }
-"""The words for each kind in the headline."""
+"""The phrase for each kind of finding in the report's headline."""
 _SCOPES: Final[Mapping[Kind, str]] = {
     "lost": "by brokers",
     "duplicated": "by retries",
@@ -47,7 +47,7 @@ _SCOPES: Final[Mapping[Kind, str]] = {
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 Line: TypeAlias = list[tuple[str, str]]
-"""Parts of a line, each a text and its tone: bad, good, warn, quiet, title, or none."""
+"""A report line as pairs of text and style. The style is bad, good, warn, quiet, title or empty."""
 
 
 class FaultRow(msgspec.Struct, frozen=True):
@@ -138,12 +138,12 @@ def headline(report: ChaosReport) -> str:
 
 
 def tone(report: ChaosReport) -> str:
-    """Return the tone of the headline."""
+    """Return the display style of the report's headline: bad, warn or good."""
     return "bad" if report.findings else "warn" if report.no_verdict or report.figures.records_abandoned else "good"
 
 
 def check_rows(report: ChaosReport) -> list[tuple[str, str]]:
-    """Return a result and a text for the kinds that passed, and for those that share a reason not to be checked."""
+    """Return (result, text) rows: one for the checks that passed, and one for each reason why checks were not made."""
     kinds = defaultdict[str | None, list[str]](list)
     for each in sorted(report.checks, key=lambda each: each.result != "passed"):
         if each.result != "failed":
@@ -153,7 +153,7 @@ def check_rows(report: ChaosReport) -> list[tuple[str, str]]:
 
 
 def blind_spots(report: ChaosReport) -> list[str]:
-    """Return the sentence about what the run could not see, unless it has compared an input with an output."""
+    """Return the report's note on undetectable losses, or nothing if the run compared an input with an output."""
     return [_UNSEEN] if report.checks and report.was_used and report.figures.inputs_found is None else []
 
 

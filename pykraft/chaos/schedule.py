@@ -21,7 +21,7 @@ STEPS_MAX: Final = 5_000
 SHIPPED: Final = Path(__file__).with_name("schedules")
 _KEYS: Final = ("format", "description", "duration_s", "wait_for_application", "step")
 SIGTERM_SHARE: Final = 0.7
-"""How much of a fault has passed at the SIGTERM in it, so that the fault has met the working application first."""
+"""The fraction of a fault's duration after which the application gets SIGTERM, so that it meets the fault first."""
 
 
 class Step(NamedTuple):
@@ -73,9 +73,10 @@ class Schedule(NamedTuple):
         return self._replace(duration_s=duration_s, steps=steps, was_cut=steps != self.steps)
 
     def with_restarts(self, count: int) -> Schedule:
-        """Return the schedule with restarts of the application for which it waits, by SIGKILL and SIGTERM in turn.
+        """Return the schedule with `count` application restarts added, alternating between SIGKILL and SIGTERM.
 
-        They are evenly spread, but each SIGTERM moves into the nearest lasting fault between its neighbours.
+        The schedule waits for each restart. They are evenly spread, but each SIGTERM moves into the nearest lasting
+        fault between the neighbouring restarts.
         """
         if not count:
             return self
@@ -181,7 +182,7 @@ def _pair(key: str, value: object) -> str:
 
 
 def _value(value: object) -> str:
-    """Write a value in TOML. Its strings are JSON's, in which only DEL needs another escape."""
+    """Format a value as TOML. Strings are escaped as in JSON, with an additional escape for DEL."""
     if isinstance(value, Mapping):
         return "{ " + ", ".join(_pair(*each) for each in value.items()) + " }"
     if isinstance(value, list | tuple):

@@ -23,15 +23,15 @@ from pykraft.faults.errors import FaultError
 DURATION_S: Final = 30.0
 DURATION_S_MIN: Final = 2.0
 DURATION_S_MAX: Final = float(STEPS_MAX)
-"""The tracks have less than one step in a second."""
+"""The longest seeded schedule. It has less than one step per second, and so stays within the limit on steps."""
 _CUT_BYTES_MAX: Final = 16
-"""Less than the shortest response, so that a response is always cut short."""
+"""The most bytes that a truncated response keeps. Every complete response is longer."""
 _AIMED_APIS: Final = ("Produce", "OffsetCommit", "Fetch")
 _REBALANCE_S: Final = 4.0
 _LOST_REQUESTS_S: Final = 1.0
 _HITS_MIN: Final = 3
 _RARE_REQUEST_S: Final = 6.0
-"""Longer than the default interval of commits."""
+"""How long a fault rule waits for an infrequent request; longer than the default auto-commit interval."""
 
 _Draw: TypeAlias = Callable[[float], f.Fault]
 """Makes a fault that lasts for the given seconds."""
@@ -72,10 +72,11 @@ def seeded_schedule(
 
 
 def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault | None:
-    """Fit a seed's rule to an application that sends `rates` requests of each API in a second.
+    """Adapt a generated fault to the application's traffic. `rates` has the requests per second for each API.
 
-    A rule for an unused API goes to a used one. If chance might spare all requests, the rule hits the next one.
-    Followers fetch too, so a rule for Fetch names the client id `consumer`. Without a group, there is no rebalance.
+    A rule for an unused API moves to a used one. If chance might spare all requests, the rule hits the next one.
+    Followers fetch too, so a rule for Fetch names the client id `consumer`. Return None for a rebalance or pause if
+    there is no consumer group.
     """
     if isinstance(fault, f.Rebalance | f.PauseApplication):
         return fault if any(map(rates.get, ("JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat"))) else None
@@ -97,8 +98,11 @@ def _track(
     lasts_s: tuple[float, float],
     pause_s: tuple[float, float],
 ) -> Iterator[Step]:
-    """Yield faults one after the other. Each of `draws` comes once before any comes again; `with_transactions` come in
-    their order."""
+    """Yield a random sequence of non-overlapping faults.
+
+    Each factory in `draws` is used once before any is repeated. The alternatives in `with_transactions` are used in
+    order.
+    """
     at_s, deck, others = random.uniform(0.5, min(2.0, duration_s / 2)), list[_Draw](), cycle(with_transactions)
     while at_s < duration_s - 0.5:
         deck = deck or random.sample(draws, len(draws))
@@ -117,7 +121,10 @@ def _rebalances(random: Random, duration_s: float) -> Iterator[Step]:
 
 
 def _lost_requests(random: Random, duration_s: float) -> Iterator[Step]:
-    """Yield writes that never arrive. After a lost response, the record is stored even if its producer gives up."""
+    """Yield steps that drop Produce requests.
+
+    Unlike a lost response, this loses the record if the producer gives up.
+    """
     at_s = random.uniform(1.0, 8.0)
     while at_s + _LOST_REQUESTS_S <= duration_s:
         yield Step(round(at_s, 1), _rule("Produce", _LOST_REQUESTS_S, close=True))
@@ -126,7 +133,9 @@ def _lost_requests(random: Random, duration_s: float) -> Iterator[Step]:
 
 def _outages(random: Random, brokers: Sequence[int], log_dirs: int) -> list[_Draw]:
     def aim() -> f.Aim:
-        """Half of the faults hit the busiest partition or group; the others any broker, with its idle partitions."""
+        """Choose a fault's target: half the time the busiest partition's leader or a coordinator,
+        otherwise any broker.
+        """
         aimed: list[f.Aim] = ["leader", "leader", "leader", "coordinator"]
         return random.choice(aimed) if random.random() < 0.5 else random.choice(brokers)
 

@@ -18,7 +18,7 @@ from pykraft.chaos.tokens import Input
 
 
 class Service:
-    """An application with an input. The results follow the ledger and the latest read of the output."""
+    """Reports the progress of an application that consumes the run's input, from its requests and its latest output."""
 
     def __init__(
         self, ledger: Ledger, written: WrittenInput, output: ReadOutput | None, faults: Sequence[Cause] = ()
@@ -30,11 +30,11 @@ class Service:
 
     @property
     def is_output_complete(self) -> bool:
-        """Whether there is an output, with all input up to the healing."""
+        """Whether the output is known and covers every input record written before the faults ended."""
         return self._output is not None and self._output.is_complete
 
     def is_fed_by_input(self, topic: str) -> bool:
-        """Return whether further input can add records to a topic."""
+        """Return whether a topic is the input topic or one that the application writes to."""
         return topic == self._input.topic or topic in self._ledger.consumers.written
 
     def is_in_output(self, lag: Lag) -> bool:
@@ -53,7 +53,9 @@ class Service:
         return [record for record in uncommitted if consumers.was_sent(record.key, record.offset)]
 
     def stalls_in_output(self) -> Iterator[Evidence]:
-        """Yield the awaited inputs of the partitions whose further input has had no result either."""
+        """Yield stall evidence for fetched records without output, where later input to the partition gave no output
+        either.
+        """
         output = self._output
         if output is None or not output.inputs_with(1) or self._ledger.shrunk_topics.intersection(output.topics):
             return
@@ -119,9 +121,10 @@ class Service:
                 yield Doubt(("stalled",), reason)
 
     def had_further_work(self, failure: Evidence, since_s: float) -> bool:
-        """Return whether a failed producer had something to write after the further input began at `since_s`.
+        """Return whether a failed producer had something to write after additional input began at `since_s`.
 
-        It had if it has tried, or if the service has never before got so much input without a write to that topic.
+        That is assumed if it tried to write, or if the application never before got so much input without writing to
+        that topic.
         """
         partitions = (writes for writes in self._ledger.writes.values() if failure.topic in (None, writes.topic))
         attempts = [attempt for writes in partitions for attempt in writes.attempts]

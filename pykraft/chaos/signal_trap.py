@@ -17,13 +17,13 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 AIM_S: Final = 8.0
-"""How long a working application has to reach the best moment; longer than the default interval of commits."""
+"""How long to wait for the best moment to signal the application; longer than the default auto-commit interval."""
 HOLD_S_MAX: Final = 6.0
 HELD_COMMIT_INTERVALS: Final = 1.5
 
 
 class Moment(Enum):
-    """A moment in an application's work, with its words in a report."""
+    """A moment in an application's work at which it can get a signal. The value is the phrase for the report."""
 
     FETCHED = "as it gets records"
     WRITING = "before its write arrives"
@@ -34,7 +34,7 @@ class Moment(Enum):
 
 
 class Aim(NamedTuple):
-    """The signal comes at the last of `moments`, once they have come in their order. `held` requests never arrive."""
+    """When to signal the application: once `moments` have occurred in order. `held` requests never reach the broker."""
 
     moments: tuple[Moment, ...]
     held: Moment | None = None
@@ -47,13 +47,13 @@ class Aim(NamedTuple):
 
 @dataclass(slots=True)
 class Behaviour:
-    """What an application has shown of its work, and what the run asks of it."""
+    """The application's observed behaviour and the run's options, which together decide when to signal it."""
 
     is_alone: bool
     """Whether there is one instance. Otherwise a request may be that of an instance which gets no signal."""
     is_exactly_once: bool
     turn: int
-    """Varies the aim between runs."""
+    """A number that varies the moment of the signal between runs."""
     kills: int = 0
     consumes: bool = False
     writes_output: bool = False
@@ -62,7 +62,7 @@ class Behaviour:
     commit_interval_s: float = math.inf
 
     def aim(self, *, is_kill: bool) -> Aim:
-        """Return the aim that is most likely to show a flaw."""
+        """Return the timing of the signal that is most likely to expose a flaw in the application."""
         if not self.consumes:
             return Aim((Moment.WRITTEN,))
         turn = self.kills + (1 if self.writes_first else self.turn)
@@ -79,7 +79,11 @@ class Behaviour:
 
 
 class Trap:
-    """Calls `fire` once: at the aim, or else at any work. With `in_fault_s`, at any work or at that time."""
+    """Watches the application's requests and calls `fire` once, at the best moment to send it a signal.
+
+    If that moment does not come, any activity triggers it. With `in_fault_s`, it fires at the first activity, or at
+    that time at the latest.
+    """
 
     def __init__(
         self, behaviour: Behaviour, fire: Callable[[], None], *, is_kill: bool, in_fault_s: float | None
@@ -101,7 +105,7 @@ class Trap:
         return self.fired_at is Moment.COMMITTING or self._held_since_s < math.inf
 
     def on_moment(self, moment: Moment, now_s: float) -> bool:
-        """Return whether the request of this moment must not arrive."""
+        """Send the signal if it is due, and return whether the current request must be kept from the broker."""
         if self.fired_at is None:
             self._first_work_s = min(self._first_work_s, now_s)
             if self._is_due(moment, now_s - self._first_work_s):
@@ -118,7 +122,9 @@ class Trap:
         return True
 
     def on_time(self, now_s: float) -> None:
-        """Fire if the application cannot reach its moment, because a fault or the trap itself holds it up."""
+        """Send the signal after a timeout, when a fault or a held request keeps the application from the intended
+        moment.
+        """
         if self.fired_at is None and now_s >= self._held_since_s + self._hold_s:
             self._fire_at(Moment.WRITING)
         elif self.fired_at is None and self._in_fault_s is not None and now_s >= self._in_fault_s:

@@ -67,7 +67,7 @@ class Starts:
     def on_list_offsets(
         self, client: str, request: ListOffsetsRequestData, response: ListOffsetsResponseData, arrived_s: float
     ) -> None:
-        """Note the latest offsets that a searching client was told."""
+        """Record the log end offsets that ListOffsets returned to a client without a committed offset."""
         times = {(topic.name, p.partition_index): p.timestamp for topic in request.topics for p in topic.partitions}
         for topic in response.topics:
             for partition in topic.partitions:
@@ -84,7 +84,10 @@ class Starts:
     def on_fetch(
         self, client: str, topic: str, partition: int, offset: int, arrived_s: float, position: int | None = None
     ) -> str | None:
-        """Return the group of a client that begins at the end with this Fetch. Its last one ended at `position`."""
+        """Return the client's group if this Fetch starts at the log end for lack of a commit, or else None.
+
+        `position` is the offset at which the client's previous Fetch ended.
+        """
         search = self._searches.get((client, topic, partition))
         if search is None or search.listed_s is None or arrived_s < search.listed_s:
             return None

@@ -1,4 +1,4 @@
-"""The tokens in a chaos run's input, and how they are found again; no IO."""
+"""Creates tokens, the unique ids in a chaos run's input records, and finds them in the application's output; no IO."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from pykraft.image.model import TopicPartition
 AS_NUMBER: Final = b"{id}"
 AS_UUID: Final = b"{uuid}"
 PREFIXES: Final = range(20_000_000, 90_000_000)
-"""A token has 15 digits. So it survives a change of case, and is exact as a number of JSON."""
+"""The possible first 8 digits of a token.
+
+With 15 digits, a token survives case changes and is exact as a JSON number.
+"""
 TOKENS_MAX: Final = 10_000_000
 
 
@@ -26,10 +29,10 @@ class Input(NamedTuple):
 
 
 class Tally(NamedTuple):
-    """By the number of a token, how many records or lines have it.
+    """Counts in how many output records or lines each token (an input record's id) occurs.
 
-    One result may name its token twice, as in a key and a value. So an item with several results, such as a JSON
-    array, `may_hide_repeats` if it has a token twice.
+    One result may name its token twice, as in a key and a value. So `may_hide_repeats` is set if an item with several
+    results, such as a JSON array, has a token twice.
     """
 
     copies: Counter[int]
@@ -39,9 +42,9 @@ class Tally(NamedTuple):
 
 
 class Tokens:
-    """The tokens of one run. Their prefix keeps them apart from what earlier runs have left in the output.
+    """Creates and finds the ids in one run's input records. A prefix separates them from the output of earlier runs.
 
-    A report shows a token in the form of the placeholder `shown`.
+    A report shows an id in the form of the placeholder `shown`.
     """
 
     def __init__(self, prefix: int, shown: bytes = AS_NUMBER) -> None:
@@ -63,7 +66,7 @@ class Tokens:
         return [int(digits) for digits in self._pattern.findall(data)]
 
     def count(self, *sources: Iterable[bytes]) -> Tally:
-        """Count the tokens in the records or lines of some sources. A token counts in the source that has it most."""
+        """Count the records or lines that contain each token. With several sources, a token gets its highest count."""
         most_copies = Counter[int]()
         may_hide_repeats = False
         by_source = []

@@ -23,7 +23,7 @@ from pykraft.chaos.writes import Attempt, BatchSequence, Fingerprints, Partition
 
 ACKS_ALL: Final = -1
 COPIES_MAX: Final = 100
-"""A content that is stored more often is one that the application repeats."""
+"""A key and value that are stored more often than this count as repeated on purpose."""
 _RETRY_OR_REPROCESSING: Final = Doubt(
     ("duplicated",), "a record was retried or processed again, around a restart or a rebalance"
 )
@@ -35,10 +35,11 @@ class _Place(NamedTuple):
 
 
 class TopicWrites:
-    """The comparison for the partitions of one topic.
+    """Compares the records that were sent to one topic with the records that its partitions hold.
 
-    `restarts` counts the application's. With `may_reprocess`, a consumer was sent records of another topic again, so
-    the application may rightly have repeated its output, also after a rebalance at one of the times `rebalances_s`.
+    `restarts` is the number of application restarts. With `may_reprocess`, a consumer was sent records of another topic
+    again, so the application may rightly have repeated its output, also after a rebalance at one of the times
+    `rebalances_s`.
     """
 
     def __init__(
@@ -75,12 +76,14 @@ class TopicWrites:
         return sends
 
     def _turn(self, attempt: Attempt, position: int) -> tuple[int, ...]:
-        """A rebalance may lie between the making of two records, or only between their requests."""
+        """Return the number of restarts before a record, and of rebalances before its creation and
+        before its arrival.
+        """
         times_s = attempt.made_s(position), attempt.arrived_s
         return attempt.incarnation, *(bisect_right(self._rebalances_s, time_s) for time_s in times_s)
 
     def _questionable_sends(self) -> dict[Hashable, list[Send]]:
-        """Return the sends of the contents that failed or are stored several times."""
+        """Return all sends of the records that failed or were stored several times, by the hash of key and value."""
         failed = {content for _, attempt in self._unsettled for content in attempt.records.contents}
         copied = {content for content, copies in self._stored.items() if copies > 1}
         contents = {content for content in failed | copied if self._stored[content] <= COPIES_MAX}
@@ -91,7 +94,9 @@ class TopicWrites:
             yield content if content in self._once else (writes, content, 0 if writes.has_append_time else timestamp)
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield the records that are lost, duplicated, reordered or abandoned, and what the wire leaves open."""
+        """Yield the evidence for lost, duplicated, reordered or abandoned records, and doubts where requests are
+        inconclusive.
+        """
         yield from self._aborted()
         if self._is_ambiguous:
             yield Doubt(("duplicated",), f"{self._partitions[0].topic} has equal records, of which some may be retries")
@@ -127,7 +132,7 @@ class TopicWrites:
                 yield Doubt(("duplicated" if copies[key] else "abandoned",), reason)
 
     def _copies(self, wanted: Collection[Hashable]) -> defaultdict[Hashable, list[_Place]]:
-        """Return the places at which some records are stored."""
+        """Return the partition and offset of every committed copy of the `wanted` records."""
         copies = defaultdict[Hashable, list[_Place]](list)
         for writes in self._partitions:
             for base_offset, records in writes.committed():
@@ -155,7 +160,9 @@ class TopicWrites:
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
     def _went_on(self, send: Send) -> bool:
-        """Return whether the same start of the application has written to the partition after a send."""
+        """Return whether the application wrote to the partition successfully after a send, without a restart in
+        between.
+        """
         return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
 
     def _had_time_to_retry(self, send: Send) -> bool:
@@ -179,7 +186,10 @@ class TopicWrites:
 
 
 def _interrupted(failed: Attempt) -> Iterator[Doubt]:
-    """A restart may have prevented a retry. For the result of an input, the output shows whether that did harm."""
+    """Yield a doubt for a failed send whose retry a restart may have prevented.
+
+    A batch with an input's token needs none, since the output shows whether its result is missing.
+    """
     if not failed.tokens:
         reason = "had a failed send before a restart; only its log can show whether it had given the record up"
         yield Doubt(("abandoned",), f"producer {failed.client!r} {reason}")
@@ -234,7 +244,9 @@ def _retried(
 def _retried_beside_reprocessing(
     sends: list[Send], copies: list[_Place], order: Callable[[PartitionWrites], _Order], *, is_once: bool
 ) -> Iterator[Evidence | Doubt]:
-    """Yield the verdict on a record with more copies than the one that each turn may store."""
+    """Yield evidence or a doubt for a record with more copies than reprocessing after restarts and
+    rebalances explains.
+    """
     retrying = [turn for turn in by_turn(sends) if len(turn) > 1]
     if not is_once or len(retrying) != 1 or len(successes(retrying[0])) > 1:
         yield _RETRY_OR_REPROCESSING
@@ -271,7 +283,7 @@ def _evidence(kind: Kind, what: str, advice: str, harm: Harm, attempt: Attempt, 
 
 
 def _explain_loss(send: Send) -> tuple[str, Harm]:
-    """Return the advice against a loss, and the faults that can lead to it."""
+    """Return the advice for a lost record, and the effect that a fault needs in order to have caused the loss."""
     if send.writes.has_sequence_of(send.attempt):
         return (
             "the client gave them the sequence numbers of other records, so the broker took them for a retry; kafkajs"
@@ -285,7 +297,9 @@ def _explain_loss(send: Send) -> tuple[str, Harm]:
 
 
 def _explain_duplicate(first: BatchSequence, again: BatchSequence) -> tuple[str, str | None]:
-    """Return the words for the producer epochs of two copies, and the advice if the application is not the cause."""
+    """Return a phrase about the producer epochs of two copies, and advice if the application did not cause the
+    duplicate.
+    """
     if first.producer_id < 0 or first.producer_id != again.producer_id:
         return "", None
     if first.epoch != again.epoch:
@@ -295,7 +309,9 @@ def _explain_duplicate(first: BatchSequence, again: BatchSequence) -> tuple[str,
 
 
 def _times_meant(sends: list[Send]) -> int:
-    """Return how often applications have sent a record: once for each success, and for each client's final failure."""
+    """Return how often a record was sent on purpose: once for each success, and once for each
+    client's final failure.
+    """
     succeeded = successes(sends)
     sizes = Counter(each.attempt for each in sends)
     last = {each.client: each for each in sizes if not each.was_abandoned}
@@ -303,7 +319,10 @@ def _times_meant(sends: list[Send]) -> int:
 
 
 class _Order:
-    """Finds records that overtook a retried one. Producers may share a client id, so only its connections count."""
+    """Finds records that overtook a retried record.
+
+    It compares by connection, since producers may share a client id.
+    """
 
     def __init__(self, stored: Iterable[Attempt], sends: Mapping[Hashable, list[Send]]) -> None:
         self._by_peer = defaultdict[str, list[Attempt]](list)
@@ -315,7 +334,7 @@ class _Order:
             for send in each
             if send.position == len(send.attempt.records.contents) - 1
         }
-        """For attempts whose last record was sent before, the time when it first was."""
+        """For each batch that may be a retry, the time at which its last record first arrived."""
 
     def was_overtaken(self, first: Send, peers: set[str], offset: int) -> bool:
         """Return whether a record that its producer made later is stored before `offset`.

@@ -21,12 +21,15 @@ from pykraft.chaos.tokens import Input
 from pykraft.chaos.writes import Attempt, PartitionWrites
 
 NEARBY_S: Final = 10.0
-"""A restart or a rebalance is listed with a record from its fetch until this long after its commit."""
+"""A restart or rebalance is listed as context if it lies between a record's fetch and this long after its commit."""
 _HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Harm.MOVES_PARTITIONS}
 
 
 class Tracer:
-    """The traces of one run. `on_the_wire` is the evidence that requests and logs have given."""
+    """Explains why input records are missing or repeated in the output.
+
+    `on_the_wire` is the evidence from requests and logs.
+    """
 
     def __init__(
         self, ledger: Ledger, output: ReadOutput, on_the_wire: Sequence[Evidence], faults: Sequence[Cause]
@@ -73,12 +76,12 @@ class Tracer:
         return stored.difference(self._output.topics)
 
     def _written_and_lost(self, record: Input) -> Evidence | None:
-        """Example: a result is acknowledged with acks=1, the service commits, and the leader's log is truncated."""
+        """Return evidence if the record's result was written and then lost, as by a truncation after acks=1."""
         lost = self._fate_of_result(record, "lost")
         return lost and self._following(lost, "missing", record, "the result of {records} was written, and then lost")
 
     def _behind_a_start(self, record: Input) -> Evidence | None:
-        """Example: a consumer is killed before its first commit, and the next begins at the end, as most clients do."""
+        """Return evidence if a consumer without a committed offset started at the log end, beyond the record."""
         for start in self._ledger.consumers.late_starts:
             if start.key == record.key and record.offset < start.offset:
                 what = "{records} {were} never processed: the partition had no commit, and a consumer began at its end"
@@ -86,12 +89,12 @@ class Tracer:
         return None
 
     def _write_failed(self, record: Input) -> Evidence | None:
-        """Example: a producer with retries=0 gets NOT_LEADER_OR_FOLLOWER, and the service commits all the same."""
+        """Return evidence if the producer gave up on the record's result, as after an error with retries=0."""
         failed = self._fate_of_result(record, "abandoned")
         return failed and self._following(failed, "missing", record, "the write of the result of {records} failed")
 
     def _aborted(self, record: Input) -> Evidence | None:
-        """Example: a service aborts a transaction, and goes on without seeking back to its committed offsets."""
+        """Return evidence if the record's result was written only in transactions that did not commit."""
         results = self._results(record)
         if not results or any(writes.counts(attempt) for writes, attempt in results):
             return None
@@ -99,7 +102,9 @@ class Tracer:
         return self._evidence("missing", record, what, remedies.REWIND, results[-1][1].arrived_s, Harm.NONE)
 
     def _never_fetched(self, record: Input) -> Evidence | None:
-        """Example: a commit or a reset passes the record, or no consumer is assigned its partition."""
+        """Return evidence if no consumer fetched the record, as when a commit skipped it or its partition was
+        unassigned.
+        """
         if self._ledger.consumers.was_sent(record.key, record.offset):
             return None
         what = "{records} {were} never fetched"
@@ -109,7 +114,7 @@ class Tracer:
         return self._evidence("missing", record, what, None, record.time_s, Harm.NONE)
 
     def _in_another_topic(self, record: Input) -> Evidence | None:
-        """Example: a service writes the record to a dead-letter topic that was not given as an output."""
+        """Return evidence if the record went to a topic outside the output, such as a dead-letter topic."""
         if not (topics := self.other_topics(record)):
             return None
         what = f"{{records}} {{were}} passed on to topic {' and '.join(sorted(topics))}, and not to the output"
@@ -117,7 +122,7 @@ class Tracer:
         return evidence._replace(context=self._context(record))
 
     def _committed_without_result(self, record: Input) -> Evidence | None:
-        """Example: a client commits by a timer, and the service is killed while it works on a committed record."""
+        """Return evidence if the record's offset was committed without a result, as by auto-commit before a kill."""
         if not self._is_committed(record):
             return None
         what = f"{{records}} {{were}} fetched and committed, and {self._absence(record)}"
@@ -125,7 +130,10 @@ class Tracer:
         return evidence._replace(context=self._context(record))
 
     def _passed_over(self, record: Input) -> Evidence:
-        """Example: a service that keeps its offsets in a database drops a record, and goes on with the next."""
+        """Return the fallback evidence for a record that was fetched, but has neither a commit nor a result.
+
+        For example, a service that keeps its offsets in a database has dropped the record.
+        """
         what = f"{{records}} {{were}} fetched, and {self._absence(record)}"
         evidence = self._evidence("missing", record, what, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
         return evidence._replace(context=self._context(record))
@@ -162,7 +170,10 @@ class Tracer:
         return handover.time_s, "the application ends"
 
     def repeated(self, records: Sequence[Input]) -> Iterator[Evidence]:
-        """Yield the evidence for repeated inputs. A handover explains one that was fetched and not committed."""
+        """Yield the evidence for input records that reached the output more than once.
+
+        A restart or rebalance explains a record that was fetched but not committed at that time.
+        """
         what = "the input of {records} reached the output more than once"
         handovers = [
             h for o in (Occasion.RESTART, Occasion.REBALANCE) for h in self._ledger.handovers if h.occasion is o
@@ -179,7 +190,9 @@ class Tracer:
                 yield self._evidence("repeated", record, what, remedies.ATOMIC_RESULT, record.time_s, Harm.NONE)
 
     def _results(self, record: Input) -> list[tuple[PartitionWrites, Attempt]]:
-        """Return the attempts that have a record's token, to an output topic or to one that the application reads."""
+        """Return the produced batches that contain a record's id, in output topics and topics that the application
+        reads.
+        """
         on_the_way = {*self._output.topics, *(topic for topic, _ in self._ledger.consumers.partitions)}
         return [(writes, attempt) for writes, attempt in self._attempts[record.number] if writes.topic in on_the_way]
 

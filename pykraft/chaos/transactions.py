@@ -1,4 +1,4 @@
-"""Follows which transactions their producers have not ended, and the offsets that those would commit; no IO."""
+"""Tracks the open transactions of producers, and the consumer offsets that they would commit; no IO."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class _Open:
     used_s: float
     first: tuple[str, TopicPartition, int] | None = None
     offsets: dict[tuple[str, str, TopicPartition], int] = field(default_factory=dict)
-    """By group, topic and partition."""
+    """The offsets that the transaction would commit, by group, topic and partition."""
     was_told_to_end: bool = False
     has_group: bool = False
 
@@ -44,7 +44,7 @@ class Transactions:
         self.were_used = False
 
     def on_restart(self, surviving_ids: Collection[str]) -> None:
-        """Stop expecting an end of the transactions of an instance that has been ended."""
+        """Stop expecting EndTxn for the open transactions of an application instance that was stopped."""
         for transactional_id in self._open.keys() - surviving_ids:
             if (first := self._open.pop(transactional_id).first) is not None:
                 self._orphans.append(first)
@@ -59,7 +59,9 @@ class Transactions:
         return any(stable_offset(key) <= offset for _, key, offset in self._orphans)
 
     def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:
-        """Return the transaction of a successful write; None if that has ended before the response was sent."""
+        """Return the open transaction of a successful write; None if the transaction ended before the response was
+        sent.
+        """
         if arrived_s < self._ended_s.get(transactional_id, -math.inf):
             return None
         found = self._open.setdefault(transactional_id, _Open(client, arrived_s, arrived_s))

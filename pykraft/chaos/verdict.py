@@ -70,7 +70,7 @@ def verdict(history: History) -> ChaosReport:
 
 
 def report_so_far(history: History) -> ChaosReport:
-    """Return a report without a verdict."""
+    """Return a report with the run's faults and figures, but without findings or checks."""
     ledger = history.ledger
     figures = Figures(
         producers=sorted(ledger.producers.clients),
@@ -101,7 +101,10 @@ def report_so_far(history: History) -> ChaosReport:
 
 
 def fault_row(fault: Cause, begun_s: float, absences: Sequence[tuple[float, float]]) -> FaultRow:
-    """Return a fault with its times in seconds after `begun_s`. It does not count if the application was away."""
+    """Return a fault's row in the report, with times in seconds after `begun_s`.
+
+    A fault that passed unnoticed while the application was restarting is marked as without effect.
+    """
     began_s = fault.began_ms / 1000
     ended_s = math.inf if fault.ended_ms is None else fault.ended_ms / 1000
     can_pass_unseen = fault.took_effect and not fault.harms & (Harm.ENDS_APPLICATION | Harm.DELETES_RECORDS)
@@ -120,7 +123,7 @@ def fault_row(fault: Cause, begun_s: float, absences: Sequence[tuple[float, floa
 
 
 def _doubts_of_the_course(history: History) -> Iterator[Doubt]:
-    """Yield what the course of the run leaves unchecked, the gravest first."""
+    """Yield the doubts that arise from how the run went, such as an early end, with the most serious first."""
     yield from (Doubt(KINDS, reason, voids_run=True) for reason in _reasons_against_any_verdict(history))
     yield from history.ledger.unused()
     if history.ledger.is_restarting:
@@ -158,7 +161,7 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
 
 
 def _observed(history: History) -> Iterator[Evidence | Doubt]:
-    """Yield what the requests, the logs, the output and the application's exit show."""
+    """Yield all evidence and doubts from the requests, the logs, the output and the application's exit."""
     ledger = history.ledger
     on_the_wire = [*ledger.evidence(), *ledger.skipped()]
     yield from on_the_wire
@@ -210,7 +213,10 @@ def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iter
 
 
 def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
-    """Before it has caught up, an application owes only the inputs that it has finished."""
+    """Yield the evidence and doubts for input records that are missing from the output.
+
+    If the application has not caught up, only the records that it has finished count as missing.
+    """
     if output.gone:
         reason = f"{len(output.gone):,} input record(s) without an output are gone from the input topic too"
         yield Doubt(("missing",), reason)

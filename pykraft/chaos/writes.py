@@ -15,7 +15,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.log.batch import DELETE_HORIZON_ATTRIBUTE, LOG_APPEND_TIME_ATTRIBUTE, read_header
 
 QUEUED_S_MAX: Final = 300.0
-"""An older timestamp is that of an event, and does not say when the record was given to the producer."""
+"""A record timestamp older than this is taken as event time, not as the time at which the producer got the record."""
 
 
 class Log(Protocol):
@@ -35,14 +35,14 @@ class Fingerprints(NamedTuple):
 
     @classmethod
     def of(cls, batch: bytes) -> Self:
-        """Raises ApiError for a batch that cannot be read."""
+        """Hash the records of a batch. Raises ApiError if the batch cannot be decoded."""
         records = decode_records(batch)
         contents = array("q", [hash((each.key, each.value)) for each in records])
         return cls(contents, array("q", [each.timestamp_ms for each in records]))
 
 
 class BatchSequence(NamedTuple):
-    """What a broker recognizes a retry by; -1 without idempotence."""
+    """The producer id, epoch and sequence number by which a broker recognizes a retry; -1 without idempotence."""
 
     producer_id: int
     epoch: int
@@ -76,7 +76,7 @@ class Attempt:
     incarnation: int = 0
     tokens: tuple[int, ...] = ()
     may_be_reprocessed: bool = False
-    """Whether the input of one of its records may have been delivered twice."""
+    """Whether a record in this batch may stem from input that was delivered twice."""
 
     def made_s(self, position: int) -> float:
         """Return the time at which the application gave a record to its producer, as far as that is known."""
@@ -100,9 +100,9 @@ _NO_RECORDS: Final = Fingerprints(array("q"), array("q"))
 
 
 class PartitionWrites:
-    """The attempts to write to one partition, and its log from `start_offset` on as `follow` has seen it.
+    """The batches sent to one partition, and a copy of its log from `start_offset` on, which `follow` updates.
 
-    The copy outlasts deletion and compaction, and follows truncations. `replicas` is the size of the assignment.
+    The copy outlasts deletion and compaction, and follows truncations. `replicas` is the replication factor.
     """
 
     def __init__(self, topic: str, partition: int, start_offset: int = 0) -> None:
@@ -128,7 +128,7 @@ class PartitionWrites:
         return known
 
     def follow(self, log: Log, now_s: float) -> None:
-        """Bring the copy up to date with the log of the current leader."""
+        """Update the local copy of the partition from the current leader's log, including truncations."""
         stored = self._stored
         while stored and stored[-1].next_offset > log.start_offset and _is_truncated(log, stored[-1]):
             self._end_offset = stored.pop().base_offset
@@ -208,7 +208,9 @@ class PartitionWrites:
                 yield each.base_offset, each.records
 
     def count_before(self, offset: int) -> int:
-        """Return the number of committed records that the log has had before an offset, the unseen ones included."""
+        """Count the committed records before an offset, plus those that were deleted before
+        `follow` could read them.
+        """
         unseen = sum(end - start for start, end in self._unseen)
         return unseen + sum(len(each.contents) for base_offset, each in self.committed() if base_offset < offset)
 
