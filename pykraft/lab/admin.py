@@ -45,7 +45,10 @@ class AdminShell:
         config: Mapping[str, str] | None = None,
         name: str = "admin",
     ) -> None:
-        """`bootstrap` is bootstrap.servers, and `config` has further client settings."""
+        """Prepare the JVM without starting it.
+
+        `bootstrap` is bootstrap.servers, and `config` has further client settings.
+        """
         settings = {
             "bootstrap.servers": bootstrap,
             "default.api.timeout.ms": "50000",

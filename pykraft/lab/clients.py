@@ -49,7 +49,9 @@ class Accounts:
 
     @property
     def is_whole(self) -> bool:
-        """Whether every message was acknowledged and received in order, and once unless it may be repeated."""
+        """Whether every message was acknowledged and received in order, without duplicates unless
+        `may_repeat` is set.
+        """
         duplicated = self.duplicated and not self.may_repeat
         return self.drained and not (
             self.failed or self.lost or duplicated or self.out_of_order or self.acked != self.sent
@@ -80,7 +82,10 @@ class Workload:
         config: Mapping[str, str] | None = None,
         librdkafka: bool = False,
     ) -> None:
-        """`rate` is in messages per second over all partitions of `topic`, which must exist."""
+        """Prepare the client process.
+
+        `rate` is in messages per second over all partitions of `topic`, which must exist.
+        """
         settings = {
             "bootstrap": bootstrap,
             "topic": topic,

@@ -54,7 +54,7 @@ class Lab:
         sasl: bool = False,
         security: str | None = None,
     ) -> None:
-        """`version` is a Kafka release, such as 4.4 or 3.9.1. Raises LabError for an unknown release."""
+        """Create an empty lab for a Kafka `version`, such as 4.4 or 3.9.1. Raises LabError for an unknown release."""
         self.folder, self.version, self.sasl = Path(folder).absolute(), jars.patch_release(version), sasl
         self.security = None if security is None else Security(self.folder / "security", security)
         self.nodes: dict[str, Node] = {}
@@ -296,7 +296,7 @@ class Lab:
     def _jvm(
         self, version: str | None, main: str, config: Path, heap_mb: int, options: tuple[str, ...] = ()
     ) -> Process:
-        """Return the unstarted process of the node in whose directory `config` is."""
+        """Return an unstarted JVM process that runs `main` with the file `config`, in that file's directory."""
         folder = config.parent
         options = (*(() if self.security is None else self.security.jvm_options), *options)
         command = jvm_command(

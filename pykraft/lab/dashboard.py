@@ -105,24 +105,24 @@ class Dashboard:
         self._live.start()
 
     def begin(self, stage: str) -> None:
-        """Start a line of the time line."""
+        """Add a row for the stage to the timeline."""
         self._stages.append(_Stage(stage, self._elapsed_s))
 
     def end(self, stage: str, seconds: float, detail: str) -> None:
-        """End the line of the latest stage."""
+        """Mark the latest stage in the timeline as finished."""
         self._stages[-1].ended_s, self._stages[-1].detail = self._elapsed_s, detail
 
     def node(self, name: str, mode: Mode) -> None:
-        """Show the node in its new mode; a stage in which one is killed is red."""
+        """Show a node's new mode. If the node was killed, the current stage turns red."""
         self._modes[name] = mode
         self._stages[-1].has_failure |= mode is Mode.KILLED
 
     def note(self, text: str) -> None:
-        """Show the text until newer ones have taken its place."""
+        """Add a note to the list of recent events."""
         self._notes.append(f"{self._elapsed_s:6.1f} s  {one_line(text)}")
 
     def messages(self, counts: Mapping[str, Any]) -> None:
-        """Show the counts, and how many were received in each second."""
+        """Record the latest message counts for the throughput chart."""
         self._counts = counts
         self._received.append((self._elapsed_s, counts["received"]))
 
@@ -204,7 +204,7 @@ class Dashboard:
         return grid
 
     def _draw_brokers(self) -> Text:
-        """One line for each mode that brokers are in."""
+        """Return a line for each broker mode, with the ids of the brokers in that mode."""
         by_mode: dict[Mode, list[str]] = {}
         for name, mode in self._modes.items():
             kind, _, number = name.partition("-")
@@ -214,7 +214,7 @@ class Dashboard:
         return Text("\n").join(lines)
 
     def _draw_timeline(self, width: int) -> RenderableType:
-        """The stages and, below them, how many messages were received, `width` columns from the beginning until now."""
+        """Draw the stages as bars, and the message throughput below them. The run so far spans `width` columns."""
         now_s = self._elapsed_s
         column_s = max(now_s, 1.0) / width
         grid = Table.grid(padding=(0, 1))
@@ -242,7 +242,7 @@ class Dashboard:
         return grid
 
     def _received_until(self, moment_s: float) -> float:
-        """How many messages had been received at a moment, between two counts in proportion."""
+        """Return the number of messages received by a given time, interpolated between two samples."""
         after = bisect_left(self._received, (moment_s, 0))
         if after == 0:
             return 0
@@ -253,12 +253,12 @@ class Dashboard:
 
 
 def _box(width: int, title: str, content: Text, style: str) -> RenderableType:
-    """A part of the cluster: its name over a line whose colour says its role."""
+    """Draw a cluster component: its title, a rule whose colour shows its role, and its content."""
     return Group(Text(title, "bold"), Text("━" * width, style), content)
 
 
 def _bar(first: int, last: int, width: int, style: str, detail: str) -> Text:
-    """A line from one of `width` columns to another, and the detail on the side that has room for it."""
+    """Draw a bar from column `first` to `last`, with the detail text on whichever side has room."""
     line = Text("━" * (last - first), style)
     if len(detail) < width - last:
         return Text.assemble(" " * first, line, " ", (detail, "dim"))

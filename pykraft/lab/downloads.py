@@ -13,7 +13,7 @@ VARIABLE: Final = "PYKRAFT_KAFKA_HOME"
 _CORE_JAR: Final = re.compile(r"kafka_2\.\d+-(.+)\.jar")
 _BUILD: Final = re.compile(r"(?P<major>\d+)(?P<rest>\.\d+\.\d+)(?P<suffix>[-.+_A-Za-z][-.+\w]*)?")
 _CONFLUENT_MAJORS: Final = {"7": "3", "8": "4"}
-"""Confluent Platform 7.9 is built from Apache Kafka 3.9."""
+"""Maps Confluent Platform's major versions to Apache Kafka's: 7.9 is built from Kafka 3.9."""
 
 
 def version_of_build(name: str) -> str | None:
@@ -23,7 +23,10 @@ def version_of_build(name: str) -> str | None:
 
 
 def require_build(name: str) -> str:
-    """Return the Kafka version of a build with a suffix. Raises LabError unless that version runs this build."""
+    """Return the Kafka version of a build such as `3.9.2-SNAPSHOT`.
+
+    Raises LabError unless it is the first download of that version in `$PYKRAFT_KAFKA_HOME`.
+    """
     version = version_of_build(name) or name
     if (libs := downloads().get(version)) is None or name not in _builds(libs):
         raise LabError(f"unknown release {name!r}: to run a build of your own, name its directory first in {VARIABLE}")

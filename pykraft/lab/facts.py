@@ -110,7 +110,7 @@ def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = N
 
 
 def facts_of_tree(tree: Mapping[str, Znode]) -> Facts:
-    """Return the facts in these znodes."""
+    """Return the cluster metadata in these znodes as a flat mapping, with keys such as `topic/orders/0/leader`."""
     facts: Facts = {}
     for path, node in tree.items():
         match path.strip("/").split("/"):
@@ -183,7 +183,9 @@ def _token(facts: Facts, token: str, data: Data, *, expiry: str, decode: Callabl
 
 
 class LogImage:
-    """The facts a metadata log holds, replayed from the text of `kafka-dump-log --cluster-metadata-decoder`."""
+    """A metadata log's state as a flat mapping, replayed from the output of `kafka-dump-log
+    --cluster-metadata-decoder`.
+    """
 
     def __init__(self) -> None:
         self.facts: Facts = {}

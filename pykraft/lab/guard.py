@@ -50,7 +50,7 @@ class Guard:
         atexit.register(self.close)
 
     def watch(self, pid: int) -> None:
-        """Kill this process when the current one ends. Never raises: without a guard the lab still works."""
+        """Arrange for process `pid` to be killed when the current process ends. A failure is only logged."""
         with self._lock:
             try:
                 if (started := start_time(pid)) is not None:
@@ -109,7 +109,10 @@ def _kill(watched: Mapping[int, str]) -> None:
 
 
 def _run_helper(lines: Iterable[str]) -> None:
-    """Read `PID START_TIME` to watch a process and `PID` to forget it. The input ends when the lab's process dies."""
+    """Run the helper process, which kills all watched processes when its input ends because the lab has died.
+
+    The line `PID START_TIME` watches a process, and `PID` forgets it.
+    """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     watched: dict[int, str] = {}
     for line in lines:

@@ -213,7 +213,7 @@ def compiled(version: str = DEFAULT_VERSION) -> str:
     Raises LabError if the jars or `javac` are missing, or if the sources do not compile.
     """
     libs = class_path(version)
-    return f"{libs}:{compile_sources(version, JAVA_SOURCES, libs)}"  # An archive of classes has to begin like this.
+    return f"{libs}:{compile_sources(version, JAVA_SOURCES, libs)}"  # The class archive needs the jars first.
 
 
 def compile_sources(version: str, folder: Path, libs: str) -> Path:

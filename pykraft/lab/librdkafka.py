@@ -22,10 +22,10 @@ from pykraft.common import real_time
 DRAIN_TIMEOUT_S: Final = 120.0
 ERRORS_KEPT_MAX: Final = 5
 WAITING_MS: Final = 3_000
-"""A message that was acknowledged so long ago should have been received."""
+"""A message counts as overdue if it has not been received this long after its acknowledgement."""
 STATISTICS_MS: Final = 1_000
 VALUE: Final = struct.Struct(">iqq")
-"""Partition, number in the partition, time of sending in ns."""
+"""The layout of a message value: partition, sequence number within the partition, and send time in ns."""
 STATISTICS: Final = (
     "leader",
     "broker",
@@ -42,19 +42,19 @@ STATISTICS: Final = (
 
 @dataclass(eq=False)
 class _Account:
-    """What is known about one partition."""
+    """The sent, acknowledged and received messages of one partition."""
 
     sent: int = 0
     acked: int = 0
     received: set[int] = field(default_factory=set)
     waiting: dict[int, float] = field(default_factory=dict)
-    """Acknowledged and not yet received: number to time of the acknowledgement, oldest first."""
+    """The acknowledgement time of each message not yet received, by sequence number, oldest first."""
     highest: int = -1
     position: int = 0
 
 
 class _Workload:
-    """The two clients, each in its own thread, and their accounts."""
+    """Runs a producer and a consumer, each in its own thread, and counts their messages."""
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._topic = str(settings["topic"])
@@ -91,7 +91,7 @@ class _Workload:
         )
 
     def run(self) -> None:
-        """Work until a line, or the end, is read from stdin; then read everything and print the report."""
+        """Produce and consume until stdin has a line or closes, then consume the rest and print the report."""
         threads = [threading.Thread(target=run, name=run.__name__) for run in (self._send, self._receive)]
         threading.Thread(target=self._print_progress, daemon=True).start()
         for thread in threads:
@@ -144,7 +144,10 @@ class _Workload:
                 account.waiting[number] = now
 
     def _receive(self) -> None:
-        """Positions are kept here and not taken from the committed offsets, so a rebalance delivers nothing twice."""
+        """Consume until the producer is done and the topic is drained.
+
+        Positions are tracked locally instead of read from committed offsets, so a rebalance delivers nothing twice.
+        """
         self._consumer.subscribe([self._topic], on_assign=self._assigned)
         committed = real_time.monotonic()
         while not self._producer_done.is_set():
@@ -214,7 +217,7 @@ class _Workload:
             self._print("progress", waiting=self._waiting())
 
     def _waiting(self) -> list[dict[str, Any]]:
-        """Partitions with messages that should have been received, longest first."""
+        """Describe the partitions whose acknowledged messages are overdue at the consumer, longest wait first."""
         now, statistics = real_time.monotonic(), self._statistics
         found = []
         with self._lock:

@@ -75,7 +75,7 @@ class Node:
         return self.process.kill()
 
     def restart_if_lost(self) -> None:
-        """Restart the broker if it has logged LOST_THREAD. Raises LabError."""
+        """Restart the broker if its log shows that a thread for controller requests has died. Raises LabError."""
         if self.is_running and self.process.has_logged(LOST_THREAD):
             self.stop()
             self.start()

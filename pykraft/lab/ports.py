@@ -17,7 +17,7 @@ PORTS = range(20_000, 32_000)
 PORT_TRIES_MAX = 200
 _BLOCK_SIZE = 50
 _RESERVED_BLOCKS_MAX = 4
-"""A process frees its older blocks, so that long test runs leave ports for each other."""
+"""The most port blocks that a process holds. It frees older ones, so that long test runs leave ports for others."""
 
 
 class _ReservedPorts:
@@ -41,7 +41,7 @@ class _ReservedPorts:
             return self._unused.pop()
 
     def _reserve_block(self) -> int:
-        """Return the first port of a block. If none can be reserved, it is shared with another process."""
+        """Reserve a block of ports and return its first port. If all are taken, share a block with another process."""
         blocks = list(PORTS[::_BLOCK_SIZE])
         random.SystemRandom().shuffle(blocks)
         blocks.sort(key=lambda first: len(_given_ports.intersection(range(first, first + _BLOCK_SIZE))))
@@ -57,7 +57,7 @@ class _ReservedPorts:
 
 _given_ports: set[int] = set()
 _reserved_by_pid = defaultdict[int, _ReservedPorts](_ReservedPorts)
-"""A forked child reserves blocks of its own."""
+"""The port reservations by process id, so that a forked child reserves its own blocks."""
 
 
 def free_port() -> int:

@@ -22,7 +22,7 @@ from pykraft.lab.ports import HOST, free_port
 
 NODE_ID: Final = 1
 END_TIMEOUT_S: Final = 300.0
-"""The archive is written when the process ends."""
+"""The timeout for Kafka's start and for its exit, during which the JVM writes the class archive."""
 
 
 def prepare_all(versions: Collection[str], progress: jars.Progress, *, compiled: Collection[str] = ()) -> None:
@@ -57,7 +57,7 @@ def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambd
 
 
 def _archive(version: str, archive: Path) -> None:
-    """Create the archive, or an empty file if this JVM cannot, so that it is tried once. Raises LabError, OSError."""
+    """Create a JVM class archive, or an empty file if the JVM cannot, to prevent retries. Raises LabError, OSError."""
     with tempfile.TemporaryDirectory(prefix="classes-", dir=archive.parent) as directory:
         created = Path(directory) / archive.name
         _record_classes(version, Path(directory), created)

@@ -194,7 +194,7 @@ class Process:
             raise self._unmet(what, timeout_s if is_alive else None)
 
     def _unmet(self, what: str, timeout_s: float | None) -> LabError:
-        """Return the error of a wait that timed out or, without `timeout_s`, that the process's exit ended."""
+        """Return the error for a failed wait: a timeout, or the process's exit if `timeout_s` is None."""
         if timeout_s is None:
             return self.failure(f"exited with code {self.returncode} and has not {what}")
         return self.failure(f"has not {what} within {timeout_s:.0f} s")

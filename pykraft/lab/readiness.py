@@ -22,7 +22,7 @@ STARTED: Final = "started (kafka.server."
 """The log line of a broker that has started, in both modes and all releases."""
 FIRST_METADATA_TIMEOUT_S: Final = 60.0
 LATER_METADATA_TIMEOUT_S: Final = 20.0
-"""Shorter, because by then a test may keep the metadata from a broker on purpose."""
+"""The wait for metadata after a broker restart. It is short, since a test may withhold the metadata on purpose."""
 REQUEST_TIMEOUT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.1
 METADATA_VERSION: Final = 9
@@ -75,7 +75,7 @@ def _problem(node: Node, broker_ids: Collection[int], topics: Collection[str]) -
 
 
 class ClusterBroker(Node):
-    """A broker of a ready-made cluster, which has these `brokers` by id."""
+    """A broker whose `start` waits until its metadata lists the cluster's running `brokers`."""
 
     def __init__(self, node: Node, brokers: Mapping[int, Node]) -> None:
         super().__init__(node.process, node.port, node.folder, node.sasl_port)

@@ -22,12 +22,15 @@ METADATA_VERSIONS: Final = {
 """The newest metadata.version of each release whose brokers can migrate: their inter.broker.protocol.version."""
 
 OLDEST_CONTROLLER: Final = "3.6"
-"""Apache Kafka's own controllers before it lack metadata transactions and call the migration a preview."""
+"""The oldest Kafka controller that the lab migrates to.
+
+Earlier ones lack metadata transactions, and their migration is a preview.
+"""
 
 FIRST_WITHOUT_SECURITY_MANAGER: Final = "3.9.1"
-"""The SASL client of earlier releases calls Subject.getSubject (KAFKA-17078)."""
+"""The first Kafka release whose SASL client does not depend on Subject.getSubject (KAFKA-17078)."""
 JDK_WITHOUT_SECURITY_MANAGER: Final = 24
-"""From this JDK on, that call always fails."""
+"""The first JDK on which Subject.getSubject always fails."""
 
 ACLS, SCRAM, TOKENS = "ACLs", "SCRAM users", "delegation tokens"
 

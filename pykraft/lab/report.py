@@ -55,7 +55,7 @@ class Report:
     without_controller_s: float | None = None
     """The failover time after the active controller was killed, if there are several controllers."""
     messages: Accounts | None = None
-    """The counts of the Java clients."""
+    """The message counts of the Java producer and consumer."""
     librdkafka: Accounts | None = None
     """The counts of the librdkafka clients, which run if confluent-kafka is installed."""
     zookeeper_facts: int = 0

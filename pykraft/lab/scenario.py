@@ -28,7 +28,7 @@ Expected = dict[str, object | None]
 
 @dataclass(slots=True)
 class Scenario:
-    """The steps for a cluster of broker ids 0 … `brokers`-1, with about `partitions` partitions to move."""
+    """The admin operations of a lab migration, for broker ids 0 to `brokers` - 1 and about `partitions` partitions."""
 
     brokers: int
     partitions: int
@@ -110,7 +110,7 @@ class Scenario:
             self.expected[f"token/{self.tokens[name]['token_id']}/owner"] = "User:alice"
 
     def change_tokens(self, alice: AdminShell) -> None:
-        """Create a token, renew one and expire one, after the takeover. Raises LabError."""
+        """Create, renew and expire a delegation token each, during dual write. Raises LabError."""
         created = alice.call("create_token", renewers=["User:bob"])
         self.expected[f"token/{created['token_id']}/renewers"] = ["User:bob"]
         kept = self.tokens["kept"]
@@ -159,7 +159,7 @@ class Scenario:
         return topics
 
     def change(self, shell: AdminShell) -> None:
-        """Create, alter and delete something of every kind but tokens, after the takeover. Raises LabError."""
+        """Change topics, configs, quotas, SCRAM users and ACLs during dual write. Raises LabError."""
         created = {
             "name": "during-dual-write",
             "partitions": 3,
@@ -193,14 +193,14 @@ class Scenario:
             self._reassign(shell, "payments.v1", 0, [1, 2])
 
     def change_hybrid(self, shell: AdminShell) -> None:
-        """Create, alter and delete while some brokers are in KRaft mode and the others are not. Raises LabError."""
+        """Change topics, configs and quotas while only some brokers are in KRaft mode. Raises LabError."""
         self._create(shell, [{"name": "during-hybrid", "partitions": 3, "replication_factor": self.replication}])
         self._configs(shell, [{"type": "topic", "name": "orders", "set": {"max.message.bytes": "3000000"}}])
         self._quotas(shell, [({"client-id": "new-client"}, {"producer_byte_rate": 10})])
         self._delete(shell, "during-dual-write")
 
     def change_final(self, shell: AdminShell) -> None:
-        """Create and alter after ZooKeeper was stopped. Raises LabError."""
+        """Create a topic and alter its config after ZooKeeper was stopped. Raises LabError."""
         self._create(shell, [{"name": "final", "partitions": 3, "replication_factor": self.replication}])
         self._configs(shell, [{"type": "topic", "name": "final", "set": {"retention.ms": "2000000"}}])
 

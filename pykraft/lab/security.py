@@ -15,7 +15,7 @@ from pykraft.security.settings import LOGIN_FILE, SecurityProtocol
 
 PROTOCOLS: Final = ("ssl", "sasl_plaintext", "sasl_ssl")
 INTERNAL: Final = "INTERNAL"
-"""The listener that brokers and controllers of such a cluster use among them; clients have their own."""
+"""The name of a secured cluster's inter-broker listener. Clients use another listener."""
 USER: Final = "lab"
 PASSWORD: Final = "secret-of-the-lab"
 KEYTOOL_TIMEOUT_S: Final = 60
@@ -68,7 +68,7 @@ class Security:
 
     @property
     def client_settings(self) -> dict[str, object]:
-        """The same as the settings of a Kafka client."""
+        """The TLS and SASL properties with which a Kafka client connects to the secured listeners."""
         settings = {key: value for key, value in self.node_settings.items() if key.startswith("ssl.")}
         if self.protocol.has_sasl:
             line = f'{_MODULE} required username="{USER}" password="{PASSWORD}";'

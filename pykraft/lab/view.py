@@ -46,7 +46,7 @@ class View(Protocol):
 
 
 class PlainView:
-    """One line for each event, with the seconds since the beginning; a status line every few seconds."""
+    """Prints a line for each event, with the elapsed seconds, and a status line every few seconds."""
 
     STATUS_INTERVAL_S = 5.0
 

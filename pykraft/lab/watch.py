@@ -21,7 +21,7 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 WATCH_INTERVAL_S = 0.25
 BATCH_HEADER = struct.Struct(">qi11xi30xi")  # baseOffset, batchLength, …, lastOffsetDelta, …, record count
-# How a record ends that is a NoOpRecord: length of the value, frame version, API key, version, no tags; no headers.
+# The last bytes of a NoOpRecord: length of the value, frame version, API key, version, no tags; no headers.
 NO_OP_END = b"\x08\x01\x14\x00\x00\x00"
 
 NOT_BEGUN = "-"
@@ -57,7 +57,7 @@ class Status:
 
 
 class LogEnd:
-    """The end of a metadata log, followed as the file grows: the last offset, and the last that changed anything.
+    """Tails a metadata log, and tracks its last offset and the offset of its last real change.
 
     A batch that holds one NoOpRecord, as the controller writes twice a second, changes nothing.
     """
@@ -69,7 +69,7 @@ class LogEnd:
         self.offset = self.last_change = -1
 
     def update(self) -> None:
-        """Read what was appended since; both offsets are -1 while there is nothing."""
+        """Read the batches appended since the last call. `offset` and `last_change` stay -1 while the log is empty."""
         segments = sorted(self._directory.glob("*.log"))
         if not segments:
             return
@@ -115,7 +115,7 @@ class Watch:
         note: Callable[[str], None],
         login: Mapping[str, str] | None = None,
     ) -> None:
-        """`login` has the ZooKeeper credentials, as for `zookeeper_client`."""
+        """Prepare the polling thread. `login` has the ZooKeeper credentials, as kazoo's `sasl_options`."""
         self.status = Status()
         self.states: list[tuple[str, float]] = []
         self._sources = [_Source(node) for node in controllers]
@@ -204,7 +204,7 @@ class Watch:
     def _moved(self, source: _Source, previous: str, state: str) -> None:
         source.state = state
         if len(self._sources) > 1 and (previous, state) == WAITING:
-            return  # Each of them begins so, and only one goes on.
+            return  # Every controller makes this transition, and only the leader continues.
         self.states.append((state, round(real_time.monotonic() - self._begun, 2)))
         self._note(f"migration driver: {previous} → {state}")
 
