@@ -26,13 +26,13 @@ PARTITIONS_MAX: Final = 4
 _VALUES: Final = (None, 3_000_000, 4_000_000)
 _ANY: Final = 1
 _ACL_RESOURCES: Final = (2, 3, 5)
-"""Topic, group and transactional id."""
+"""The ACL resource type codes for topic, group and transactional id."""
 _ACL_PATTERNS: Final = (3, 4)
-"""Literal and prefixed."""
+"""The ACL pattern type codes for literal and prefixed."""
 
 
 def draw_change(rng: Random, image: MetadataImage) -> Message:
-    """Return a request that usually changes the image, which needs a registered broker. Some requests are rejected."""
+    """Return a random admin request, which the controller may reject. The image must have a registered broker."""
     if rng.choice((True, False)):
         return rng.choice(_OTHER_CHANGES)(rng)
     name, brokers = rng.choice(TOPICS), sorted(image.brokers)

@@ -1,8 +1,9 @@
-"""Migrations whose controllers get the disks of another history, and are then restarted again and again.
+"""Simulates migrations whose controllers are started from outdated disks, and then restarted repeatedly.
 
-Those disks are a backup, those of an earlier attempt, or the lost ones after their loss was accepted. ZooKeeper loses
-no topic until the operator accepts the loss, and the quorum writes ZooKeeper again once the operator has done so, or
-has brought the newest disks back. Each log has its own committed records, so `Invariants` is backed up with the disks.
+The disks come from a backup or an earlier migration attempt, or are lost disks that reappear after their loss was
+accepted. ZooKeeper must lose no topic until the operator accepts the loss. The quorum must resume dual writes after
+that, or once the newest disks are back. Each log has its own committed records, so `Invariants` is backed up with the
+disks.
 """
 
 from __future__ import annotations
@@ -26,26 +27,29 @@ from pykraft.zookeeper.fake.small_cluster import BROKERS
 
 SIZES: Final = (1, 3)
 COPY_S_MAX: Final = 60.0
-"""The faults may keep a quorum from ever copying ZooKeeper. Its seed then has no backup."""
+"""How long to wait for the copy from ZooKeeper. If faults prevent it, the run takes no backup."""
 CHECK_S: Final = 0.1
 RUN_S_MAX: Final = (0.05, 1.0, 3.0)
-"""Between two restarts. The shortest run ends before a leader has read ZooKeeper."""
+"""The choices for the longest time between two restarts. The shortest ends before a leader has read ZooKeeper."""
 RUNS_MAX: Final = (1, 4)
-"""Between two actions of the operator. With few restarts, two histories often have the same epochs."""
+"""The choices for the most quorum starts between two operator actions. With few, diverged logs often share epochs."""
 LONG_RUN_S: Final = 4.0
-"""Makes the log that is lost or rolled back longer than the one that replaces it."""
+"""Extra running time that makes the lost or rolled-back log longer than the log that replaces it."""
 EARLIER_ATTEMPT_SHARE: Final = 0.3
 
 
 class Backup(NamedTuple):
-    """The disks of all voters at one moment, and what was known of them."""
+    """A copy of all voters' disks, with the invariant checker's state at that moment."""
 
     disks: dict[int, Disk]
     invariants: Invariants
 
 
 class BackupSimulation(MigrationSimulation):
-    """`run` plays one seed to its end. `story` names what the operator has done, and the windows that were open."""
+    """Simulates one seed of a migration in which an operator restores outdated controller disks.
+
+    `story` collects the operator's actions, and notes a backup that cannot be recognized as outdated.
+    """
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed, SIZES)
@@ -98,7 +102,7 @@ class BackupSimulation(MigrationSimulation):
         self._start_all()
 
     async def _migrate_for_a_while(self) -> bool:
-        """Return whether the quorum has copied ZooKeeper."""
+        """Wait for the copy from ZooKeeper, and then keep running with restarts. Return whether the copy happened."""
         with trio.move_on_after(COPY_S_MAX) as waiting:
             await self._until(self._has_copy)
         if not waiting.cancelled_caught:
@@ -123,7 +127,7 @@ class BackupSimulation(MigrationSimulation):
         self._start_all()
 
     async def _go_on_without(self, lost: Backup) -> None:
-        """Accept the loss. At times the lost disks are then found again."""
+        """Accept the loss of the newest log and keep running. Sometimes start from the lost disks afterwards."""
         self._accept_the_loss()
         self._start_all()
         await self._run_for_a_while()
@@ -133,7 +137,7 @@ class BackupSimulation(MigrationSimulation):
             await self._try_wrong_disks(lost, "brings the lost disks after the acceptance")
 
     async def _go_back_to(self, newest: Backup) -> None:
-        """Bring the newest disks. At times the refused ones are then started once more."""
+        """Restore the newest disks. Sometimes start from the rejected older disks again afterwards."""
         refused = self._back_up()
         await self._run_from(newest, "brings the newest disks")
         if self._random.random() < 0.5:
@@ -182,7 +186,7 @@ class BackupSimulation(MigrationSimulation):
         self.note(None, f"operator: {text}")
 
     async def _stop_all(self) -> None:
-        """Stop the voters for as long as it takes to copy their disks, which is longer than any request travels."""
+        """Stop all voters, and wait until none of their requests is still in flight."""
         self._crash_all()
         await trio.sleep(self._faults.delay_ms_max / 1000 + CHECK_S)
         await self._until(lambda: not self._requests_under_way)
@@ -208,7 +212,7 @@ class BackupSimulation(MigrationSimulation):
             await trio.sleep(CHECK_S)
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """As `MigrationSimulation.carry`, and count the request until it has arrived."""
+        """Deliver a ZooKeeper request, and count it as in flight until it has been handled."""
 
         async def counted() -> Any:
             try:
@@ -231,11 +235,16 @@ class BackupSimulation(MigrationSimulation):
         return znodes.decode_controller_epoch(self._zookeeper.tree.nodes[paths.CONTROLLER_EPOCH].data)
 
     def _has_claimed(self) -> bool:
-        """A log that reaches the epoch of the lost log's last claim continues it, in the same ZooKeeper epoch."""
+        """Return whether the restored controllers have changed /controller_epoch or /migration.
+
+        The epoch alone is not enough: a log that reaches the epoch of the lost log's last claim continues that claim.
+        """
         return self._zk_epoch() != self._zk_epoch_at_restore or self._migration() != self._migration_at_restore
 
     def _has_stored_offset_and_epoch(self, backup: Backup) -> bool:
-        """Return whether a backup of the newest log is in the window that the manual names."""
+        """Return whether a backup reaches the offset and epoch in /migration, and so cannot be
+        recognized as outdated.
+        """
         stored = self._migration()
         is_in_window = any(
             disk.end_offset > stored.kraft_metadata_offset and disk.last_epoch >= stored.kraft_controller_epoch
@@ -246,16 +255,21 @@ class BackupSimulation(MigrationSimulation):
         return is_in_window
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:
-        """As `Network.is_from_lost_log`."""
+        """Return whether this ZooKeeper controller epoch was current when the disks were last replaced."""
         return zk_epoch == self._zk_epoch_at_restore
 
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
-        """As `MigrationSimulation.on_topic_replaced`, unless the loss is accepted or a window is open."""
+        """Check a topic's removal from ZooKeeper, unless the loss was accepted or the outdated
+        backup is undetectable.
+        """
         if not self._may_lose_topics:
             super().on_topic_replaced(node_id, name, topic_id)
 
     async def _what_is_missing(self) -> str | None:
-        """Brokers and clients have been told things that a restored log lacks, so only ZooKeeper is compared."""
+        """Describe a difference between the metadata log and ZooKeeper, or return None.
+
+        Brokers and clients are not compared, since they know of changes that a restored log lacks.
+        """
         return await self._active()[0].writer.read(lambda image: first_difference(image, self._zookeeper.tree))
 
 

@@ -30,10 +30,10 @@ from pykraft.simulator.controllers import CLUSTER_ID, Controller
 
 HEARTBEAT_INTERVAL_S: Final = 0.5
 SILENCE_S_MAX: Final = 6.0
-"""Longer than a session: the other broker gets its leaders."""
+"""A broker's longest pause in heartbeats. It exceeds the session timeout, so that leaders can move."""
 REQUEST_TIMEOUT_S: Final = 2.0
 INTERVALS_S_MAX: Final = (0.02, 1.0)
-"""Between two changes of a client."""
+"""The choices for a client's longest pause between two requests."""
 LEVEL: Final = MetadataVersion.IBP_3_9_IV0.value
 
 T = TypeVar("T")
@@ -49,7 +49,9 @@ class Controllers(Protocol):
 async def _write(
     controllers: Controllers, operation: Callable[[OperationContext], ControllerResult[T]], *, early: bool = False
 ) -> T | None:
-    """Return the active controller's response; None if there is no such controller, or on an error or a timeout."""
+    """Run a write operation on the active controller and return the response; None without one, on
+    error or on timeout.
+    """
     controller = controllers.find_active()
     if controller is not None:
         with trio.move_on_after(REQUEST_TIMEOUT_S):
@@ -61,7 +63,7 @@ async def _write(
 
 
 class MigratingBroker:
-    """A broker in ZooKeeper mode that migrates. Now and then it is silent for a while."""
+    """A simulated ZooKeeper-mode broker in migration mode. It sends no heartbeats while `is_silent` is set."""
 
     def __init__(self, broker_id: int, rng: random.Random) -> None:
         self.broker_id = broker_id

@@ -28,7 +28,7 @@ ALTER_PARTITION_VERSION: Final = 3
 
 
 async def make_changes(controllers: Controllers, rng: Random) -> None:
-    """Send requests to the active controller until cancelled. The log decides which of them have taken effect."""
+    """Send random metadata changes to the active controller until cancelled, and ignore the responses."""
     while True:
         await trio.sleep(rng.uniform(0, rng.choice(INTERVALS_S_MAX)))
         if (controller := controllers.find_active()) is not None:

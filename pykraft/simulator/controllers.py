@@ -1,4 +1,4 @@
-"""A simulated controller that migrates a cluster: a voter, and around it the same code as in a server."""
+"""A simulated migrating controller: the real server code on top of a simulated Raft voter."""
 
 from __future__ import annotations
 
@@ -40,29 +40,29 @@ class MigrationWorld(World, Protocol):
     """The environment of a migrating controller."""
 
     batches: dict[int, Batch | None]
-    """By the value of a record, the batch that ends with it; None for the other records of a batch."""
+    """Maps a simulated record's value to the batch that it ends, or to None if it is not the batch's last record."""
 
     def wall_ms(self) -> int:
         """The time in ms since 1970."""
 
     def act(self, process: Process) -> None:
-        """Let a process deal with what it was given."""
+        """Let a process handle its queued events."""
 
     async def ask(self, voter_id: int, request: Message) -> Any:
-        """Return the response of another controller. Raises VoterUnreachableError."""
+        """Send a request to another controller and return the response. Raises VoterUnreachableError."""
 
     def zookeeper(self, node_id: int) -> BreakablePort:
-        """A session."""
+        """Open a ZooKeeper session for a controller."""
 
     def connect(self, host: str, port: int, *details: object) -> AbstractAsyncContextManager[BrokerConnection]:
         """A connection to a broker."""
 
 
 class SimulatedLog:
-    """What a simulated disk holds, as the controller's code reads it."""
+    """Presents a simulated disk to the controller's code as a `MetadataLog`."""
 
     directory: ClassVar = Path("/nonexistent/log")
-    """No bootstrap checkpoint is found there."""
+    """A path that does not exist, so that the controller finds no bootstrap checkpoint."""
     start_offset: ClassVar = 0
     latest_snapshot: ClassVar = None
 
@@ -97,12 +97,15 @@ class SimulatedLog:
 
 
 class Controller(Process):
-    """One incarnation of a controller: a server's `Node` on the simulated quorum, which this class provides."""
+    """One incarnation of a simulated controller.
+
+    It runs a real server `Node`, and acts as that node's quorum driver.
+    """
 
     kraft_version: ClassVar = 0
     is_voter: ClassVar = True
     has_others: ClassVar = True
-    """Even the only voter runs as one of several, since it starts before its election."""
+    """Always true: even a single voter starts before its election, as one of several voters does."""
 
     def __init__(
         self,
@@ -176,20 +179,20 @@ class Controller(Process):
         return self.quorum.high_watermark
 
     async def wait_progress(self) -> None:
-        """As `QuorumDriver.wait_progress`."""
+        """Wait until the leader changes or the high watermark advances."""
         await self._progress.wait()
 
     def announcement(self) -> None:
-        """The voters are configured, and say nothing of themselves."""
+        """Return None: the voters of a static quorum have nothing to announce to the leader."""
 
     async def announce(self, request: Message) -> int:
-        """As `QuorumDriver.announce`."""
+        """Send a request to the quorum's leader and return the response's error code."""
         assert self.quorum.leader_id is not None
         response = await self._around.ask(self.quorum.leader_id, request)
         return int(response.error_code)
 
     async def append(self, batches: Sequence[bytes]) -> None:
-        """As `QuorumDriver.append`."""
+        """Append batches as the leader, and wait until they are committed."""
         decoded = [decode_batch(each) for each in batches]
         epoch, end_offset = decoded[0].header.leader_epoch, decoded[-1].header.next_offset
         require_leader(self.quorum, epoch)
@@ -215,7 +218,10 @@ class Controller(Process):
         return (yield from self._append(records))
 
     def _append(self, records: Sequence[Record]) -> Waits:
-        """A record without a batch is a control record that this node writes as the leader."""
+        """Append records to the disk.
+
+        A record without a known batch is this leader's control record, and gets a control batch.
+        """
         for offset, record in enumerate(records, self.disk.end_offset):
             if record.value not in self._around.batches:
                 now_ms = self._around.wall_ms()

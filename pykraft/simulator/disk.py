@@ -24,9 +24,9 @@ class Record(NamedTuple):
 
 
 class Disk:
-    """A log and a quorum-state file. `records` are on disk; `unflushed` were written after them and may be lost.
+    """A simulated log and quorum-state file. `records` are durable, and `unflushed` records may be lost in a crash.
 
-    Those before `start_offset` are only in the snapshot that ends there.
+    The records before `start_offset` are available only as a snapshot.
     """
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class Disk:
     latest_snapshot = earliest_snapshot
 
     def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """As `LogFacts.end_offset_for_epoch`."""
+        """Return the end offset and number of the latest leader epoch up to `epoch`, for detecting log divergence."""
         epochs, offset = EpochCache(), self.start_offset
         while offset < self.end_offset:
             epochs.assign(self.records[offset].epoch, offset)
@@ -63,16 +63,16 @@ class Disk:
         return epochs.end_of_epoch(epoch, self.end_offset, self.snapshots)
 
     def crash(self, rng: random.Random) -> None:
-        """The power fails: of what was not flushed, any beginning is left."""
+        """Simulate a power failure, which keeps only a random prefix of the unflushed records."""
         self.records += self.unflushed[: rng.randint(0, len(self.unflushed))]
         self.unflushed = []
 
 
 def encode(offset: int, records: Iterable[Record]) -> bytes:
-    """Records as a leader sends them, from `offset` on."""
+    """Encode records and their base offset for a simulated Fetch or FetchSnapshot response."""
     return _OFFSET.pack(offset) + b"".join(_RECORD.pack(*record) for record in records)
 
 
 def decode(data: bytes) -> tuple[int, list[Record]]:
-    """What `encode` was given."""
+    """Decode the base offset and the records that `encode` wrote."""
     return _OFFSET.unpack_from(data)[0], [*map(Record._make, _RECORD.iter_unpack(data[_OFFSET.size :]))]

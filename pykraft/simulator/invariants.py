@@ -1,4 +1,4 @@
-"""What always holds in a quorum, whatever happens to it. Each is checked at the step that could break it."""
+"""The safety invariants of a Raft quorum. Each is checked at the step that could violate it."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from pykraft.simulator.disk import Disk, Record
 
 
 class InvariantError(Exception):
-    """Something happened that must not: the quorum may lose what it has acknowledged."""
+    """A simulation violated an invariant, for example by losing an acknowledged record."""
 
 
 class Invariants:
-    """What is known of all nodes since the beginning. `disks` are those of the voters by node id."""
+    """Checks Raft's safety invariants against the history of all nodes. `disks` has the voters' disks by node id."""
 
     def __init__(self, disks: Mapping[int, Disk]) -> None:
         self._disks = disks
@@ -21,27 +21,27 @@ class Invariants:
         self._leaders: dict[int, int] = {}
         self._votes: dict[tuple[int, int], int] = {}
         self._written: dict[tuple[int, int], tuple[int, int]] = {}
-        """By offset and epoch: the value, and the epoch of the record before."""
+        """Maps the offset and epoch of each written record to its value and the previous record's epoch."""
         self._high_watermarks: dict[int, int] = {}
         self.committed: list[Record] = []
         self._committed_in: list[int] = []
-        """The epoch whose leader committed each of them."""
+        """For each committed record, the epoch whose leader committed it."""
 
     def is_in_epoch(self, node_id: int, epoch: int) -> None:
-        """A node has stored this epoch, or started with it."""
+        """Record the epoch that a node has stored or started with, and check that it has not decreased."""
         before = self._epochs[node_id]
         if epoch < before:
             raise InvariantError(f"the epoch of node {node_id} falls from {before} to {epoch}")
         self._epochs[node_id] = epoch
 
     def leads(self, node_id: int, epoch: int) -> None:
-        """A node is the leader of an epoch, by its own words or another's."""
+        """Record a node as the leader of an epoch, and check that the epoch has no other leader."""
         leader_id = self._leaders.setdefault(epoch, node_id)
         if leader_id != node_id:
             raise InvariantError(f"epoch {epoch} has two leaders, {leader_id} and {node_id}")
 
     def is_elected(self, node_id: int, epoch: int, voters: Collection[int]) -> None:
-        """A node was elected, which is a voter: it has everything that was committed in earlier epochs."""
+        """Check that a newly elected leader is a voter and has all records committed in earlier epochs."""
         if node_id not in voters:
             raise InvariantError(f"node {node_id} is elected for epoch {epoch}, and the voters are {voters}")
         needed = bisect_left(self._committed_in, epoch)
@@ -49,13 +49,15 @@ class Invariants:
             raise InvariantError(f"node {node_id} is elected for epoch {epoch} without records that are committed")
 
     def votes(self, node_id: int, epoch: int, candidate_id: int) -> None:
-        """A node has sent its vote."""
+        """Record a node's vote, and check that it has not voted for another candidate in this epoch."""
         before = self._votes.setdefault((node_id, epoch), candidate_id)
         if before != candidate_id:
             raise InvariantError(f"node {node_id} votes for {before} and for {candidate_id} in epoch {epoch}")
 
     def writes(self, node_id: int, offset: int, records: Sequence[Record]) -> None:
-        """Records are in a node's log from an offset on: nobody ever has others there of the same epoch."""
+        """Check appended records: epochs must not decrease, and all logs must agree on the record at each offset and
+        epoch.
+        """
         log = self._disks[node_id].records
         before = log[offset - 1].epoch if offset else 0
         for at, record in enumerate(records, offset):
@@ -69,13 +71,16 @@ class Invariants:
             before = record.epoch
 
     def truncates(self, node_id: int, end_offset: int) -> None:
-        """A node removes its records from an offset on, which nobody may have been told are committed."""
+        """Check that truncating a node's log to `end_offset` removes no committed record."""
         removed = self._disks[node_id].records[end_offset : len(self.committed)]
         if any(map(Record.__eq__, removed, self.committed[end_offset:])):
             raise InvariantError(f"node {node_id} removes committed records from offset {end_offset} on")
 
     def commits(self, node_id: int, epoch: int, high_watermark: int, voters: Collection[int]) -> None:
-        """A node says that everything before an offset is committed; `voters` are those that decide it, if it leads."""
+        """Check a node's new high watermark.
+
+        A leader needs a majority of `voters`; for a follower, `voters` is empty.
+        """
         log = self._disks[node_id].records
         if high_watermark > len(log):
             raise InvariantError(f"node {node_id} commits to {high_watermark}, and its log ends at {len(log)}")
@@ -99,6 +104,6 @@ class Invariants:
             raise InvariantError(f"node {node_id} commits another record at offset {len(known) - 1}")
 
     def acknowledges(self, offset: int, record: Record) -> None:
-        """A client was told that its record is committed."""
+        """Check that a record that was acknowledged to a client is committed."""
         if self.committed[offset : offset + 1] != [record]:
             raise InvariantError(f"the record at offset {offset} was acknowledged and is not committed")

@@ -1,7 +1,7 @@
-"""Migrations from ZooKeeper whose controllers, brokers and ZooKeeper fail.
+"""Simulates migrations from ZooKeeper in which controllers, brokers and ZooKeeper fail.
 
-The quorum is that of `Simulation`. Around each voter runs the code of a server, in trio with a virtual clock, so that a
-seed is always the same story.
+The quorum is that of `Simulation`. The real server code runs on each voter, in trio with a virtual clock, so that a
+seed always gives the same run.
 """
 
 from __future__ import annotations
@@ -41,17 +41,19 @@ START_MS: Final = 1_700_000_000_000
 PAUSE_CHECK_S: Final = 0.05
 STUCK_MS_MAX: Final = 5_000
 CALM_MS: Final = 4_000
-"""How long clients go on after the last fault: no failure has everything compared any more."""
+"""How long clients continue after the last fault, when no failover triggers a full sync that could
+hide a missed write.
+"""
 RECOVERY_S_MAX: Final = 90.0
-"""The migration may wait for up to a minute before it tries again."""
+"""The time allowed to reach dual write after the faults. The migration may back off for up to a minute."""
 SETTLE_S_MAX: Final = 5.0
-"""Then there is nothing left to do but to send the brokers the last changes."""
+"""The time allowed after recovery for the last changes to reach the brokers."""
 RECOVERY_CHECK_S: Final = 1.0
 ZOOKEEPER_FAULTS: Final = (FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE)
 
 
 class MigrationSimulation(Simulation):
-    """`run` plays one seed to its end."""
+    """Simulates a ZooKeeper migration with the faults of one seed."""
 
     def __init__(self, seed: int, sizes: Sequence[int] = QUORUM_SIZES) -> None:
         super().__init__(seed, sizes)
@@ -61,7 +63,7 @@ class MigrationSimulation(Simulation):
         self._zookeeper.now_ms = self.wall_ms
         self._zookeeper_delay_ms_max = self._random.choice((1, 10, 100))
         self._stuck = self._random.choice((0, 0.1))
-        """How many writes to ZooKeeper arrive late, when somebody else may have claimed it."""
+        """The probability that a ZooKeeper write is delayed, possibly until another controller has taken over."""
         self._zookeeper_fault_interval_ms = self._random.choice((0, 500, 3_000))
         self._silence_interval_ms = self._random.choice((0, 3_000))
         self._brokers = [MigratingBroker(each, random.Random(self.new_value())) for each in BROKERS]
@@ -69,7 +71,7 @@ class MigrationSimulation(Simulation):
         self._topics = set(TOPICS)
         self._topic_ids: set[str] = set()
         self._read = 0
-        """How many committed records `_topics` and `_topic_ids` are from."""
+        """The number of committed records already read into `_topics` and `_topic_ids`."""
         self._nursery: trio.Nursery | None = None
 
     def _play_all(self) -> None:
@@ -113,11 +115,11 @@ class MigrationSimulation(Simulation):
     # -- time ----------------------------------------------------------------------------------------------------
 
     def _due_s(self) -> float:
-        """When the next thing happens."""
+        """Return the time of the next scheduled callback, or infinity."""
         return self._due[0][0] / 1000 if self._due else math.inf
 
     def _happen(self) -> None:
-        """Let happen what is due."""
+        """Run the scheduled callbacks that are due, and pass any exception to the nursery."""
 
         async def fail(error: Exception) -> None:
             raise error
@@ -142,7 +144,7 @@ class MigrationSimulation(Simulation):
     # -- controllers ---------------------------------------------------------------------------------------------
 
     def _write(self) -> None:
-        """The client is another one here."""
+        """Do nothing: admin clients replace the base simulation's writes."""
 
     def _new_process(self, node: Node) -> Process:
         voters = tuple(self._nodes)
@@ -159,14 +161,14 @@ class MigrationSimulation(Simulation):
             process.killed.cancel()
 
     def act(self, process: Process) -> None:
-        """Let a process deal with what it was given."""
+        """Let a process handle its queued events, unless it has crashed."""
         self.now_ms = self._trio_ms()
         node = self._nodes[process.node_id]
         if node.process is process:
             self._work(node)
 
     def find_active(self) -> Controller | None:
-        """One that believes that it leads, if there is any."""
+        """Return a random one of the controllers that believe they are active, or None."""
         active = self._active()
         return self._random.choice(active) if active else None
 
@@ -175,7 +177,7 @@ class MigrationSimulation(Simulation):
         return [each for each in processes if isinstance(each, Controller) and each.writer.is_active]
 
     async def ask(self, voter_id: int, request: Any) -> ControllerRegistrationResponseData:
-        """The response of another controller to a registration. Raises VoterUnreachableError."""
+        """Deliver a ControllerRegistration request to a voter and return its response. Raises VoterUnreachableError."""
         await trio.sleep(self._delay_ms() / 1000)
         to = self._nodes[voter_id].process
         if not isinstance(to, Controller) or self._is_cut(request.controller_id, voter_id):
@@ -194,7 +196,7 @@ class MigrationSimulation(Simulation):
         yield self._brokers[port]
 
     def _silence(self) -> None:
-        """A broker sends no heartbeats for a while."""
+        """Stop a random broker's heartbeats for a random time."""
         broker = self._random.choice(self._brokers)
         broker.is_silent = True
         self.note(None, f"broker {broker.broker_id} is silent")
@@ -203,13 +205,16 @@ class MigrationSimulation(Simulation):
     # -- ZooKeeper -----------------------------------------------------------------------------------------------
 
     def zookeeper(self, node_id: int) -> Session:
-        """A session."""
+        """Open a ZooKeeper session for a controller."""
         session = Session(self._zookeeper, node_id, self)
         self._zookeeper.open(session)
         return session
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """The response to a request, which goes on its way when the node runs, and arrives even if that ends then."""
+        """Deliver a ZooKeeper request after a random delay, and return the response.
+
+        The request waits while its node is paused, and arrives even if the node crashes.
+        """
         answers: list[Any] = []
         is_answered = trio.Event()
 
@@ -235,7 +240,7 @@ class MigrationSimulation(Simulation):
 
     @property
     def committed_offset(self) -> int:
-        """That of the last record that is committed."""
+        """The offset of the last committed record."""
         return len(self._invariants.committed) - 1
 
     @property
@@ -245,11 +250,11 @@ class MigrationSimulation(Simulation):
         return self._topics
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:
-        """No log is lost here."""
+        """Return False, since this simulation never replaces a metadata log."""
         return False
 
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
-        """Only a log that has had a topic may remove it from ZooKeeper."""
+        """Raise InvariantError if a controller removed a topic from ZooKeeper that the committed log never had."""
         self._read_committed()
         if topic_id not in self._topic_ids:
             raise InvariantError(f"controller {node_id} deletes topic {name} from ZooKeeper, which its log never had")
@@ -273,7 +278,9 @@ class MigrationSimulation(Simulation):
             broker.is_silent = False
 
     async def _finish(self) -> None:
-        """All is well again: before long the migration is in dual writes, and everything is everywhere."""
+        """Check that after the faults the migration reaches dual write, and ZooKeeper and the
+        brokers catch up in time.
+        """
         for limit_s, left in ((RECOVERY_S_MAX, self._what_is_under_way), (SETTLE_S_MAX, self._what_is_missing)):
             deadline_s = trio.current_time() + limit_s
             while (reason := await left()) is not None:
@@ -295,7 +302,10 @@ class MigrationSimulation(Simulation):
         return None if is_done else f"controller {active[0].node_id} still writes in {state.name}"
 
     async def _what_is_missing(self) -> str | None:
-        """What ZooKeeper or a broker does not know of the log. Raises InvariantError for what the log has lost."""
+        """Describe a change that ZooKeeper or a broker lacks, or return None.
+
+        Raises InvariantError if the log has lost one.
+        """
 
         def compare(image: MetadataImage) -> str | None:
             lost = self._client.what_is_lost(image)
@@ -310,10 +320,10 @@ class MigrationSimulation(Simulation):
 
 
 class VirtualClock(trio.abc.Clock):
-    """Jumps to what comes next as soon as no task can run: a deadline of trio, or something that trio does not know.
+    """A trio clock that jumps to the next trio deadline or simulation event as soon as no task can run.
 
-    `due_s` is when the next of these happens, and `happen` lets it happen. A task for them and trio's MockClock would
-    take half as long again.
+    `due_s` returns the time of the next simulation event, and `happen` runs it. A separate task with trio's MockClock
+    would take 50% longer.
     """
 
     def __init__(self, due_s: Callable[[], float], happen: Callable[[], None]) -> None:
@@ -322,14 +332,17 @@ class VirtualClock(trio.abc.Clock):
         self._happen = happen
 
     def start_clock(self) -> None:
-        """It begins at 0."""
+        """Do nothing: the virtual time starts at 0."""
 
     def current_time(self) -> float:
-        """In seconds."""
+        """Return the virtual time in seconds."""
         return self._now_s
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Trio asks when no task can run."""
+        """Advance to the deadline or the next simulation event instead of sleeping.
+
+        Trio calls this when no task can run.
+        """
         due_s = self._due_s()
         next_s = min(due_s, deadline)
         if next_s == math.inf:
@@ -341,7 +354,7 @@ class VirtualClock(trio.abc.Clock):
 
 
 def _drawn(rng: random.Random) -> Faults:
-    """Rarer ones than in a quorum without anything to do: a migration has to get somewhere in between."""
+    """Draw random fault rates. They are lower than for a plain quorum, so that the migration can make progress."""
     return Faults(
         crash_interval_ms=rng.choice((0, 3_000, 6_000)),
         crashes_after_message=rng.choice((0, 0.0005)),

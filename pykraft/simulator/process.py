@@ -44,68 +44,68 @@ from pykraft.simulator.invariants import InvariantError, Invariants
 
 CLUSTER_ID: Final = "simulated"
 API_VERSION: Final = 1
-"""Of the requests among voters. It decides only whether responses name endpoints, which simulated nodes do not have."""
+"""The version of the Raft requests. It decides only whether responses name endpoints, which simulated nodes lack."""
 
 SNAPSHOT_PIECE_BYTES: Final = 200
 
 Waits: TypeAlias = Generator[int, None, Event | None]
-"""Gives the times, in ms, for which a process waits for its disk; returns what happens to it next."""
+"""A generator that yields a process's disk waits in ms, and returns the Raft event that follows, if any."""
 
 
 class World(Protocol):
-    """What surrounds a process."""
+    """The clock, network and disk timing that a simulation provides to a process."""
 
     now_ms: int
     records_in_answer_max: int
-    """To a Fetch."""
+    """The most records that a Fetch response may contain."""
 
     def send(self, process: Process, effect: SendRequest) -> None:
         """Carry a request to another node."""
 
     voter_sets: dict[int, VoterSet]
-    """By the value of the record that says so."""
+    """The voter set of each simulated VotersRecord, by the record's value."""
 
     def new_value(self) -> int:
-        """A value that no record has."""
+        """Return a unique value for a new record."""
 
     def disk_ms(self, process: Process) -> int:
-        """How long the next write to its disk takes."""
+        """Return the duration of the process's next disk write."""
 
     def read(self, process: Process, done: Callable[[], None]) -> None:
-        """Call `done` when its disk has found something."""
+        """Call `done` after the delay of a simulated disk read."""
 
     def note(self, node_id: int, what: object) -> None:
         """Keep an event or effect for the trace."""
 
 
 def directory_id(node_id: int) -> Uuid:
-    """Of the node's disk."""
+    """Return the directory id of a simulated node, derived from its node id."""
     return node_id.to_bytes(len(ZERO_UUID))
 
 
 def _voters_in(world: World, records: Sequence[Record], offset: int = 0) -> tuple[RecordedVoters, ...]:
-    """The voters that these records, from an offset on, name."""
+    """Return the voter sets in these records, with their offsets. The first record is at `offset`."""
     sets = world.voter_sets
     return tuple(RecordedVoters(at, sets[each.value]) for at, each in enumerate(records, offset) if each.value in sets)
 
 
 class ClientWrites(NamedTuple):
-    """A client has the controller write a record with this value."""
+    """A client's request to append a record with this value."""
 
     value: int
 
 
 class ChangesVoters(NamedTuple):
-    """Somebody has the controller remove a voter, or add a node that is none."""
+    """A request to remove a node from the voters, or to add it if it is not a voter."""
 
     node_id: int
 
 
 class Process:
-    """One life of a node, from its start to its end. `leads` is whether its controller was told to serve.
+    """One incarnation of a simulated Raft node, from its start to its crash.
 
-    With `pre_votes` it has a release that asks before it begins an epoch; with `first_voters` the log says who votes,
-    these at the beginning.
+    `leads` is true once it was notified that it is the leader. `pre_votes` enables pre-votes (KIP-996). With
+    `first_voters`, the quorum is dynamic (KIP-853) and starts with those voters.
     """
 
     def __init__(
@@ -144,20 +144,20 @@ class Process:
         self._unacknowledged: deque[tuple[int, Record]] = deque()
         self._tokens = 0
         self._received = b""
-        """Of a snapshot."""
+        """The snapshot bytes fetched so far."""
 
     def ask(self, request: RaftRequest, reply: Callable[[RaftResponse], None]) -> None:
-        """A request has come; `reply` carries the response back."""
+        """Queue an incoming Raft request. `reply` is called with its response."""
         self._tokens += 1
         self._asked[self._tokens] = request, reply
         self.take(RequestReceived(self._tokens, request, api_version=API_VERSION))
 
     def take(self, event: Event | ClientWrites | ChangesVoters) -> None:
-        """Something has happened, which `run` deals with."""
+        """Queue an event for `run` to handle."""
         self._events.append(event)
 
     def run(self) -> Generator[int]:
-        """Deal with all that has happened; gives the times, in ms, for which it waits for its disk."""
+        """Handle all queued events, and yield the duration in ms of each wait for the disk."""
         while self._events:
             event: Event | ClientWrites | ChangesVoters | None = self._events.popleft()
             if isinstance(event, ClientWrites):
@@ -183,13 +183,15 @@ class Process:
         return (yield from self._append([record]))
 
     def _electable(self) -> set[int]:
-        """The voters, and those before the last change, which may not be committed yet."""
+        """Return the ids of the current and the previous voters, since the last voter change may
+        not be committed yet.
+        """
         recorded = self.quorum.recorded_voters
         before = None if recorded is None else self.quorum.voters_before(recorded.offset)
         return {*self.quorum.voters.ids, *(() if before is None else before.ids)}
 
     def _change_voters(self, node_id: int) -> Waits:
-        """Remove a voter, or add a node that is none, unless that is refused."""
+        """Remove a node from the voters, or add it if it is not a voter. Do nothing if the change is not allowed."""
         if not self.leads:
             return None
         key, quorum = ReplicaKey(node_id, directory_id(node_id)), self.quorum
@@ -263,7 +265,7 @@ class Process:
                     self._read_chunk(chunk)
                 self._answer(token, response)
             case ReplyFetch():
-                # Reading holds nobody up, and the node may have another role when it is done.
+                # The read is asynchronous, so the node may have another role when it completes.
                 self._world.read(self, partial(self._answer_fetch, effect))
             case Ignored(reason):
                 raise InvariantError(f"node {self.node_id} was sent what cannot be true: {reason}")
@@ -285,7 +287,7 @@ class Process:
         snapshot_requests.add_chunk(partition, len(content), content[position : position + SNAPSHOT_PIECE_BYTES])
 
     def clean(self) -> None:
-        """Keep what is committed only in a snapshot from now on."""
+        """Simulate a snapshot at the high watermark, and move the log start offset there."""
         committed = self.quorum.high_watermark or 0
         if committed > self.disk.start_offset:
             self.disk.start_offset = committed

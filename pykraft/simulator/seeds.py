@@ -1,4 +1,4 @@
-"""Plays many seeds of a scenario on all cores."""
+"""Runs a simulation with many seeds, in parallel on all cores."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SCENARIOS: Final = ("quorum", "migration", "replication", "transactions", "backu
 
 
 class Outcome(NamedTuple):
-    """How a seed ended: `failure` is the invariant that was broken, None when all held; `trace` what came before."""
+    """The result of one seed. `failure` names the violated invariant, if any, and `trace` has the preceding events."""
 
     seed: int
     failure: str | None = None
@@ -30,7 +30,7 @@ class Outcome(NamedTuple):
 
 
 def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation | TransactionSimulation:
-    """The story that a seed tells in one of SCENARIOS."""
+    """Create the simulation of one of the SCENARIOS for a seed."""
     if scenario == "quorum":
         return Simulation(seed)
     if scenario == "replication":
@@ -45,13 +45,13 @@ def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation |
         from pykraft.simulator.backups import BackupSimulation
 
         return BackupSimulation(seed)
-    from pykraft.simulator.migration import MigrationSimulation  # it takes much of a server
+    from pykraft.simulator.migration import MigrationSimulation  # Imports most of the server.
 
     return MigrationSimulation(seed)
 
 
 def play(scenario: str, seed: int) -> Outcome:
-    """Play one seed."""
+    """Run a scenario's simulation with one seed, and return the outcome."""
     logging.getLogger("pykraft").addHandler(logging.NullHandler())  # Otherwise Python prints the warnings of servers.
     try:
         simulation(scenario, seed).run()
@@ -61,7 +61,7 @@ def play(scenario: str, seed: int) -> Outcome:
 
 
 def play_all(scenario: str, seeds: Sequence[int]) -> Iterator[Outcome]:
-    """Play them side by side; the outcomes come as the seeds end."""
+    """Run the seeds in parallel processes, and yield the outcomes as they finish."""
     processes = min(len(seeds), os.cpu_count() or 1)
     if processes == 1:
         yield from map(partial(play, scenario), seeds)

@@ -19,22 +19,22 @@ from pykraft.simulator.invariants import InvariantError, Invariants
 from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, directory_id
 
 FAULTS_MS: Final = 8_000
-"""How long there are faults."""
+"""The duration of the phase in which faults are injected."""
 RECOVERY_MS_MAX: Final = 20_000
-"""Ten election time-outs and more: by then all voters have what a leader has committed."""
+"""The time allowed after the faults for all voters to catch up with a leader; over ten election timeouts."""
 RECOVERY_CHECK_MS: Final = 1_000
-"""Longer than a fetch time-out: whoever waits for a response that was lost has noticed."""
+"""The interval between recovery checks. It exceeds the fetch timeout, so that nodes have noticed lost responses."""
 ABSENCE_MS: Final = 2_000
 WRITE_INTERVAL_MS: Final = 150
 NOTES_MAX: Final = 5_000
 STEPS_AT_ONCE_MAX: Final = 1_000
-"""More steps in one ms are a loop that never ends."""
+"""More steps than this within one virtual millisecond count as an infinite loop."""
 FIRST_NODE: Final = 3000
 QUORUM_SIZES: Final = (1, 2, 3, 3, 3, 5)
 
 
 class Note(NamedTuple):
-    """Something that happened: `what` is an event or effect of the quorum, or a text."""
+    """An entry in the simulation's trace. `what` is a Raft event, a Raft effect or a text."""
 
     time_ms: int
     node_id: int | None
@@ -53,9 +53,10 @@ class SimulationError(PykraftError):
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """How often something goes wrong, in this seed: a few kinds are frequent, others never happen.
+    """The fault rates of one seed: a few kinds are frequent, and others never happen.
 
-    Intervals are mean times between two faults in ms, 0 for never; the others are probabilities and the longest waits.
+    An interval is the mean time between two faults, or 0 for never. The other fields are probabilities and maximum
+    delays.
     """
 
     crash_interval_ms: int
@@ -71,7 +72,7 @@ class Faults:
 
     @classmethod
     def drawn(cls, rng: random.Random) -> Faults:
-        """Those of a seed."""
+        """Draw random fault rates."""
         return cls(
             crash_interval_ms=rng.choice((0, 500, 2_000)),
             crashes_after_message=rng.choice((0, 0.01, 0.05)),
@@ -88,7 +89,10 @@ class Faults:
 
 @dataclass(eq=False)
 class Node:
-    """A machine: its disk stays, its process comes and goes. `waiting` is a process that waits for its disk."""
+    """A simulated machine, whose disk survives restarts.
+
+    `waiting` is the process's generator while it waits for the disk.
+    """
 
     id: int
     pre_votes: bool
@@ -100,7 +104,7 @@ class Node:
 
 
 class Simulation:
-    """`run` plays one seed to its end."""
+    """Simulates a Raft quorum on a virtual clock, with the faults of one seed."""
 
     def __init__(self, seed: int, sizes: Sequence[int] = QUORUM_SIZES) -> None:
         self.seed = seed
@@ -122,10 +126,10 @@ class Simulation:
         self._has_faults = self._has_clients = True
         self.voter_sets: dict[int, VoterSet] = {}
         self._first_voters: VoterSet | None = None
-        """Those in the log; None if the voters are configured."""
+        """The initial voters of a dynamic quorum; None for a static quorum."""
 
     def run(self) -> None:
-        """Raises SimulationError."""
+        """Run the simulation to its end. Raises SimulationError if an invariant is violated."""
         try:
             self._play_all()
         except Exception as error:
@@ -143,7 +147,7 @@ class Simulation:
         self._return()
 
     def _begin(self) -> None:
-        """Start the nodes, their client, and what goes wrong."""
+        """Start the nodes and the client, and schedule the recurring faults."""
         for node in self._nodes.values():
             self._start(node)
         self._write()
@@ -159,11 +163,11 @@ class Simulation:
     # -- what a process needs ------------------------------------------------------------------------------------
 
     def new_value(self) -> int:
-        """A value that no record has."""
+        """Return a unique value for a new record."""
         return next(self._numbers)
 
     def note(self, node_id: int | None, what: object) -> None:
-        """Keep something for the trace."""
+        """Add an entry to the simulation's trace."""
         self.notes.append(Note(self.now_ms, node_id, what))
 
     def disk_ms(self, process: Process) -> int:
@@ -171,7 +175,7 @@ class Simulation:
         return self._random.randint(0, self._faults.disk_ms_max) if self._has_faults else 0
 
     def read(self, process: Process, done: Callable[[], None]) -> None:
-        """Call `done` when a disk has found something, if the process still runs."""
+        """Call `done` after the delay of a simulated disk read, unless the process has crashed by then."""
         wait_ms = self._random.randint(0, self._faults.read_ms_max) if self._has_faults else 0
         self._after(wait_ms, lambda: done() if self._nodes[process.node_id].process is process else None)
 
@@ -197,7 +201,7 @@ class Simulation:
         self._maybe_crash(self._nodes[process.node_id])
 
     def _carry(self, sender_id: int, process: Process, event: ResponseReceived | RequestFailed) -> None:
-        """Bring a response to the process that has asked, if that still runs."""
+        """Deliver a response or a failure to the requesting process, unless it has crashed or is unreachable."""
 
         def arrive() -> None:
             node = self._nodes[process.node_id]
@@ -209,7 +213,7 @@ class Simulation:
             self._after(self._delay_ms(), arrive)
 
     def _copies(self) -> int:
-        """How often a message arrives."""
+        """Draw how many times a message is delivered: 0 if it is lost, 2 if it is duplicated, and otherwise 1."""
         if not self._has_faults:
             return 1
         chance = self._random.random()
@@ -227,7 +231,7 @@ class Simulation:
         heapq.heappush(self._due, (self.now_ms + wait_ms, next(self._numbers), happen))
 
     def _again(self, interval_ms: int, happen: Callable[[], None]) -> None:
-        """Have something happen again and again, as long as there are faults."""
+        """Call `happen` repeatedly, at random intervals with the given mean, until the faults end."""
 
         def happens() -> None:
             if self._has_faults:
@@ -248,7 +252,7 @@ class Simulation:
         self.now_ms = until_ms
 
     def _work(self, node: Node) -> None:
-        """Let a process deal with what has happened, unless it waits for its disk."""
+        """Let a node's process handle its queued events, unless it is paused or waits for its disk."""
         if node.process is not None and node.waiting is None and not node.is_paused:
             self._go_on(node, node.process, node.process.run())
 
@@ -277,7 +281,7 @@ class Simulation:
     # -- what happens --------------------------------------------------------------------------------------------
 
     def _write(self) -> None:
-        """A client writes at the controller that serves; there can be two that believe they do."""
+        """Send a client write to one of the nodes that believe they are the leader, and schedule the next write."""
         serving = [node for node in self._nodes.values() if node.process is not None and node.process.leads]
         if serving and self._has_clients:
             node = self._random.choice(serving)
@@ -299,7 +303,7 @@ class Simulation:
         return Process(self, node.id, voters, node.disk, self._invariants, pre_votes=node.pre_votes, first_voters=first)
 
     def _maybe_crash(self, node: Node) -> None:
-        """A node may end just after it has said something, and has to remember it."""
+        """Sometimes crash a node just after it has sent a message, to test that it persisted its state first."""
         if self._has_faults and self._random.random() < self._faults.crashes_after_message:
             self._after(self._random.randint(0, 1), lambda: self._crash(node))
 
@@ -330,13 +334,13 @@ class Simulation:
             self._work(node)
 
     def _clean(self) -> None:
-        """A node writes a snapshot, and removes the records that it holds."""
+        """Make a random node take a snapshot and delete the log before it."""
         node = self._random.choice(list(self._nodes.values()))
         if node.process is not None and node.waiting is None:
             node.process.clean()
 
     def _change_voters(self) -> None:
-        """A node becomes a voter, or is none any more."""
+        """Make a leader add a random node to the voters, or remove it if it is one."""
         leaders, node_id = self._leaders(), self._random.choice(list(self._nodes))
         if leaders:
             leader = self._random.choice(leaders)
@@ -344,7 +348,7 @@ class Simulation:
             self._work(self._nodes[leader.node_id])
 
     def _partition(self) -> None:
-        """Cut some connections, until the next time; now and then none."""
+        """Replace the network partition with a new random set of cut links, which may be empty."""
         pairs = [frozenset(pair) for pair in itertools.combinations(self._nodes, 2)]
         self._cut = {pair for pair in pairs if self._random.random() < self._random.choice((0, 0.5))}
         self.note(None, f"cut: {', '.join(' and '.join(map(str, sorted(pair))) for pair in self._cut) or 'nothing'}")
@@ -359,7 +363,7 @@ class Simulation:
                 self._start(node)
 
     def _recover(self) -> None:
-        """All is well again: before long, one node leads, and all have what it commits."""
+        """Run until one node leads and all have caught up. Raises InvariantError if that takes too long."""
         for _ in range(RECOVERY_MS_MAX // RECOVERY_CHECK_MS):
             self._play(self.now_ms + RECOVERY_CHECK_MS)
             reason = self._why_not_well()
@@ -368,9 +372,9 @@ class Simulation:
         raise InvariantError(f"{RECOVERY_MS_MAX} ms after the last fault {reason}")
 
     def _return(self) -> None:
-        """A node comes back that could not reach the leader for a while, or nobody. With pre-votes, it disturbs nobody.
+        """Check that with pre-votes, a follower that returns from a network partition causes no election.
 
-        No client writes meanwhile: the node's log is as good as the others'.
+        No client writes meanwhile, so the follower's log is as long as the others'.
         """
         (leader,) = self._leaders()
         epoch, voters = leader.quorum.epoch, leader.quorum.voters.ids

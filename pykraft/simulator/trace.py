@@ -1,4 +1,4 @@
-"""What happened in a simulation, a line each, without what goes on all the time."""
+"""Formats a simulation's trace with one line per event, leaving out routine events such as fetches."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FETCHED: Final = (FetchResponseData, FetchSnapshotResponseData)
 
 
 def lines(notes: Iterable[Note]) -> list[str]:
-    """The last LINES_MAX of them, as `  1 234 ms  3001  votes for 3000 in epoch 5`."""
+    """Format the trace entries, and return the last LINES_MAX lines. Each has the time, the node id and the event."""
     return list(_lines(notes))[-LINES_MAX:]
 
 

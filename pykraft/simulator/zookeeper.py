@@ -37,13 +37,21 @@ class Network(Protocol):
         """The names of all topics that were ever created."""
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:
-        """Return whether this claim was made from a log that the operator has since replaced."""
+        """Return whether this ZooKeeper controller epoch belongs to a metadata log that the operator has since
+        replaced.
+        """
 
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
-        """A controller has deleted a topic from ZooKeeper, or given it another id. Raises InvariantError."""
+        """Check that a controller was allowed to delete a topic from ZooKeeper or change its id.
+
+        Raises InvariantError.
+        """
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """Send a request once the node runs, and return the response; it arrives even if the node then crashes."""
+        """Deliver a ZooKeeper request once the node is not paused, and return the response.
+
+        A crash does not cancel it.
+        """
 
 
 class Session(FakeZooKeeperPort):

@@ -29,7 +29,7 @@ _CODES: Final = {
     "SCRAM-SHA-256": 1,
     "SCRAM-SHA-512": 2,
 }
-"""Kafka's codes of the names that a simulation has in ZooKeeper."""
+"""Maps the ACL and SCRAM names that a simulation stores in ZooKeeper to Kafka's numeric codes."""
 
 
 def first_difference(image: MetadataImage, tree: Tree) -> str | None:

@@ -39,9 +39,10 @@ TIMEOUT_MS: Final = 200
 
 
 class Broker:
-    """Keeps its logs over restarts. Faults set `is_paused`, `is_cut_off`, `is_behind` and `unreachable`, then `wake`.
+    """A simulated broker that keeps its logs across restarts.
 
-    A paused broker does not replicate. One that is cut off loses the controller; one that is behind only its log.
+    To inject a fault, set an attribute and call `wake`: `is_paused` stops replication, `is_cut_off` disconnects the
+    controller, `is_behind` stops metadata updates, and `unreachable` has the brokers that it cannot reach.
     """
 
     def __init__(
@@ -112,7 +113,7 @@ class Broker:
     # -- the controller ------------------------------------------------------------------------------------------
 
     def fetch_metadata(self) -> None:
-        """Get the controller's records in a moment."""
+        """Schedule the replay of the controller's new metadata records after a network delay."""
         self.world.after(self.world.delay_ms(), partial(self._replay, len(self.controller.records)))
 
     def _replay(self, end_offset: int) -> None:
@@ -161,7 +162,7 @@ class Broker:
     # -- Fetch ---------------------------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Start and end the fetching from leaders."""
+        """Open and close the connections to leaders, to match the broker's current replicas and faults."""
         sessions = self.replicas.sessions
         wanted = [
             leader
@@ -175,7 +176,10 @@ class Broker:
                 self._links[leader] = _Link(self, self.peers[leader], sessions[leader])
 
     def serve(self, request: FetchRequestData, fetcher: Fetcher, reply: Reply) -> Callable[[], None]:
-        """Handle a Fetch. Returns the function that ends its wait, as the end of its connection does."""
+        """Handle a Fetch request.
+
+        Return a function that ends the request's wait early, as a closed connection would.
+        """
         try:
             session = self._sessions.open(request, fetcher) if self.is_running and self.has_published else None
         except ApiError as error:
@@ -231,7 +235,7 @@ class _Link:
         self._world.after(0, self._send)
 
     def close(self) -> None:
-        """Drop the response that is under way. The leader may not notice."""
+        """Close the connection and drop any response in flight. The leader does not always notice."""
         self._is_closed = True
         if self._world.random.random() < 0.8:
             self._interrupt()

@@ -24,7 +24,7 @@ from pykraft.simulator.replication.invariants import PartitionInvariants
 
 RETRY_BACKOFF_MS: Final = 300
 CONSUMER_WAIT_MS: Final = 600_000
-"""Longer than a simulation, so that a consumer which is not woken never gets its records."""
+"""The consumer's fetch wait. It outlasts a simulation, so that a missed wake-up fails the run."""
 
 
 class Producers:
@@ -45,7 +45,10 @@ class Producers:
         self._send(self._batch(), lambda code: None, needs_all=needs_all)
 
     def write_idempotent(self) -> None:
-        """Send the idempotent producer's next batch until it is acknowledged, unless the previous one is not yet."""
+        """Send the idempotent producer's next batch, with retries.
+
+        Do nothing while the previous batch is unacknowledged.
+        """
         if self.is_retrying:
             return
         batch, self.is_retrying = self._batch(), True

@@ -21,12 +21,12 @@ from pykraft.simulator.replication.invariants import PartitionInvariants
 from pykraft.simulator.replication.world import World
 
 Step: TypeAlias = Callable[[int], None]
-"""Something that happens, given the index of a partition."""
+"""A simulation action, such as a write or a fault. It takes a partition index."""
 
 STEPS: Final = 40
 LAG_TIME_MS: Final = 1_000
 RECOVERY_MS_MAX: Final = 8_000
-"""Shorter than the wait of an idle follower, so that a follower which is not woken fails the seed."""
+"""The time allowed for recovery. It is below an idle follower's fetch wait, so that a missed wake-up fails the run."""
 RECOVERY_CHECK_MS: Final = 100
 
 
@@ -42,7 +42,10 @@ def brokers_config(release: str, fetch_bytes: int) -> ControllerConfig:
 
 
 class FaultyCluster:
-    """Three or four brokers. `write` has to give a partition's leader new records; some faults need that."""
+    """A simulated cluster of three or four brokers, with fault injection.
+
+    Some faults call `write`, which must produce new records to a partition's leader.
+    """
 
     def __init__(self, world: World, release: str, config: ControllerConfig, partitions: int, write: Step) -> None:
         self.world, self.write, self._random = world, write, world.random
@@ -108,7 +111,7 @@ class FaultyCluster:
         return self._random.sample(list(self.brokers), 3)
 
     def _some_broker(self, index: int) -> Broker:
-        """Return the leader of a partition, or any broker."""
+        """Return a random broker, with extra weight on the partition's leader."""
         leader = self.controller.partitions[index].leader
         return self.brokers[self._random.choice([*self.brokers, *([leader] * 2 if leader != NO_LEADER else [])])]
 
@@ -219,7 +222,7 @@ class FaultyCluster:
             broker.wake()
 
     def _without_replication(self, index: int, happen: Callable[[], None]) -> None:
-        """Give the leader records that no follower gets before something has happened."""
+        """Pause all replication, write to the partition's leader, call `happen`, and then resume replication."""
         fetching = [each for each in self.brokers.values() if not each.is_paused]
         for broker in fetching:
             self._set(broker, "is_paused", value=True)
@@ -230,7 +233,7 @@ class FaultyCluster:
             self._set(broker, "is_paused", value=False)
 
     def _strand_records(self, index: int) -> None:
-        """End a leader whose last records nobody has."""
+        """Write records that no follower fetches, and then try to kill the partition's leader."""
         if (leader := self.controller.partitions[index].leader) != NO_LEADER:
             self._without_replication(index, lambda: self._kill(index, self.brokers[leader]))
 

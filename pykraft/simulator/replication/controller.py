@@ -33,7 +33,10 @@ _CREATE_TOPICS_VERSION: Final = 7
 
 
 class Controller:
-    """Commits at once. Sessions end only by `fence`. `on_change` gets each changed partition's index and old state."""
+    """Runs real controller operations and commits their records at once.
+
+    Broker sessions end only through `fence`. `on_change` gets the index and previous state of each changed partition.
+    """
 
     def __init__(
         self, world: World, config: ControllerConfig, on_change: Callable[[Mapping[int, PartitionRegistration]], None]
@@ -83,7 +86,7 @@ class Controller:
         identity.epoch = self.run(partial(register_broker, request=request)).broker_epoch
 
     def heartbeat(self, identity: BrokerIdentity, *, shuts_down: bool = False) -> None:
-        """Unfence a broker, or move its leaders away."""
+        """Process a broker heartbeat, which unfences the broker or, with `shuts_down`, moves its leaders away."""
         self.run(partial(process_broker_heartbeat, request=identity.heartbeat_request(want_shut_down=shuts_down)))
 
     def fence(self, broker_id: int) -> None:
@@ -108,6 +111,6 @@ class Controller:
         self.run(partial(alter_partition_reassignments, request=request))
 
     def elect(self, index: int, *, is_unclean: bool = False) -> None:
-        """Elect the preferred replica, or any one of a partition without a leader."""
+        """Run a preferred leader election for a partition, or an unclean one."""
         request = ElectLeadersRequestData(int(is_unclean), [TopicPartitions(TOPIC, [index])])
         self.run(partial(elect_leaders, request=request))

@@ -1,4 +1,4 @@
-"""What always holds for a replicated partition. Only an unclean election or a lost disk may lose records."""
+"""The invariants of a replicated partition. Only an unclean election or a lost disk may lose records."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ def _place(batch: bytes) -> tuple[int, int, int]:
 
 
 class PartitionInvariants:
-    """What is known of one partition since the beginning. Only what clients could see counts as a violation."""
+    """Checks one partition's replicas against its history. Only effects that clients could see count as violations."""
 
     def __init__(self, name: str) -> None:
         self.may_lose = self.may_repeat = False
         """Whether committed records may be lost, and whether the idempotent producer's retries may be stored twice."""
         self.is_compacted = False
-        """Whether a batch may lose records. It is then known by its offsets and its leader epoch."""
+        """Whether compaction may remove records from batches, which are then compared only by
+        offsets and leader epoch.
+        """
         self._name = name
         self._committed: dict[int, bytes] = {}
         """The batches by base offset, as they were when a high watermark first passed them."""
@@ -31,7 +33,7 @@ class PartitionInvariants:
         self._checked_to: dict[SimulatedPartition, int] = {}
         self._leader_epochs: dict[int, int] = {}
         self._latest = 0, 0
-        """The highest latest offset that a leader would have told a consumer, and that leader's epoch."""
+        """The highest high watermark that any leader has had, and that leader's epoch."""
 
     def _fail(self, reason: str) -> InvariantError:
         return InvariantError(f"{self._name}: {reason}")

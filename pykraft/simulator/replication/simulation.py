@@ -10,11 +10,11 @@ from pykraft.simulator.replication.controller import TOPIC
 from pykraft.simulator.replication.world import World
 
 RELEASES: Final = ("3.4.1", "3.9.1", "4.1.2")
-"""Without broker epochs in Fetch; with them; with eligible leader replicas."""
+"""The simulated releases: one without broker epochs in Fetch, one with them, and one with eligible leader replicas."""
 
 
 class ReplicationSimulation:
-    """`run` plays one seed to its end."""
+    """Simulates partition replication with the writes and faults of one seed."""
 
     def __init__(self, seed: int) -> None:
         self._world = world = World(seed)
@@ -31,7 +31,7 @@ class ReplicationSimulation:
         return self._world.now_ms
 
     def run(self) -> None:
-        """Raises SimulationError."""
+        """Run the simulation to its end. Raises SimulationError if an invariant is violated."""
         with self._world.running():
             self._play_all()
 

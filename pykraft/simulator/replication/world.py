@@ -17,11 +17,11 @@ from pykraft.simulator.simulation import NOTES_MAX, STEPS_AT_ONCE_MAX, Note, Sim
 _BEGIN_MS: Final = 1_700_000_000_000
 
 Task: TypeAlias = Iterator[int]
-"""Does its work in steps, and yields the wait in ms before the next."""
+"""A generator that works in steps, and yields the wait in ms before each next step."""
 
 
 class World:
-    """Runs what is due, in order. While it `has_faults`, messages are slow or lost."""
+    """The simulation's scheduler and virtual clock. While `has_faults` is set, messages are delayed or lost."""
 
     def __init__(self, seed: int) -> None:
         self.seed, self.random = seed, Random(seed)
@@ -59,7 +59,7 @@ class World:
         heapq.heappush(self._due, (self.now_ms + wait_ms, next(self._numbers), happen))
 
     def at(self, time_s: float, happen: Callable[[], object]) -> None:
-        """Call a function just after a time, which may be past, or infinite."""
+        """Schedule a call just after `time_s`. A past time means the next millisecond, and infinity means never."""
         if time_s < math.inf:
             self.after(int(max(0, time_s * 1000 - self.now_ms)) + 1, happen)
 
@@ -73,7 +73,7 @@ class World:
         return 1 + int(self.random.random() ** 3 * self._delay_ms_max) if self.has_faults else 1
 
     def is_lost(self) -> bool:
-        """Return whether the connection breaks under the next message."""
+        """Decide at random whether the next message is lost through a broken connection."""
         return self.has_faults and self.random.random() < self._loss
 
     def play(self, duration_ms: int, until: Callable[[], bool] | None = None) -> None:

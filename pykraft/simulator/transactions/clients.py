@@ -134,7 +134,9 @@ class TransactionalProducer:
                 return
 
     async def _ask(self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
-        """Send a request to a coordinator, never to an earlier one than before, until it has no retriable error."""
+        """Send a request to the transaction coordinator and retry on retriable errors, never in an older coordinator
+        epoch.
+        """
 
         async def handle(coordinator: Coordinator) -> T:
             return await event(coordinator.shard)
@@ -173,7 +175,7 @@ class Reader:
         self._invariants = invariants
 
     async def follow(self, cluster: FaultyCluster) -> None:
-        """Read at any replica, for ever."""
+        """Fetch from random brokers in an endless loop."""
         while True:
             await sleep(cluster.world, cluster.world.random.randint(1, cluster.pace_ms))
             await self.fetch(cluster.world.random.choice(list(cluster.brokers.values())))

@@ -31,9 +31,10 @@ MARKER_BACKOFF_MS: Final = 50
 
 
 class Coordinator:
-    """A broker's side of transactions. To its shard it is the broker's services, producer ids and marker sender.
+    """A simulated broker's transaction coordinator.
 
-    `version` is that of the protocol, and `peers` are the coordinators by broker id.
+    It wraps the real `Shard`, and stands in for the broker services, producer ids and marker sender that the shard
+    needs. `version` is the transaction protocol version, and `peers` are the coordinators by broker id.
     """
 
     def __init__(
@@ -64,13 +65,13 @@ class Coordinator:
 
     @property
     def shard(self) -> Shard:
-        """Raises ApiError NOT_COORDINATOR."""
+        """The loaded transaction state. Raises ApiError NOT_COORDINATOR if this broker is not the coordinator."""
         if self._loaded is None:
             raise ApiError(ErrorCode.NOT_COORDINATOR, "")
         return self._loaded[1]
 
     def leader(self, index: int) -> Broker | None:
-        """Return the broker that leads a partition by this broker's metadata, if this one reaches it."""
+        """Return a partition's leader according to this broker's metadata; None if it is unknown or unreachable."""
         state = self.replicas.state_of(TOPIC, index)
         return None if state is None or state.leader in self.node.unreachable else self.node.peers.get(state.leader)
 
@@ -99,11 +100,11 @@ class Coordinator:
         return self.node.image
 
     def part(self, cls: type[ProducerIds | MarkerSender]) -> Coordinator:
-        """Return the stand-in for a part of the broker."""
+        """Return self, which stands in for both `ProducerIds` and `MarkerSender`."""
         return self
 
     def setting(self, key: str) -> str:
-        """Return the one setting that the verifier reads: it is enabled."""
+        """Return "true" for any key: the only setting that is read enables transaction verification."""
         return "true"
 
     async def refill(self) -> None:
@@ -154,7 +155,9 @@ class Coordinator:
 
 
 class _StatePartition:
-    """Has the members of `StatePartition` that the shard uses."""
+    """A simulated partition of `__transaction_state`, with the members of `StatePartition` that the
+    coordinator uses.
+    """
 
     def __init__(self, broker: Broker) -> None:
         self._broker, self._world, self._is_running = broker, broker.world, while_running(broker)
@@ -181,7 +184,7 @@ class _StatePartition:
 
 
 class _Verifier(Verifier):
-    """Sends its request to the coordinator as a message of the simulation."""
+    """A transaction verifier that reaches the coordinator through the simulated network."""
 
     def __init__(self, own: Coordinator) -> None:
         self._own, self._services = own, cast("Any", own)

@@ -1,4 +1,4 @@
-"""What always holds for transactions, as their producers and the readers with read_committed see them."""
+"""The invariants of transactions, as seen by producers and by read_committed consumers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ class Attempt:
 
 
 class TransactionInvariants:
-    """Nothing is required once an unclean election or a lost disk may have lost records."""
+    """Checks that transactions are atomic.
+
+    The checks stop once an unclean election or a lost disk may have lost records.
+    """
 
     def __init__(self, partitions: Mapping[int, PartitionInvariants]) -> None:
         self.attempts: list[Attempt] = []
@@ -42,7 +45,7 @@ class TransactionInvariants:
         return self.attempts[-1]
 
     def is_read(self, who: str, record: Record) -> None:
-        """Check a record that a reader has got."""
+        """Check that a record read with read_committed belongs to a transaction that its producer tried to commit."""
         attempt = self.attempts[int(record.value or b"")]
         if not (attempt.may_commit or self.may_lose):
             raise InvariantError(
@@ -52,7 +55,7 @@ class TransactionInvariants:
         attempt.is_committed = True
 
     def check_whole(self, who: str, index: int, start_offset: int, records: Sequence[Record]) -> None:
-        """Check all that a reader has got from a partition at rest, in which compaction leaves each key's latest."""
+        """Check that a full read of an idle partition has each key's latest committed record, and no duplicates."""
         if self.may_lose:
             return
         may_repeat, found = self._partitions[index].may_repeat, {each.offset: each for each in records}

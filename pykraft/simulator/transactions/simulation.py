@@ -23,17 +23,17 @@ from pykraft.simulator.transactions.invariants import TransactionInvariants
 from pykraft.simulator.transactions.tasks import sleep, spawn, while_running
 
 RELEASES: Final = ("3.4.1", "3.9.1", "4.4.0")
-"""Without verification; with it; with version 2 of the protocol."""
+"""The simulated releases: one without transaction verification, one with it, and one with transaction version 2."""
 TRANSACTIONAL_IDS: Final = ("x", "y")
 HORIZON_MS: Final = 3_600_000
 """delete.retention.ms, longer than a simulation: as in Kafka, a replica that is away for longer misses markers."""
 WRITE_WAIT_MS: Final = 100
 LOSSY_SHARE: Final = 0.25
-"""Of the seeds, those that may have the faults after which the invariants of transactions need not hold."""
+"""The share of seeds that may have data-losing faults, after which the transaction invariants need not hold."""
 
 
 class TransactionSimulation:
-    """`run` plays one seed to its end."""
+    """Simulates transactional producers and read_committed consumers with the faults of one seed."""
 
     def __init__(self, seed: int) -> None:
         self._world = world = World(seed)
@@ -59,7 +59,7 @@ class TransactionSimulation:
         return self._world.now_ms
 
     def run(self) -> None:
-        """Raises SimulationError."""
+        """Run the simulation to its end. Raises SimulationError if an invariant is violated."""
         with self._world.running():
             self._play_faults()
             self._cluster.heal()
@@ -105,7 +105,7 @@ class TransactionSimulation:
                 self._start_producer(name)
 
     def _replace_producer(self, index: int) -> None:
-        """Start another instance, while the previous one goes on until it is fenced."""
+        """Start a second producer with the same transactional id. The previous one continues until it is fenced."""
         self._start_producer(self._random.choice(TRANSACTIONAL_IDS))
 
     def _stop_producer(self, index: int) -> None:
@@ -134,7 +134,11 @@ class TransactionSimulation:
     # -- the end -------------------------------------------------------------------------------------------------
 
     def _check_end(self) -> None:
-        """The producers stop wherever they are, so that only the coordinator can end their transactions."""
+        """Check that no transaction hangs, that new producers commit, and that reads are complete before and after
+        compaction.
+
+        The producers stop abruptly, so that only the coordinator can end their transactions.
+        """
         cluster = self._cluster
         self._settle()
         self._restart_producers()

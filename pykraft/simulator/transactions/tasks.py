@@ -17,7 +17,7 @@ T = TypeVar("T")
 Resume: TypeAlias = Callable[[Any], None]
 
 REQUEST_TIMEOUT_MS: Final = 400
-"""Longer than any message takes that is not late."""
+"""The request timeout, which exceeds every network delay except those of deliberately late messages."""
 LATE_MS_MAX: Final = 1_500
 LATE_SHARE: Final = 0.15
 
@@ -33,7 +33,7 @@ class Wait(Generic[T]):
 
 
 def spawn(world: World, run: Callable[[], Awaitable[object]], is_alive: Callable[[], bool]) -> None:
-    """Run a coroutine function in a moment. Once it `is_alive` no longer, it is not resumed."""
+    """Schedule a coroutine function on the virtual clock. It is abandoned once `is_alive` returns false."""
 
     def step(coroutine: Coroutine[Callable[[Resume], object], Any, object] | None, result: object) -> None:
         if not is_alive():
@@ -73,7 +73,7 @@ def while_running(broker: Broker) -> Callable[[], bool]:
 
 
 async def committed(world: World, replica: SimulatedPartition, end_offset: int, timeout_s: float = math.inf) -> None:
-    """Wait as for acks=all. Raises ApiError."""
+    """Wait until a partition is replicated up to `end_offset`, as for acks=all. Raises ApiError."""
 
     def begin(resume: Callable[[ErrorCode], None]) -> None:
         def end(code: ErrorCode | None) -> None:
