@@ -1,4 +1,4 @@
-"""What a link to a page says: the moment, and what is chosen on it."""
+"""The query parameters of the web UI's URLs: the position in the history, and the selections and filters."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ class LinkError(PykraftError, ValueError):
 
 
 class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """`at` is the moment, None for the newest; `step` is its place on the time line instead, as the slider gives it.
-    `page` is one of those that a running controller has."""
+    """The query parameters that all pages share.
+
+    `at` is the selected position, or None for the latest. `step` gives it as an index on the timeline slider instead.
+    `page` selects one of a running controller's pages.
+    """
 
     page: Literal["", "requests"] = ""
     at: int | None = None
@@ -27,7 +30,7 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Self:
-        """That of a URL's query. Raises LinkError."""
+        """Parse and validate a URL's query parameters. Raises LinkError."""
         given = {name: value for name, value in query.items() if value}
         try:
             address = msgspec.convert(given, cls, strict=False)
@@ -39,18 +42,21 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
         return address
 
     def fields(self, *left_out: str) -> dict[str, str]:
-        """What is not as usual, as a form has it."""
+        """Return the parameters that differ from their defaults as strings, except those named in `left_out`."""
         return {name: str(value) for name, value in msgspec.to_builtins(self).items() if name not in left_out}
 
     def link(self, **changes: Any) -> str:
-        """The URL of the page with something else chosen."""
+        """Return the page's relative URL with some parameters changed."""
         return "?" + urlencode(msgspec.structs.replace(self, **changes).fields())
 
 
 class ClusterAddress(Address, frozen=True):
-    """`at` is an offset, `since` that of the moment to compare it with, `topic` a part of the names to show, `opened`
-    the topic whose partitions are listed. The history shows the changes that contain `find`, and only those of
-    `broker`, or of the topic `story` and its `partition`."""
+    """The query parameters of the cluster page.
+
+    `at` is a log offset, and `since` an offset to compare it with. `topic` filters topic names by substring, and
+    `opened` is the topic whose partitions are listed. The history shows the changes that contain `find`, and only those
+    of `broker`, or of the topic `story` and its `partition`.
+    """
 
     tab: Literal["partitions", "configs", "quotas", "acls", "users", "nodes", "quorum", "migration"] = "partitions"
     since: int | None = None
@@ -64,17 +70,20 @@ class ClusterAddress(Address, frozen=True):
     broker: int | None = None
 
     def of_broker(self, key: int) -> str:
-        """Return the link to the story of a broker."""
+        """Return the link to a broker's history."""
         return self.link(story="", partition=None, broker=key, find="", since=None)
 
     def of_topic(self, name: str, partition: int | None = None) -> str:
-        """Return the link to the story of a topic or of one of its partitions."""
+        """Return the link to the history of a topic or of one of its partitions."""
         return self.link(story=name, partition=partition, broker=None, find="", since=None)
 
 
 class ConversationAddress(Address, frozen=True):
-    """`at` is the place of a request among all; `who` the other side, `api` Kafka's name of an API.
-    `find` has words that a request's row must contain."""
+    """The query parameters of the requests page.
+
+    `at` is the selected request's index. `who` filters by peer, `api` by API name, and `find` by words in a request's
+    row.
+    """
 
     who: str = ""
     api: str = ""

@@ -1,6 +1,7 @@
-"""Shows a running controller by a process of its own, so that an open page never keeps the event loop waiting.
+"""Serves a running controller's web UI from a separate process, so that an open page never blocks the event loop.
 
-That process reads the metadata log itself. It is sent the requests, and asks the controller what is in neither.
+That process reads the metadata log itself. It receives the recorded requests through one pipe, and queries the
+controller's other state through another.
 """
 
 from __future__ import annotations
@@ -37,12 +38,11 @@ END_S_MAX: Final = 5.0
 """How long the process may take to end before it is killed."""
 
 Clients: TypeAlias = Callable[[], ClientsView | None]
-"""Returns what the clients' page of a cluster shows now."""
+"""A function that returns the current data for a cluster's clients page."""
 
 
 class Shown(NamedTuple):
-    """A controller. Requests can be sent again to the `address` of a test's controller, a listener without TLS and
-    logins."""
+    """The controller that the UI shows. `address` is a test controller's plaintext listener, for resending requests."""
 
     name: str
     data_directory: Path
@@ -52,9 +52,9 @@ class Shown(NamedTuple):
 def show_beside(
     place: Place, shown: Shown, journal: Iterable[Request], ask: Ask, clients: Clients | None = None
 ) -> subprocess.Popen[bytes]:
-    """Start the process, which takes over the place; it ends when its stdin is closed, and so with this process.
+    """Start the UI process and hand it the listening sockets. It exits when its stdin closes, and so with this process.
 
-    `journal` gives the latest requests each time it is asked, oldest first; `ask` looks at the controller.
+    Each iteration of `journal` yields the latest requests, oldest first. `ask` runs a query against the controller.
     """
     requests, their_requests = Pipe()
     looks, their_looks = Pipe()
@@ -77,7 +77,10 @@ def show_beside(
 def _send(
     process: subprocess.Popen[bytes], pipe: Connection, journal: Iterable[Request], clients: Clients | None
 ) -> None:
-    """Send requests until the process ends; before them the clients' view, which has the names of their topics."""
+    """Send completed requests to the UI process until it exits.
+
+    The clients' data goes first, since it has the topic names.
+    """
     try:
         for requests in dealt_with(journal):
             if clients is not None and (view := clients()) is not None:
@@ -90,7 +93,7 @@ def _send(
 
 
 def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
-    """Each request once it has its answer or is given up, for ever: those since the last time."""
+    """Endlessly yield lists of the requests that got a response or were given up since the previous list."""
     first, sent = 0, set[int]()
     while True:
         kept = [*journal]
@@ -107,7 +110,10 @@ _NUMBER: Final = attrgetter("number")
 
 
 def _answer(pipe: Connection, ask: Ask) -> None:
-    """Look at the controller whenever the process asks for it: None when that fails, for the controller must go on."""
+    """Run the UI process's queries against the controller.
+
+    A failed query returns None and does not stop the controller.
+    """
     try:
         while True:
             look = pipe.recv()
@@ -124,7 +130,7 @@ def _answer(pipe: Connection, ask: Ask) -> None:
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """End the process of a page, so that its address is free; a controller must not wait for one that hangs."""
+    """Stop the UI process to free its port, and kill it if it does not exit in time."""
     try:
         process.communicate(timeout=END_S_MAX)
     except subprocess.TimeoutExpired:
@@ -140,8 +146,11 @@ async def run_with_pages(
     emit: Emit,
     clients: Clients | None = None,
 ) -> None:
-    """Run a controller and show it, with the link in the event `ready`. `run` gets what reports events and what takes
-    the node each time it has started. Raises ListenError, and what `run` raises."""
+    """Run a controller together with its web UI, and add the UI's link to the `ready` event.
+
+    `run` gets a callback for events, and one to call with the node after each start. Raises ListenError, and whatever
+    `run` raises.
+    """
     place = await Place.at(*address)
     ask: Ask
     process: subprocess.Popen[bytes] | None = None

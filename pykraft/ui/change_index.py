@@ -1,6 +1,6 @@
-"""The sentences of all steps of a log, for listing and searching without a replay.
+"""Stores a description of every change in a metadata log, so that the UI can list and search them without a replay.
 
-They are kept in an unnamed temporary file, one JSON array a line, as a week of a large cluster has a million.
+They are kept in an unnamed temporary file, one JSON array per line, since a large cluster has a million in a week.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from pykraft.log_tools.playback import Entry, Step
 from pykraft.ui.elements import shortened
 
 TEXT_MAX: Final = 300
-"""Characters of a sentence."""
+"""The maximum length of a change's description, in characters."""
 BLOCK_BYTES: Final = 1 << 18
-"""How much is searched at a time."""
+"""The approximate number of bytes that a search reads from the index file at a time."""
 HEAD_BYTES: Final = 1 << 12
-"""How much is read for the first lines of a step, and for each further line."""
+"""The number of bytes to read from the index file for each requested line."""
 _FIRST: Final = "migration", "broker", "feature", "topic"
 
 
 class Line(msgspec.Struct, array_like=True, gc=False):
-    """A change in step `number`. A line that `is_sum` sums up the changes of partitions."""
+    """The description of a change in timeline step `number`. With `is_sum`, it summarizes several partition changes."""
 
     number: int
     text: str
@@ -54,7 +54,7 @@ def _discard(file: IO[bytes]) -> None:
 
 
 class ChangeIndex:
-    """One thread may `add` while others read the steps that were added."""
+    """A searchable file of change descriptions, by timeline step. One thread may `add` while others read."""
 
     def __init__(self) -> None:
         self._file = tempfile.TemporaryFile(prefix="pykraft-")  # noqa: SIM115 - open as long as the page
@@ -66,11 +66,11 @@ class ChangeIndex:
         self._noted: list[Change] = []
 
     def note(self, entry: Entry) -> None:
-        """Take the changes of the coming step or series, in the words of `pykraft log history`."""
+        """Collect the descriptions of a log entry's changes, for the next call of `add` or `add_series`."""
         self._noted += changes_of(entry) if isinstance(entry, list) else changes(entry)
 
     def add(self, step: Step) -> None:
-        """Append the next step. Its sums follow its first change. Raises OSError."""
+        """Write the collected changes as the next timeline step, with summary lines after the first. Raises OSError."""
         noted, self._noted = sorted(self._noted, key=_importance), []
         lines = [_line(step.number, change) for change in noted]
         self.counts.append(len(lines))
@@ -93,7 +93,7 @@ class ChangeIndex:
             return self._file.write(data)
 
     def lines(self, number: int, most: int) -> list[Line]:
-        """Return the first `most` changes of a step, and its sums. Raises OSError."""
+        """Return the first `most` changes of a timeline step, plus its summary lines. Raises OSError."""
         begin = self._positions[number]
         data = self._read(begin, min(self._positions[number + 1], begin + (most + 1) * HEAD_BYTES))
         found = _DECODER.decode_lines(b"\n".join(data.split(b"\n", most + 3)[:-1]))
@@ -125,7 +125,7 @@ class ChangeIndex:
 
 
 def _importance(change: Change) -> int:
-    """A cause comes first, although its record follows those of the partitions."""
+    """Return a sort key that puts causes, such as a broker's fencing, before the partition changes that they led to."""
     return _FIRST.index(kind) if (kind := change.kind.partition("-")[0]) in _FIRST else len(_FIRST)
 
 

@@ -1,4 +1,6 @@
-"""The list of what happened: all steps around the chosen one, those that match a search, or one subject's history."""
+"""Renders the list of metadata changes: those around the selected step, search results, or a broker's or topic's
+history.
+"""
 
 from __future__ import annotations
 
@@ -17,21 +19,21 @@ from pykraft.ui.page import hidden
 AROUND: Final = 100
 """How many steps are listed before the chosen one, and how many after it."""
 CHANGES_MAX: Final = 30
-"""Of the chosen step."""
+"""The most changes that are listed for the selected timeline step."""
 MATCHES_MAX: Final = 3
-"""Of another step that matches a search."""
+"""The most search matches that are listed for a timeline step that is not selected."""
 SHORT_MAX: Final = 120
-"""Characters of a change in another step than the chosen one."""
+"""The maximum length of a change's description in a timeline step that is not selected."""
 
 
 class ChangeList:
-    """Builds the list. `cause` finds what led to the record at an offset."""
+    """Renders the list of metadata changes. `cause` returns HTML that names the cause of the record at an offset."""
 
     def __init__(self, history: History, index: ChangeIndex, cause: Callable[[int], Node | None]) -> None:
         self._history, self._index, self._cause = history, index, cause
 
     def section(self, title: Element, number: int, size: int, address: ClusterAddress) -> Element:
-        """Return the list around step `number`, among the first `size` steps. Raises OSError."""
+        """Render the list of changes around timeline step `number`, among the first `size` steps. Raises OSError."""
         is_of_subject = address.broker is not None or bool(address.story)
         if is_of_subject:
             name = f"broker {address.broker}" if address.broker is not None else address.story
@@ -50,7 +52,7 @@ class ChangeList:
         return e("section", e("div", title, form, class_="top"), listed, class_="side moments")
 
     def item(self, number: int, address: ClusterAddress, *, is_chosen: bool) -> Element:
-        """Return a step with its first changes."""
+        """Render a timeline step as a list item with its first few changes."""
         lines = self._index.lines(number, CHANGES_MAX if is_chosen else 1)
         left = self._index.counts[number] - sum(not line.is_sum for line in lines)
         return self._item(number, lines, left, address, is_chosen=is_chosen)
@@ -90,7 +92,7 @@ class ChangeList:
         return self._with_ends(self._with_days(numbers, items), earlier, later, size, address)
 
     def _with_days(self, numbers: Sequence[int], items: list[Element]) -> list[Element]:
-        """Put its date before each day's steps, if they are of several days."""
+        """Insert a date heading before each day's items, if the items span several days."""
         days = [clock(ms, with_day=True).split()[0] if ms else "" for ms in map(self._history.time_ms, numbers)]
         if len({*days} - {""}) < 2:
             return items
@@ -127,7 +129,10 @@ class ChangeList:
 
 
 def _text(line: Line, text: str) -> Element:
-    """Return a change. That of a partition wraps between its fields, so that old and new values stay side by side."""
+    """Render a change's description.
+
+    A partition change wraps only between fields, to keep old and new values together.
+    """
     parts: list[Node] = [text]
     if line.partition is not None:
         name, colon, fields = text.rpartition(": ")

@@ -1,4 +1,4 @@
-"""Tells the requests that wait for more of a page that there is more."""
+"""Wakes the browser's long-polling requests when a page has new content."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ _TICKS_S: Final = (1, 2, 5, 10, 30, 60, 300, 1800, 7200, 86_400)
 
 
 def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str]) -> View:
-    """Return the page. `links` lead to the pages beside it, by their titles."""
+    """Render the clients page. `links` maps the titles of the navigation tabs to their URLs."""
     tabs = [e("a", title, href=link, aria_current="page" if link == LINK else None) for title, link in links.items()]
     nav = e("nav", *tabs, aria_label="Pages") if tabs else None
     if view is None:
@@ -144,7 +144,7 @@ def _lane(label: str, shapes: Iterable[Element], kind: str = "", scale: str | No
 
 
 def _timeline(view: ClientsView) -> Iterator[Element]:
-    """Yield a lane for the faults of each node, for the clients' rates and for the findings, over a linear time."""
+    """Yield the timeline's rows: each node's faults, the clients' throughput, the findings, and a linear time axis."""
     total_s, causes = max(view.duration_s, 1.0), _causes(view)
 
     def place(at_s: float) -> float:

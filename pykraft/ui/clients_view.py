@@ -1,4 +1,4 @@
-"""What the clients' page shows of a cluster at one moment: plain data, which passes to the page's process."""
+"""The data that the clients page shows. It is plain data, so that it can be sent to the UI process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class PartitionView(NamedTuple):
     end: int
     latest: RecordView | None
     messages: int
-    """The records that producers wrote, without the markers of transactions."""
+    """The number of records that producers wrote, not counting transaction markers."""
 
 
 class GroupView(NamedTuple):
@@ -60,8 +60,11 @@ class FindingView(NamedTuple):
 
 
 class ClientsView(NamedTuple):
-    """`verdict` is the headline of a chaos run, and `remarks` are its notes and figures. `rates` has, for each label,
-    a count for each second after `began_ms`. `partition_count` includes those that `partitions` leaves out."""
+    """A snapshot of a cluster's clients, faults and partitions, for the clients page.
+
+    `verdict` is the headline of a chaos run, and `remarks` are its notes and figures. `rates` has, for each label, a
+    count for each second after `began_ms`. `partition_count` includes the partitions that `partitions` leaves out.
+    """
 
     began_ms: int
     duration_s: float
@@ -76,6 +79,6 @@ class ClientsView(NamedTuple):
     topic_names: Mapping[bytes, str]
     tone: str | None = None
     checks: Sequence[tuple[str, str]] = ()
-    """The results other than failures, each with a text that names its kinds."""
+    """The checks that passed or were not made, as pairs of the result and a text that names the checks."""
     occurrences: Sequence[FindingView] = ()
-    """The findings before those with one remedy were merged. The timeline and the causes show these too."""
+    """The individual findings, before those with the same remedy were merged. They also appear on the timeline."""

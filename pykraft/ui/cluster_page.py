@@ -1,4 +1,4 @@
-"""The page of a metadata log: what happened, the cluster after it, and the time line to go to another moment."""
+"""The UI page of a metadata log: the list of changes, the cluster's state at the selected change, and the timeline."""
 
 from __future__ import annotations
 
@@ -46,10 +46,10 @@ PREVIEW_BYTES_MIN: Final = 4 << 20
 
 
 class ClusterPage:
-    """Reads a log, and shows it as far as it was read.
+    """Reads a metadata log and renders its page, even while reading is still in progress.
 
-    `cause` finds what led to the record at an offset: an element for the list of what happened. `present` gives what
-    a running controller knows beside its log.
+    `cause` returns HTML that names the cause of the record at an offset. `present` returns a running controller's live
+    state, which is not in the log.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class ClusterPage:
         self._index = ChangeIndex()
         self._list = ChangeList(self._history, self._index, cause)
         self._trackers: list[tuple[int, HealthTracker]] = []
-        """What was known after some steps, by their numbers."""
+        """Checkpoints of the health tracker, each with the number of the last timeline step that it includes."""
         self._preview: tuple[Step, HealthTracker] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading
@@ -81,15 +81,15 @@ class ClusterPage:
         return self._reading.is_done
 
     def __len__(self) -> int:
-        """How many steps can be shown."""
+        """Return the number of timeline steps read so far."""
         return self._size
 
     def read(self, source: Path | StoredLog, on_more: Callable[[], None]) -> None:
-        """Read a log, then what is new in it; `on_more` is called after each step. It ends at damage."""
+        """Read a log and keep following it, calling `on_more` after each step. Reading stops at corrupt data."""
         self._reading.run(self._with_preview(source), on_more)
 
     def read_once(self, log: StoredLog, progress: Progress) -> None:
-        """Read what is in the log now. It ends at damage."""
+        """Read the log's current content without following it. Reading stops at corrupt data."""
         self._reading.run(takewhile(lambda step: step is not None, self._steps(log, progress)), lambda: None)
 
     def _with_preview(self, source: Path | StoredLog) -> Iterator[Step | Series | None]:
@@ -137,7 +137,7 @@ class ClusterPage:
             yield step
 
     def _with_health(self, first: int, last: int) -> Iterator[tuple[Step, HealthTracker]]:
-        """Play the steps from `first` to `last`, each with what is known after it."""
+        """Replay the timeline steps from `first` to `last`, and yield each with the cluster's health after it."""
         trackers = self._trackers
         known, health = trackers[bisect_left(trackers, first, key=lambda each: each[0]) - 1]
         health = health.copy()
@@ -151,11 +151,11 @@ class ClusterPage:
                 yield step, health
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the log is read. Raises LinkError."""
+        """Return the placeholder view that is shown while the log is read. Raises LinkError."""
         return self._reading.nothing(ClusterAddress.of(query), self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises LinkError, LogError, OSError."""
+        """Render the view that a URL's query selects. Raises LinkError, LogError, OSError."""
         address, version, size = ClusterAddress.of(query), self.version, self._size
         preview = None if self.is_read or address.at is not None or address.step is not None else self._preview
         if preview is not None:
@@ -172,7 +172,7 @@ class ClusterPage:
         return View(self._reading.name, address.link(), version, nodes)
 
     def addresses(self, steps_max: int) -> dict[int, list[ClusterAddress]]:
-        """Those of the latest steps, by their numbers, with each tab and each filter."""
+        """Return the URL parameters of every tab and filter for the latest `steps_max` steps, by step number."""
         found = {}
         tabs = [*TABLES, "migration"] if self._tracks.migration else [*TABLES]
         for number in range(max(0, self._size - steps_max), self._size):
@@ -283,7 +283,7 @@ class ClusterPage:
         kept: Kept,
         present: Present | None = None,
     ) -> Iterator[Node]:
-        """Yield what a tab shows."""
+        """Yield the HTML nodes of the selected tab."""
         moment = Moment(step.image, self._tracks.elections_until(step.number))
         if address.tab == "migration":
             yield from migration(*moment, present)
@@ -318,7 +318,7 @@ def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterat
 
 
 _LIVE: Final = ("quorum", "migration")
-"""Tabs with what only a running controller knows."""
+"""The tabs that also show a running controller's live state."""
 _FILTERS: Final = {"": "All topics", "behind": "Under-replicated", "leaderless": "Offline"}
 _FILTER_TONES: Final = {"behind": WARN, "leaderless": BAD}
 

@@ -1,4 +1,4 @@
-"""What changed between two moments, by subject."""
+"""Renders the metadata differences between two log offsets, grouped by kind of metadata."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
 
 CHANGES_MAX: Final = 100
-"""Of a subject."""
+"""The most changes that are listed for one kind of metadata."""
 TEXT_MAX: Final = 300
 _ORDER: Final = sorted(SUBJECTS, key=lambda subject: subject.field == "topics")
-"""Partitions come last, as their number would bury a changed config."""
+"""The order of the sections. Topics come last, since their many partition changes would bury a changed config."""
 
 
 def start(address: ClusterAddress, offset: int) -> Element:
-    """The link that keeps this moment, to compare it with others."""
+    """Return the link that starts a comparison with this log offset."""
     return e("a", "Compare with …", href=address.link(since=offset), class_="compare")
 
 
 def end(address: ClusterAddress) -> Element:
-    """The link that shows a single moment again."""
+    """Return the link that ends the comparison."""
     return e("a", "Close", href=address.link(since=None), class_="compare", title="End the comparison")
 
 
 def comparison(step: Step, earlier_ms: int, address: ClusterAddress) -> Element:
-    """The changes of `History.between`, from a time in ms since 1970 on."""
+    """Render the changes that `History.between` returned. `earlier_ms` is the earlier point's time since 1970."""
     first, last = (
         clock(time_ms, with_ms=True) if time_ms else "the beginning" for time_ms in (earlier_ms, step.time_ms)
     )

@@ -38,16 +38,16 @@ from pykraft.ui.request_list import (
 AROUND: Final = 100
 """How many requests are listed before and after the chosen one."""
 LANES_MAX: Final = 8
-"""With more nodes, the least busy ones share the last lane."""
+"""The most rows in the timeline. With more nodes, the least busy ones share the last row."""
 KEPT_BYTES_MAX: Final = 512 * 1024 * 1024
-"""Of memory. When there is more, the older half goes."""
+"""The memory limit for stored requests. Above it, the older half is dropped."""
 LINE_BYTES: Final = 1_500
-"""What a line takes beside its frames: those of most requests are far smaller."""
+"""The estimated memory overhead of a stored request, besides its frames, which are usually far smaller."""
 _TONES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "calm"}
 
 
 class _Summary(NamedTuple):
-    """What is counted of the lines that there were at some time."""
+    """The cached request counts and timeline, valid while the total number of requests equals `lines`."""
 
     lines: int
     senders: Counter[str]
@@ -57,7 +57,7 @@ class _Summary(NamedTuple):
 
 
 class _Parts(NamedTuple):
-    """Builds the places that match an address, the row at a place, and the fields of the request there."""
+    """Functions that find the indexes matching a filter, render a request's row, and render its details."""
 
     matching: Callable[[ConversationAddress], list[int]]
     row: Callable[[int, bool], Element]
@@ -65,18 +65,21 @@ class _Parts(NamedTuple):
 
 
 class ConversationPage:
-    """Shows requests as far as they were read. They are numbered from 0, also when the first ones are gone."""
+    """Renders the requests read so far.
+
+    Requests are numbered from 0, and keep their numbers when old ones are dropped.
+    """
 
     def __init__(self, reading: Reading, *, can_send: bool = False) -> None:
         """With `can_send`, each request has a button to send it again."""
         self._reading = reading
         self._can_send = can_send
         self.topic_names: dict[bytes, str] = {}
-        """By id, for topics that no request names."""
+        """Topic names by id, for the topics that no request mentions by name."""
         self._kept: tuple[int, list[Line]] = 0, []
-        """The number of the first line, and the lines."""
+        """The number of the oldest request still in memory, and the rows from that request on."""
         self._by_record: dict[int, int] = {}
-        """The numbers of requests by the last records that they led to."""
+        """Maps the offset of the last metadata record that a request wrote to the request's number."""
         self._envelopes = Envelopes()
         self._summary: _Summary | None = None
 
@@ -93,7 +96,7 @@ class ConversationPage:
         return len(self._kept[1])
 
     def read(self, requests: Iterable[Request | None], on_more: Callable[[], None]) -> None:
-        """Take requests, None where there are no more for now; `on_more` is called after each."""
+        """Add requests to the page, and call `on_more` after each. None means that there are no more for now."""
         self._reading.run(self._take(requests), on_more)
 
     def _take(self, requests: Iterable[Request | None]) -> Iterator[Line | None]:
@@ -128,11 +131,11 @@ class ConversationPage:
         return e("a", "by ", e("bdi", f"{line.api} of {line.who}"), href=link, class_="cause")
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the journal is read. Raises LinkError."""
+        """Return the placeholder view that is shown while the journal is read. Raises LinkError."""
         return self._reading.nothing(ConversationAddress.of(query), self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises LinkError."""
+        """Render the view that a URL's query selects. Raises LinkError."""
         address, version, (first, lines) = ConversationAddress.of(query), self.version, self._kept
         size = len(lines)
         if not size:
@@ -144,7 +147,7 @@ class ConversationPage:
         return self._view(address, place, size, version)
 
     def addresses(self, requests_max: int) -> dict[int, list[ConversationAddress]]:
-        """Those of the latest requests, by their places, with each filter."""
+        """Return the URL parameters of every filter for the latest `requests_max` requests, by request index."""
         first, lines = self._kept
         size = len(lines)
         choices: list[Any] = list(_CHOICES)
@@ -154,7 +157,10 @@ class ConversationPage:
         }
 
     def views(self, places: Mapping[int, Sequence[ConversationAddress]]) -> Iterator[list[View]]:
-        """Yield the views of each request. They share their rows, whose links get the filter from the script."""
+        """Yield each request's views for an export.
+
+        They share their rows, whose links get the filter from the page's script.
+        """
         first, lines = self._kept
         size = len(lines)
         matching = cache(partial(_matching, lines))
@@ -172,7 +178,7 @@ class ConversationPage:
     def _view(
         self, address: ConversationAddress, place: int, size: int, version: int, parts: _Parts | None = None
     ) -> View:
-        """What stands at a place among the first `size` requests."""
+        """Render the page for the first `size` requests, with the request at index `place` selected."""
         first, lines = self._kept
         matching, plain_row, side = parts or _Parts(
             partial(_matching, lines[:size]), partial(_row, first, lines, address), partial(self._side, first, lines)
@@ -201,7 +207,7 @@ class ConversationPage:
         return View(self._reading.name, address.link(), version, nodes)
 
     def _exchange(self, line: Line, number: int) -> Iterator[Node]:
-        """All of a request and its response; beside the page of the cluster with links to what it changed."""
+        """Yield the details of a request and its response, with a link to its changes if there is a cluster page."""
         request = line.request
         records: Node = record_offsets(request)
         if self._reading.others and request.records:
@@ -228,7 +234,7 @@ class ConversationPage:
         yield from frame_tables(request)
 
     def frame(self, number: int) -> bytes:
-        """That of a request. Raises LinkError when it is not there any more."""
+        """Return the raw frame of the request with this number. Raises LinkError if it is no longer in memory."""
         first, lines = self._kept
         if not first <= number < first + len(lines):
             raise LinkError("this request is no longer in memory")
@@ -347,7 +353,7 @@ def _select(name: str, all_of_them: str, counts: Counter[str], chosen: str) -> E
 
 
 def rule_text(line: Line) -> str:
-    """Return the rule that rejects such a request with the same error; without an error, the rule holds it."""
+    """Return Python code for a fault rule that reproduces this request's error, or holds the request if it had none."""
     try:
         error = next((name for name in line.request.errors if name in ErrorCode.__members__), None)
     except ProtocolError:

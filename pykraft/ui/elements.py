@@ -1,6 +1,6 @@
-"""What a page shows, as a tree of elements: HTML text for its first view, JSON for the script that changes it later.
+"""A page's content as a tree of elements, serialized as HTML for the first load and as JSON for later updates.
 
-Text is never markup in either: it is escaped here, and the script makes text nodes of it.
+Text never becomes markup: it is escaped in HTML, and the browser script creates text nodes from the JSON.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Node: TypeAlias = "str | Element"
 _EMPTY: Final = frozenset({"input", "link", "meta", "wbr"})
 """Elements without an end tag."""
 _RAW: Final = frozenset({"script", "style"})
-"""Elements in which text is not escaped. It ends with the first `</`, so that it must have none."""
+"""The elements whose text is not escaped, and therefore must not contain `</`."""
 
 
 class Element(NamedTuple):
@@ -37,12 +37,12 @@ def e(tag: str, *children: Node | None, **attributes: str | float | bool | None)
 
 
 def shortened(text: str, most: int) -> str:
-    """The beginning of a text that has more characters."""
+    """Truncate a text to `most` characters, and append an ellipsis if it was longer."""
     return text if len(text) <= most else f"{text[:most]}…"
 
 
 def to_html(nodes: Iterable[Node]) -> str:
-    """The text of some nodes, one after the other."""
+    """Serialize a sequence of nodes as HTML."""
     return "".join(map(_html, nodes))
 
 

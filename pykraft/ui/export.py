@@ -15,17 +15,17 @@ from pykraft.ui.page import View
 from pykraft.ui.site import document, policy_hash, static, style
 
 STEPS_MAX: Final = 500
-"""How many steps are in a file, the latest ones."""
+"""The number of latest timeline steps that an exported file contains."""
 
 
 AddressT = TypeVar("AddressT", bound=Address)
 
 
 class Exportable(Protocol[AddressT]):
-    """A page whose source was read."""
+    """A page that can be exported to one HTML file, once its log or journal has been read."""
 
     def addresses(self, steps_max: int) -> Mapping[int, Sequence[AddressT]]:
-        """All that can be shown of each of the latest steps, by their places on the time line."""
+        """Return the URL parameters of all views of the latest `steps_max` steps, by timeline position."""
         ...
 
     def views(self, steps: Mapping[int, Sequence[AddressT]]) -> Iterator[list[View]]:
@@ -34,11 +34,11 @@ class Exportable(Protocol[AddressT]):
 
 
 class NothingToShowError(PykraftError):
-    """A log without any metadata, a journal without requests."""
+    """There is nothing to export, because the log has no metadata or the journal has no requests."""
 
 
 def exported(page: Exportable[AddressT], progress: Progress) -> str:
-    """The HTML of a page. Raises NothingToShowError, LogError, OSError."""
+    """Return a page as self-contained HTML. Raises NothingToShowError, LogError, OSError."""
     steps = page.addresses(STEPS_MAX)
     if not steps:
         raise NothingToShowError("the input is empty, so there is nothing to export")
@@ -68,9 +68,9 @@ def exported(page: Exportable[AddressT], progress: Progress) -> str:
 
 
 class _Nodes:
-    """Each element once, however many views have it: with numbers in place of its children.
+    """A table that stores each distinct element of the exported views once, with its children as table indexes.
 
-    Links that lead to none of `links` lead nowhere, and what only a server can do is left out: to search, to compare.
+    Links outside `links` lose their target. Controls that need a server, such as search and comparison, are left out.
     """
 
     def __init__(self, links: Collection[str]) -> None:
@@ -78,10 +78,10 @@ class _Nodes:
         self._links = links
         self._numbers: dict[object, int] = {}
         self._seen: dict[int, tuple[Element, int]] = {}
-        """The numbers of elements by identity. Each element is kept, so that no other gets its id."""
+        """The table index of each element by `id()`. The element is kept alive, so that its id is not reused."""
 
     def add(self, node: Node) -> int:
-        """The number of a node."""
+        """Add a node and its children to the table unless they are present, and return the node's index."""
         if isinstance(node, str):
             return self._number(node, node)
         if seen := self._seen.get(id(node)):

@@ -20,15 +20,15 @@ from pykraft.ui.record_text import data_text
 
 ROWS_MAX: Final = 400
 HEX_BYTES_MAX: Final = 24
-"""Of one field."""
+"""The most bytes of one field that are shown in hex."""
 TEXT_MAX: Final = 300
 DEPTH_MAX: Final = 6
 RECORDS_MAX: Final = 10
-"""Of one partition."""
+"""The most records that are shown for one partition."""
 
 
 def frame_tables(request: Request) -> Iterator[Element]:
-    """The request, and its response if there is one."""
+    """Yield a table of a request's fields, and one of its response's fields if it has a response."""
     frame, answer, has_records = request.sent.frame, request.answer, is_at_broker(request)
     yield e("h2", "Request ", e("small", f"{len(frame):,} bytes"))
     try:
@@ -51,11 +51,14 @@ def _answer_version(request: Request) -> int:
 
 
 def _table(found: FrameFields, frame: bytes, has_records: bool) -> Iterator[Element]:
-    """With `has_records`, the fields `records` hold those of clients, and not those of the metadata log."""
+    """Yield the table of a frame's fields.
+
+    With `has_records`, `records` fields hold client records, which are listed too.
+    """
     fields = [*found.header, *found.body]
     rows = []
     for number, field in enumerate(fields[:ROWS_MAX]):
-        # Of a field with others inside, the bytes before the first of them: how many there are.
+        # For a field with nested fields, show only the bytes before the first one, such as an array's length.
         inside = fields[number + 1].start if number + 1 < len(fields) else field.end
         name = field.path.rpartition(".")[2]
         depth = min(field.path.count("."), DEPTH_MAX)

@@ -24,30 +24,30 @@ from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
 
 SQUARES_MAX: Final = 20_000
-"""Replicas on one page, unless a single topic has more."""
+"""The most replicas on one page of the grid, unless a single topic has more."""
 TOPICS_MAX: Final = 30
 LISTED_MAX: Final = 200
-"""Partitions of a topic that are listed with their numbers."""
+"""The most partitions that are listed in an expanded topic's table."""
 PITCH: Final = 14
 """Pixels from one square to the next."""
 SIDE: Final = 10
 MARK: Final = 3
 """The thickness of the line under a change."""
 COLUMNS_WIDTH: Final = 630
-"""Pixels for all brokers in a window of 1280."""
+"""The total width of the broker columns in pixels, for a window 1280 pixels wide."""
 CELL_WIDTH_MAX: Final = 112
 CELL_WIDTH_MIN: Final = 15
 WIDE_BROKERS_MAX: Final = 8
-"""With more brokers, a column has only an id and upright bars."""
+"""With more brokers than this, the columns are narrow and show only the broker id and vertical bars."""
 UPRIGHT_ID_MAX: Final = 99
-"""Longer ids are turned to fit a narrow column."""
+"""If a broker id is higher than this, the ids are rotated to fit narrow columns."""
 BAR_HEIGHT: Final = 18
 SQUARES_PARTITIONS_MAX: Final = 300
-"""With more partitions in the chosen topics, all cells are bars."""
+"""If the selected topics have more partitions than this, cells show bars instead of one square per replica."""
 
 
 class Cluster(NamedTuple):
-    """What a grid shows: the changes of `delta` are underlined, and `states` are those of the brokers."""
+    """The cluster state for the partition grid. The changes in `delta` are underlined, and `states` is by broker id."""
 
     image: MetadataImage
     delta: MetadataDelta
@@ -56,7 +56,10 @@ class Cluster(NamedTuple):
 
 
 Kept: TypeAlias = dict[Hashable, tuple[Hashable, list[Element]]]
-"""Elements by broker id, or by topic id and whether they are squares, with what else they depend on."""
+"""A cache of rendered elements, each with the inputs that it depends on.
+
+The key is a broker id, or a topic id and whether its replicas are drawn as squares.
+"""
 
 
 def forget(kept: Kept, topic_ids: Iterable[bytes]) -> None:
@@ -66,7 +69,7 @@ def forget(kept: Kept, topic_ids: Iterable[bytes]) -> None:
 
 
 def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
-    """The brokers with their states, those in trouble first, and the topics that the address asks for."""
+    """Render the partition grid: a column for each broker, unhealthy ones first, and a row for each selected topic."""
     image, delta, states, health = cluster
     state = {
         key: states.get(key) or broker_state(image.brokers.get(key)) for key in {*image.brokers, *+image.isr_counts}
@@ -123,7 +126,7 @@ def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
 
 
 def _page(topics: Iterable[TopicImage]) -> list[TopicImage]:
-    """As many topics as one page has."""
+    """Return the leading topics that fit on one page."""
     shown: list[TopicImage] = []
     squares = 0
     for topic in topics:
@@ -231,7 +234,7 @@ def _bar(counts: tuple[int, ...], width: int, is_changed: bool, is_upright: bool
 
 
 def _cells(topic: TopicImage, columns: int, changed: Collection[int]) -> dict[int, dict[str, list[str]]]:
-    """The shapes of a topic's replicas, by broker and kind."""
+    """Return the SVG paths of a topic's replica squares, by broker id and replica state."""
     cells: dict[int, dict[str, list[str]]] = {}
     for place, number in enumerate(sorted(topic.partitions)):
         state = topic.partitions[number]
@@ -247,7 +250,7 @@ def _cells(topic: TopicImage, columns: int, changed: Collection[int]) -> dict[in
 
 
 def _drawing(topic: TopicImage, width: int, cell: Mapping[str, list[str]]) -> Element:
-    """The replicas of a topic on one broker."""
+    """Draw a topic's replicas on one broker as an SVG of squares."""
     label = ", ".join(f"{len(cell[kind]):,} {text}" for kind, text in _WORDS.items() if kind in cell)
     drawn = [
         e("path", d="".join(cell[kind]), class_=kind, stroke_width=MARK if kind == "changed" else SIDE)
@@ -280,7 +283,7 @@ def _kind(state: PartitionRegistration, broker: int) -> str:
 
 @cache
 def legend() -> Element:
-    """What the squares mean."""
+    """Render the legend of the partition grid."""
     items = []
     for kind, text in {**_WORDS, "changed": "changed"}.items():
         shape, width = {"changed": ("M1 10h10", 3), "behind": ("M1 1h10v10h-10z", None)}.get(kind, ("M1 6h10", 10))
@@ -291,7 +294,7 @@ def legend() -> Element:
 
 
 def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> Element:
-    """The partitions in numbers; those in trouble first where there are too many."""
+    """Render the table of a topic's partitions. If not all fit, the under-replicated ones come first."""
     partitions = topic.partitions
     order = sorted(partitions)
     if len(order) > LISTED_MAX:

@@ -1,4 +1,4 @@
-"""The lanes of a time line. Every step takes the same room, so that an hour in which nothing happens takes none."""
+"""Draws the rows (lanes) of a timeline. Every change gets the same width, so idle time takes no space."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from pykraft.log_tools.formatting import clock
 from pykraft.ui.elements import Element, e
 
 COLUMNS_MAX: Final = 400
-"""How finely a lane is drawn."""
+"""The horizontal resolution of a timeline row, in columns."""
 LABELS: Final = 6
 NAME_PERCENT_MIN: Final = 9.0
-"""How wide a span is that has its text in it."""
+"""The smallest width, in percent of the timeline, at which a span is labelled with its text."""
 BAD_PERCENT_MIN: Final = 0.2
-"""How wide a bad or warning span is at least, so that a short outage in a long log can be seen."""
+"""The minimum width of an error or warning span, in percent, so that a short outage stays visible in a long log."""
 _KEPT: Final = ("bad", "warn")
-"""The tones that are drawn however short their span is, in front of their neighbours."""
+"""The styles whose spans are always drawn, however short they are, and in front of their neighbours."""
 DAY: Final = len("2024-05-01")
 MINUTE: Final = len("2024-05-01 12:00")
 
 
 class Span(NamedTuple):
-    """What holds from a step on, until the next span of its lane. Nothing is drawn for an empty text."""
+    """A state in a timeline row, from step `start` until the next span. An empty text is not drawn."""
 
     start: int
     text: str
 
 
 def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] | None = None) -> Element:
-    """Spans in the tones of their texts. Without `tones` they are names, which stand in them.
+    """Draw a timeline row. `tones` maps a span's text to its style; without it, spans are labelled with their text.
 
-    Of those on one point of the screen the first is drawn, and what is `bad` or `warn`.
+    Of the spans that fall into one column, only the first and those styled `bad` or `warn` are drawn.
     """
     shapes: list[Element] = []
     drawn_to = -1
@@ -54,7 +54,7 @@ def lane(label: str, spans: Sequence[Span], size: int, tones: Mapping[str, str] 
 
 
 def axis(time_ms: Callable[[int], int], size: int) -> Element:
-    """When some of the steps were; 0 is no time."""
+    """Draw the time axis, with labels at evenly spaced steps. A step whose time is 0 gets no label."""
     labels = min(LABELS, size)
     steps = [step for step in (number * size // labels for number in range(labels)) if time_ms(step)]
     first, last = (clock(time_ms(step), with_day=True) for step in (steps[0], size - 1)) if steps else ("", "")
@@ -67,5 +67,5 @@ def axis(time_ms: Callable[[int], int], size: int) -> Element:
 
 
 def percent(number: float) -> str:
-    """A length as SVG has it."""
+    """Format a number as an SVG percentage."""
     return f"{number:.3f}%"

@@ -1,4 +1,4 @@
-"""The pages of a running controller, in a process of their own: its cluster, and what is said to it."""
+"""The UI process of a running controller, which serves the pages of its cluster, its requests and its clients."""
 
 from __future__ import annotations
 
@@ -30,8 +30,11 @@ PAGES: Final = MappingProxyType({"Cluster": "?", "Requests": "?page=requests"})
 
 
 class LivePages:
-    """The pages under one address. `requests` gives those that were dealt with, and None when there is no other one for
-    now; for a cluster that `has_clients`, also its views of them. `ask` looks at the controller."""
+    """Serves a running controller's cluster, requests and clients pages under one URL.
+
+    `requests` yields the completed requests, None when there are no more for now, and with `has_clients` also the data
+    of the clients page. `ask` queries the controller's live state.
+    """
 
     def __init__(
         self, shown: Shown, requests: Iterator[Request | ClientsView | None], ask: Ask, *, has_clients: bool = False
@@ -55,11 +58,11 @@ class LivePages:
         return self._requests if query.get("page") == "requests" else self._cluster
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """While the log is read. Raises LinkError."""
+        """Return the selected page's placeholder view, which is shown while its data is read. Raises LinkError."""
         return self._clients_page(query) or self._page(query).opening(query)._replace(version=self.version)
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Raises LinkError, LogError, OSError."""
+        """Render the view that a URL's query selects. Raises LinkError, LogError, OSError."""
         version = self.version  # What arrives while the view is built is not in it.
         return (self._clients_page(query) or self._page(query).show(query))._replace(version=version)
 
@@ -69,12 +72,12 @@ class LivePages:
         return clients_page.clients_page(self._clients[1], self.version, self._links)
 
     def send_again(self, number: int) -> None:
-        """Send a request once more, and wait a little for the answer. Raises LinkError, OSError."""
+        """Resend a recorded request to the controller, and wait briefly for the response. Raises LinkError, OSError."""
         assert self._shown.address is not None
         host, _, port = self._shown.address.rpartition(":")
         with BlockingConnection(host, int(port), "", ANSWER_WAIT_S) as connection:
             connection.send_frame(self._requests.frame(number))
-            with suppress(FrameError, OSError):  # There may be a rule that has it not answered.
+            with suppress(FrameError, OSError):  # A fault rule may suppress the response.
                 connection.receive()
 
     def read_log(self, on_more: Callable[[], None]) -> None:
@@ -82,7 +85,7 @@ class LivePages:
         self._cluster.read(self._shown.data_directory, on_more)
 
     def read_requests(self, on_more: Callable[[], None]) -> None:
-        """Follow what is said."""
+        """Feed the requests and client data from the controller's process into the pages."""
 
         def requests() -> Iterator[Request | None]:
             for each in self._received:
@@ -99,12 +102,12 @@ class LivePages:
 
     @property
     def reads(self) -> tuple[Read, ...]:
-        """All that fills the pages."""
+        """The reader functions that fill the pages. Each runs in its own thread."""
         return self.read_log, self.read_requests, self._watch.read
 
 
 def main(requests: int, looks: int, *sockets: int) -> None:
-    """The process that `show_beside` starts; the arguments are file descriptors."""
+    """Run the UI process. The arguments are the file descriptors of its two pipes and its listening sockets."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # It ends with the controller.
     favour_event_loop()
     trio.run(_serve, Connection(requests), Connection(looks), sockets)
@@ -129,7 +132,7 @@ async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ..
 
 
 def _received(pipe: Connection) -> Iterator[Request | ClientsView | None]:
-    """The views, and the requests that the controller's process sends in lists, until it ends."""
+    """Yield the client data and requests from the controller's pipe until it closes, with None after each message."""
     with suppress(EOFError):
         while True:
             received = pipe.recv()

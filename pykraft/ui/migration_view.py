@@ -27,7 +27,7 @@ _TONES: Final = {StageState.BLOCKED: "bad", StageState.WAITING: "warn", StageSta
 
 
 def migration(image: MetadataImage, elections: Sequence[Election], present: Present | None) -> Iterator[Node]:
-    """The stages at a moment. `present` is None for one that is past, and for a log without its controller."""
+    """Render the migration tab. `present` is the controller's live state; None for a past offset or a stored log."""
     found = _stages(image, elections, present)
     yield e("p", _VERDICTS[verdict(found)], class_="verdict")
     yield e("ol", *map(_stage, found), class_="stages")
@@ -73,7 +73,7 @@ def _stage(stage: StageStatus) -> Element:
 
 
 def _curve(lags: Sequence[Lag]) -> Element:
-    """The latest minutes, up to now."""
+    """Draw a chart of how far ZooKeeper has recently lagged behind the metadata log."""
     begun_ms, highest = lags[0].time_ms, max(lag.records for lag in lags)
     length_ms = max(1, lags[-1].time_ms - begun_ms)
     points = " ".join(

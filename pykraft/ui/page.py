@@ -1,4 +1,4 @@
-"""What all pages have: how they are read, their head, and the slider on their time line."""
+"""The parts that all UI pages share: reading their source, the header, and the timeline's slider."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class View(NamedTuple):
-    """What a page shows at its `version`. `link` leads to it again. `is_opening` while there is nothing to show yet."""
+    """A rendered page at one `version`. `link` is its URL, and `is_opening` marks a placeholder shown while loading."""
 
     title: str
     link: str
@@ -30,36 +30,36 @@ class View(NamedTuple):
 
 
 class Page(Protocol):
-    """What a site shows."""
+    """A UI page that the web server can render."""
 
     @property
     def version(self) -> int:
-        """Another one whenever there is something new."""
+        """A counter that increases whenever the page has new content."""
         ...
 
     @property
     def is_read(self) -> bool:
-        """Whether all that there was at the start can be seen."""
+        """Whether the initial read of the log or journal has finished."""
         ...
 
     def opening(self, query: Mapping[str, str]) -> View:
-        """What stands there for a moment while a long file is read; it costs nothing. Raises LinkError."""
+        """Return a cheap placeholder view to show while a long file is read. Raises LinkError."""
         ...
 
     def show(self, query: Mapping[str, str]) -> View:
-        """What a link asks for. Runs in a worker thread. Raises LinkError, LogError, OSError."""
+        """Render the view that a URL's query selects. Runs in a worker thread. Raises LinkError, LogError, OSError."""
         ...
 
 
 LOOK_INTERVAL_S: Final = 0.2
-"""How often is looked for more."""
+"""The interval at which a log or journal is polled for new entries."""
 
 
 class Reading:
     """How far a file was read. `is_done` once its end was reached; `problem` is the error that ended it earlier."""
 
     def __init__(self, name: str, others: Mapping[str, str] = MappingProxyType({})) -> None:
-        """`others` are the links of all pages beside each other, by their titles, if there are several."""
+        """`name` is the source's display name. `others` maps the titles of the navigation tabs to their URLs."""
         self.name = name.encode(errors="replace").decode()  # a file name can be any bytes
         self.others = others
         self.version = 0
@@ -69,7 +69,9 @@ class Reading:
         self._on_more: Callable[[], None] = lambda: None
 
     def progress(self, task: str) -> Callable[[int, int], None]:
-        """Begin a task of `run`, such as `the history`, and return the function that takes its (done, total)."""
+        """Start a reading phase with a label such as `the history`, and return its progress
+        callback for (done, total).
+        """
         self._task, self._percent = task, 0
 
         def report(done: int, total: int) -> None:
@@ -87,7 +89,10 @@ class Reading:
         return e("label", label, bar, f" {self._percent} %", class_="meter")
 
     def run(self, entries: Iterable[object], on_more: Callable[[], None]) -> None:
-        """Take all entries; `on_more` is called after each. None stands for the end, after which more may come."""
+        """Consume the entries, and call `on_more` after each.
+
+        None marks the current end, after which more may arrive.
+        """
         self._on_more = on_more
         try:
             for entry in entries:
@@ -96,7 +101,7 @@ class Reading:
                 if entry is None:
                     real_time.sleep(LOOK_INTERVAL_S)
         except (LogError, JournalError, OSError) as error:
-            # That a controller whose log was followed has gone is no news.
+            # After the initial read, an error usually means only that the followed controller has exited.
             log.log(logging.INFO if self.is_done else logging.ERROR, "%s", error)
             self.problem = str(error)
         except Exception:
@@ -107,14 +112,14 @@ class Reading:
 
     def _publish(self, on_more: Callable[[], None], *, is_done: bool) -> None:
         if is_done and not self.is_done:
-            # What was read stays: a collection that looks at 100 000 partitions would hold up a view for 0.1 s.
+            # Exempt the data from garbage collection: scanning 100 000 partitions would delay a view by 0.1 s.
             gc.freeze()
         self.is_done = is_done
         self.version += 1
         on_more()
 
     def head(self, address: Address, time_ms: int, where: str) -> Element:
-        """The chosen moment, large, and what is read."""
+        """Render the page header: the selected time and position, the reading progress and the source's name."""
         day, _, time = clock(time_ms, with_day=True, with_ms=True).partition(" ")
         return e(
             "header",
@@ -127,7 +132,9 @@ class Reading:
         )
 
     def nothing(self, address: Address, version: int) -> View:
-        """While there is nothing to show."""
+        """Return the view for a page without entries, which shows the reading progress, an error,
+        or that it is empty.
+        """
         text = self.problem or (
             "There are no entries." if self.is_done else f"Reading {self._task}" if self._task else "Reading …"
         )
@@ -154,14 +161,17 @@ class Reading:
 
 
 def hidden(address: Address, *left_out: str) -> Iterator[Element]:
-    """What a form leaves as it is."""
+    """Yield hidden form inputs that preserve the current URL parameters, except those in `left_out`."""
     for name, value in address.fields(*left_out).items():
         yield e("input", type="hidden", name=name, value=value)
 
 
 def time_line(lanes: Element, address: Address, place: int, size: int, second: int | None = None) -> Element:
-    """The lanes with the slider over them. It has one place more than there are steps: there the page follows what is
-    new. What lies between the slider and a `second` place is shaded."""
+    """Render the timeline with its slider at position `place`.
+
+    The slider has one extra position at the end, where the page follows new entries. The range between the slider and
+    `second` is shaded.
+    """
     slider = e(
         "input",
         type="range",

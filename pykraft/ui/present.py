@@ -1,4 +1,4 @@
-"""What no log has: how far the other controllers and ZooKeeper are at this moment. Asked of a running controller."""
+"""Queries a running controller for live state that is not in its log: the lag of the quorum and of ZooKeeper."""
 
 from __future__ import annotations
 
@@ -31,18 +31,21 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 INTERVAL_S: Final = 1.0
 IDLE_S: Final = 5.0
-"""After so long without a view of it, only the lag is noted."""
+"""When no page has shown the live state for this long, only ZooKeeper's lag is polled."""
 ZOOKEEPER_SHARE: Final = 0.1
-"""How much of the time ZooKeeper is read at most: a large one takes seconds."""
+"""The largest share of time spent on reading ZooKeeper, which takes seconds for a large cluster."""
 ZOOKEEPER_TIMEOUT_S: Final = 10.0
 ASK_TIMEOUT_S: Final = 2.0
 LAGS_KEPT_MAX: Final = 600
 COMPARED_MAX: Final = 100
-"""Znodes that are shown beside what the log has."""
+"""The most differing znodes that are shown next to the values from the metadata log."""
 
 
 class Znode(NamedTuple):
-    """A znode that differs: its data in ZooKeeper and as the log has it. None: there is none."""
+    """A znode that differs from the metadata log: its stored and its expected data.
+
+    None means that the znode is absent.
+    """
 
     path: str
     stored: str | None
@@ -71,7 +74,10 @@ class Lag(NamedTuple):
 
 
 class Present(NamedTuple):
-    """`quorum` is None where another controller leads, `zookeeper` unless somebody looks at a migration."""
+    """A controller's live state.
+
+    `quorum` is None on a non-leader, and `zookeeper` unless a migration is being viewed.
+    """
 
     quorum: PartitionData | None = None
     zookeeper: ZooKeeperView | None = None
@@ -80,17 +86,17 @@ class Present(NamedTuple):
 
 Look: TypeAlias = Callable[[Node], Awaitable[Present]]
 Ask: TypeAlias = Callable[[Look], Present | None]
-"""Looks at the running node, in its event loop; called in other threads. None when it cannot be asked now."""
+"""Runs a query in the controller's event loop, from another thread. Returns None if the controller is unavailable."""
 
 
 def ask_of(node: Node) -> Callable[[Look], Present]:
-    """For a node of the event loop in which this is called."""
+    """Return a function with which other threads can query a node. Call this in the node's event loop."""
     token = trio.lowlevel.current_trio_token()
     return lambda look: trio.from_thread.run(look, node, trio_token=token)
 
 
 class Watch:
-    """Looks at a controller from time to time."""
+    """Polls a running controller's live state for the UI."""
 
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
@@ -101,12 +107,12 @@ class Watch:
         self._zookeeper_due_s = 0.0
 
     def present(self) -> Present | None:
-        """The latest look, for a view. None: the first one comes soon."""
+        """Return the latest live state, or None until the next poll, and note that a page is showing it."""
         self._shown_s = real_time.monotonic()
         return self._present
 
     def read(self, on_more: Callable[[], None]) -> None:
-        """Look until the controller ends."""
+        """Poll the controller's live state until the controller exits."""
         with suppress(EOFError, OSError):
             while True:
                 real_time.sleep(INTERVAL_S)
@@ -133,7 +139,7 @@ class Watch:
 
 
 async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> Present:
-    """How it is now. Without `is_shown` only the lag of ZooKeeper."""
+    """Return a node's live state. Without `is_shown`, skip the quorum; without `reads_zookeeper`, skip the znodes."""
     migration = node.migration
     lags = [] if migration is None else [Lag(node.services.now_ms(), migration.metrics.zk_write_behind_lag)]
     quorum = await _quorum(node) if is_shown else None
@@ -179,7 +185,7 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
 
 
 def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:
-    """The first znodes that differ, with what the log has for them."""
+    """Return the data that the metadata log expects for the first differing znodes, by path; None for a deletion."""
     found: dict[str, str | None] = {}
     for operation in operations[:COMPARED_MAX]:
         for op in operation.ops:

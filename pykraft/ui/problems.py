@@ -14,9 +14,9 @@ from pykraft.ui.elements import Element, Node, e, shortened
 
 PROBLEMS_MAX: Final = 20
 TOPICS_MAX: Final = 4
-"""That are named for one problem."""
+"""The most topics that are named for one problem."""
 PARTITIONS_MAX: Final = 2
-"""Of a topic that are named one by one."""
+"""The most partitions of a topic that are named individually. With more, only their count is shown."""
 NAME_MAX: Final = 60
 TEXT_MAX: Final = 500
 _LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
@@ -53,7 +53,7 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
 
 
 def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
-    """Count the subjects of each kind, since the list may be longer than its place."""
+    """Yield a count of the affected brokers or partitions for each kind of problem, since the full list may not fit."""
     counts, nouns = Counter[str](), {each.explanation.kind: each.subjects[0].noun for each in problems}
     for problem in problems:
         counts[problem.explanation.kind] += len(problem.subjects)

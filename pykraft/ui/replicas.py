@@ -12,7 +12,10 @@ COLUMNS: Final = ("Node", "Part", "Log ends at", "Behind", "Last caught up")
 
 
 def replicas(quorum: PartitionData | None) -> Iterator[Element]:
-    """The answer of DescribeQuorum. None: this controller does not lead."""
+    """Render the quorum's replicas from a DescribeQuorum response.
+
+    `quorum` is None if this controller is not the leader.
+    """
     if quorum is None:
         yield e("p", "Only the active controller's page shows the lag of the replicas.", class_="more")
         return
@@ -25,7 +28,7 @@ def replicas(quorum: PartitionData | None) -> Iterator[Element]:
 
 
 def _replica(replica: ReplicaState, part: str, quorum: PartitionData) -> Element:
-    # A leader that was removed from the voters leads on for a moment: then the one that has most stands for it.
+    # A leader that was removed from the voters still leads briefly. Then use the voter with the longest log.
     leader = max(quorum.current_voters, key=lambda each: (each.replica_id == quorum.leader_id, each.log_end_offset))
     behind = max(0, leader.log_end_offset - replica.log_end_offset)
     late_ms = leader.last_caught_up_timestamp - replica.last_caught_up_timestamp

@@ -22,21 +22,24 @@ from pykraft.ui.lanes import percent
 NO_RESPONSE: Final = "no response"
 UNREADABLE: Final = "invalid request"
 FENCED: Final = "fenced"
-"""A broker that wants to serve is told to wait: when it goes on, it does not read the log."""
+"""The result of a heartbeat that leaves its broker fenced against its wish.
+
+If it recurs, the broker is not catching up.
+"""
 TEXT_CLASSES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "quiet"}
 """The style of each result."""
 SUBJECT_LENGTH: Final = 200
 BAR_FROM_S: Final = 0.0001
 BAR_DECADES: Final = 5
-"""The bar of a duration is logarithmic and the same in every list: empty at 0.1 ms, full at 10 s."""
+"""The powers of ten that the logarithmic duration bar spans: it is empty at 0.1 ms and full at 10 s."""
 UNPAIRED_KEPT: Final = 1_000
 RENAMED_MAX: Final = 100
-"""Each new name costs a pass over all lines."""
+"""The most peers that are renamed in earlier rows. Each new name costs a pass over all rows."""
 _TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
 
 
 class Line(NamedTuple):
-    """A request in the list. `subject` has all its subjects, `result` is a key of TEXT_CLASSES."""
+    """A row of the request list. `subject` names what the request is about, and `result` is a key of TEXT_CLASSES."""
 
     request: Request
     who: str
@@ -47,7 +50,7 @@ class Line(NamedTuple):
 
 
 class LineReader:
-    """Turns the requests of a journal into lines, whatever their bytes are."""
+    """Turns a journal's requests into rows of the request list, including requests that cannot be decoded."""
 
     def __init__(self, topic_names: dict[bytes, str] | None = None) -> None:
         self._parties, self._subjects = Parties(), Subjects(topic_names)
@@ -82,11 +85,13 @@ class Envelopes:
 
     def __init__(self) -> None:
         self.of: dict[int, int] = {}
-        """The number of the Envelope by the number of the request in it."""
+        """Maps the number of a forwarded request to the number of its Envelope request."""
         self._unpaired: dict[tuple[object, ...], int] = {}
 
     def add(self, number: int, line: Line) -> None:
-        """Take the next line."""
+        """Pair a forwarded request or an Envelope with its counterpart, or remember it until the
+        counterpart arrives.
+        """
         sent, is_envelope = line.request.sent, line.api == "Envelope"
         if not sent.is_incoming or is_at_broker(line.request) or not (is_envelope or sent.broker_id is not None):
             return
@@ -112,7 +117,7 @@ class Envelopes:
         self.of = {inner: outer for inner, outer in self.of.items() if inner >= before}
 
     def arranged(self, numbers: Sequence[int]) -> Iterator[tuple[int, bool]]:
-        """Yield each number, a forwarded request right after its Envelope, and whether it stands under that."""
+        """Yield (request number, is nested) in display order, with each forwarded request nested under its Envelope."""
         listed, envelope_of = set(numbers), self.of.get
         inside = {outer: number for number in numbers if (outer := envelope_of(number)) in listed}
         for number in numbers:

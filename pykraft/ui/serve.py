@@ -1,4 +1,4 @@
-"""Serves a page on an address, and reads in threads what it shows."""
+"""Serves a UI page over HTTP, while background threads read its data."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from pykraft.ui.page import Page
 from pykraft.ui.site import SendAgain, Site
 
 Read: TypeAlias = Callable[[Callable[[], None]], None]
-"""Fills a page, and calls what it gets when there is more. Its thread ends with the process."""
+"""A function that fills a page in a background thread, and calls its argument whenever there is new content."""
 
 
 class Place(NamedTuple):
-    """Where a page is served. `link` leads to it, with its token where others reach the address."""
+    """The listening sockets and URL of the UI. On a non-loopback address, the URL includes an access token."""
 
     listeners: list[trio.SocketListener]
     token: str | None
@@ -49,6 +49,6 @@ async def serve_page(page: Page, place: Place, *reads: Read, send_again: SendAga
 
 
 def open_in_browser(link: str) -> None:
-    """Open a link, unless there are only browsers for terminals: those would take over this one."""
+    """Open a URL if there is a graphical display. Without one, a text browser would take over the terminal."""
     if sys.platform in ("darwin", "win32") or {"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys():
         webbrowser.open(link)

@@ -1,4 +1,4 @@
-"""Serves a page: its HTML, its script and style, and what is different after each step as JSON."""
+"""The UI's HTTP routes: a page's HTML, its script, and updated views as JSON."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from pykraft.ui.elements import Element, e, to_html
 from pykraft.ui.page import Page, View
 
 FIRST_WAIT_S: Final = 0.03
-"""How long the first view waits for a file to be read; a longer one is shown while it is read on."""
+"""How long the first request waits for the file to be read, before it gets a placeholder."""
 MORE_WAIT_S_MAX: Final = 30.0
-"""How long a browser waits for something new before it asks again."""
+"""The timeout of the browser's long poll for new content."""
 MORE_PAUSE_S: Final = 0.25
-"""What comes in so short a time is shown at once."""
+"""The delay before a long poll returns, so that changes in quick succession cause only one refresh."""
 READING_PAUSE_S: Final = 1.0
-"""The same while a long file is read: each view takes time from that."""
+"""The delay before a long poll returns while a file is still being read, since each refresh slows the reading."""
 VIEWS_MAX: Final = 2
 """How many views are made at a time; each can take a core."""
 STATIC: Final = Path(__file__).parent / "static"
@@ -37,21 +37,24 @@ _HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
 }
-"""No other page can read what this server sends."""
+"""The response headers that keep other sites from reading this server's content."""
 
 SendAgain: TypeAlias = Callable[[int], None]
-"""Sends the request with a number to the controller once more. Raises LinkError when there is none."""
+"""Resends the recorded request with the given number to the controller. Raises LinkError if it is unknown."""
 
 
 class Site:
-    """Answers a browser; `changes` are notified when the page has more. With `send_again`, that is what it can do."""
+    """Handles a browser's requests for a page.
+
+    `changes` signals new content, and `send_again` enables resending requests.
+    """
 
     def __init__(self, page: Page, changes: Changes, send_again: SendAgain | None = None) -> None:
         self._page, self._changes, self._send_again = page, changes, send_again
         self._views = trio.CapacityLimiter(VIEWS_MAX)
 
     async def answer(self, request: HttpRequest) -> object:
-        """For HttpServer. Raises HttpError."""
+        """Route an HTTP request and return the response's content. Raises HttpError."""
         if request.method == "POST" and request.path == ("again",) and self._send_again is not None:
             await self._ask_again(self._send_again, request.query)
             return None
@@ -87,7 +90,7 @@ class Site:
             raise HttpError(HTTPStatus.GONE, f"the controller does not respond: {error}") from None
 
     async def _first(self, query: Mapping[str, str]) -> Content:
-        """The page: with its content where that is read within a moment, else the browser asks for it again."""
+        """Return the page's HTML, or a self-refreshing placeholder if its data is not read within FIRST_WAIT_S."""
         with trio.move_on_after(FIRST_WAIT_S):
             while not self._page.is_read:
                 await self._changes.next().wait()
@@ -98,7 +101,9 @@ class Site:
         return self._page.show(query) if self._page.is_read else opening
 
     async def _more(self, query: Mapping[str, str]) -> dict[str, int]:
-        """The version once it is not what the browser has, or after a while."""
+        """Wait until the page's version differs from the browser's or the long poll times out, and
+        return the version.
+        """
         with trio.move_on_after(MORE_WAIT_S_MAX):
             while str(self._page.version) == query.get("version"):
                 await self._changes.next().wait()
@@ -117,7 +122,7 @@ def _html(view: View) -> Content:
 
 @cache
 def static(name: str) -> str:
-    """The text of a file that a page needs."""
+    """Return the content of a static file, such as a script or a style sheet."""
     return (STATIC / name).read_text("utf-8")
 
 
@@ -128,7 +133,7 @@ def style() -> str:
 
 @cache
 def _policy() -> str:
-    """Only what this server sends is run, even if text of a log became markup."""
+    """Return a Content-Security-Policy that allows only this server's scripts, even if a log's text became markup."""
     return (
         f"default-src 'none'; script-src 'self'; style-src {policy_hash(style())}; connect-src 'self';"
         " img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -136,7 +141,7 @@ def _policy() -> str:
 
 
 def policy_hash(text: str) -> str:
-    """What a Content-Security-Policy has for a script or a style that stands in the page."""
+    """Return the Content-Security-Policy hash source that allows an inline script or style."""
     return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
 
 

@@ -1,4 +1,4 @@
-"""The metadata that is no partition: configs, quotas, ACLs, users, nodes and elections, a table each."""
+"""Renders the tables of configs, quotas, ACLs, users, nodes and elections."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ class Moment(NamedTuple):
 
 
 class Table(NamedTuple):
-    """`count` is shown beside its name and must be quick; `rows` has all of them."""
+    """The definition of a metadata tab.
+
+    `count` gives the number in the tab's title and must be fast; `rows` gives all rows.
+    """
 
     title: str
     columns: Row
@@ -46,7 +49,7 @@ class Table(NamedTuple):
 
 
 def table(found: Table, moment: Moment) -> Iterator[Element]:
-    """The first ROWS_MAX rows."""
+    """Render a metadata table with its first ROWS_MAX rows."""
     rows = [*islice(found.rows(moment), ROWS_MAX + 1)]
     if not rows:
         yield e("p", f"No {found.title} at this moment.", class_="empty")
@@ -144,4 +147,4 @@ TABLES: Final = {
         _quorum,
     ),
 }
-"""By the name of the tab."""
+"""The metadata tables, by the name of their tab."""

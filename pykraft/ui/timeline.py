@@ -15,9 +15,12 @@ LANES_MAX: Final = 6
 """How many brokers have a lane of their own: those that are in trouble now, then those that were fenced most often."""
 CHART_HEIGHT: Final = 20
 SHUT_DOWN: Final = "shut down"
-"""Fenced after a controlled shutdown. In red, rolling restarts would hide the failures."""
+"""The state of a broker fenced after a controlled shutdown.
+
+It is not red, so that rolling restarts do not hide failures.
+"""
 STOPPED: Final = "stopped, or lost its session"
-"""Fenced while the broker led nothing, which Kafka records alike in both cases."""
+"""The state of a broker fenced while it led no partition, where the log cannot tell a shutdown from a lost session."""
 _LEGEND: Final = {
     "calm": UNFENCED,
     "pale": "starting",
@@ -32,11 +35,11 @@ _TONES: Final = {
     STARTING: "pale",
     UNFENCED: "calm",
 }
-"""By the state of a broker, the worst first."""
+"""The style of each broker state, with the worst state first."""
 
 
 def timeline(history: History, tracks: Tracks, size: int) -> Element:
-    """All but the slider, for the first `size` steps."""
+    """Render the cluster's timeline for the first `size` steps, without the slider."""
     lanes = [lane("Controller", tracks.leaders, size)]
     if tracks.migration:
         lanes.append(lane("Migration", tracks.migration, size))
@@ -76,7 +79,7 @@ def _with_shutdowns(tracks: Tracks, key: int) -> list[Span]:
 
 
 def _worst(brokers: Sequence[tuple[int, list[Span]]]) -> list[Span]:
-    """One lane for many brokers: fenced while any of them is."""
+    """Merge several brokers into one timeline row that shows the worst of their states at each step."""
     state: dict[int, str] = {}
     found: list[Span] = []
     for start, key, text in sorted((span.start, key, span.text) for key, spans in brokers for span in spans):
@@ -88,7 +91,7 @@ def _worst(brokers: Sequence[tuple[int, list[Span]]]) -> list[Span]:
 
 
 def _chart(tracks: Tracks, size: int) -> Element:
-    """How many partitions are under-replicated, and how many are offline."""
+    """Draw the number of under-replicated and offline partitions over time."""
     under_replicated, offline = peaks(tracks.under_replicated, size), peaks(tracks.offline, size)
     highest = max(*under_replicated, *offline)  # With a single replica there can be no leader while all are in sync.
     bars = [*_bars(under_replicated, highest, "warn"), *_bars(offline, highest, "bad")]

@@ -1,4 +1,4 @@
-"""What the time line shows: who led, the state of each broker, and how many partitions were in trouble."""
+"""Collects the timeline's data: the quorum leaders, each broker's state, and the counts of unhealthy partitions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pykraft.ui.lanes import COLUMNS_MAX, Span
 
 
 class Election(NamedTuple):
-    """How a step began an epoch."""
+    """A quorum leader election, at timeline step `number`."""
 
     number: int
     time_ms: int
@@ -33,7 +33,7 @@ STARTING: Final = "starting"
 
 
 class Tracks:
-    """Built from the steps of a log, in their order."""
+    """The timeline's data series, built from a metadata log's changes in order."""
 
     def __init__(self) -> None:
         self.leaders: list[Span] = []
@@ -41,13 +41,13 @@ class Tracks:
         self.migration: list[Span] = []
         self.brokers: dict[int, list[Span]] = {}
         self.unclear_stops: set[tuple[int, int]] = set()
-        """The brokers and steps of fencings that may have been controlled shutdowns."""
+        """The (broker id, timeline step) of each fencing that may have been a controlled shutdown."""
         self.under_replicated = array("l")
         """How many partitions were under-replicated, by step."""
         self.offline = array("l")
 
     def add(self, step: Step, health: HealthTracker) -> None:
-        """Note a step that `health` has followed."""
+        """Add a step to the timeline's data. `health` must already include the step."""
         image, delta, number = step.image, step.delta, step.number
         if step.election is not None:
             leader = step.election.leader_id
@@ -96,7 +96,7 @@ class Tracks:
             track.append(Span(number, state))
 
     def elections_until(self, number: int) -> list[Election]:
-        """Those up to a step, that one included."""
+        """Return the leader elections up to and including timeline step `number`."""
         return self.elections[: bisect_right(self.elections, number, key=lambda election: election.number)]
 
     def states(self, number: int) -> dict[int, str]:
@@ -125,7 +125,7 @@ def _more_under_replicated(change: TopicDelta, topic_id: bytes, image: MetadataI
 
 
 def peaks(counts: array[int], size: int) -> list[int]:
-    """The highest of the first `size` counts in each of at most COLUMNS_MAX equal parts."""
+    """Split the first `size` counts into at most COLUMNS_MAX equal buckets, and return the maximum of each."""
     columns = min(size, COLUMNS_MAX)
     edges = [column * size // columns for column in range(columns + 1)]
     return [max(counts[first:last]) for first, last in pairwise(edges)]
