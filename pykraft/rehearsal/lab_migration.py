@@ -108,7 +108,7 @@ class LabMigration:
         self._quorum: Quorum
         self._watch: Watch
         self._controllers: dict[int, Node] = {}
-        """Empty until the controllers and `_watch` have started."""
+        """The controllers by node id; empty until they and `_watch` have started."""
         self._killed: int | None = None
         """The controller that the run has killed on purpose."""
         self._restarted: int | None = None
@@ -260,7 +260,10 @@ class LabMigration:
             self.view.node(self._brokers[node_id].name, Mode.RESTARTING)
 
     def _between_restarts(self) -> None:
-        """Show the mode of the broker that has returned. After the first in KRaft mode, change the hybrid cluster."""
+        """Show the restarted broker's mode.
+
+        If it is the first in KRaft mode, run the admin operations for a mixed cluster.
+        """
         broker, self._restarted = self._restarted, None
         if broker is None:
             return

@@ -43,8 +43,10 @@ NOT_COMPARED: Final = (
 
 SIMULATED_POLL_INTERVAL_S: Final = 0.05
 LONG_TIMEOUTS: Final = {"controller_quorum_fetch_timeout_ms": 20_000, "controller_quorum_request_timeout_ms": 20_000}
-"""All nodes share one interpreter. With 100 000 partitions one node blocks the others for seconds, and each
-resulting election adds to the load."""
+"""Quorum timeouts for simulated nodes, which all share one interpreter.
+
+With 100 000 partitions one node blocks the others for seconds, and each resulting election adds to the load.
+"""
 
 
 def rehearse(
@@ -98,7 +100,7 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
 def _use_simulated_readers(
     zookeeper: FakeZooKeeper, nodes: SimulatedNodes, cluster: PlannedCluster, *, has_faults: bool
 ) -> None:
-    """Observe simulated nodes. Without faults, the metadata in ZooKeeper is read only once before the copy."""
+    """Make the orchestrator read simulated nodes directly. Without faults, it caches ZooKeeper reads until the copy."""
     read_znodes = partial(simulated_behaviour.read_zookeeper, zookeeper)
     if has_faults:
         cluster.behaviour.observe = partial(simulated_behaviour.observe, read_znodes, nodes)
@@ -110,7 +112,7 @@ def _use_simulated_readers(
 
 
 def _once_before_claim(zookeeper: FakeZooKeeper, read: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-    """Repeat the first result of `read` until a KRaft controller claims ZooKeeper: simulated brokers change nothing."""
+    """Wrap `read` to cache its first result until a KRaft controller claims ZooKeeper; nothing changes before then."""
     kept: list[T] = []
 
     async def read_or_repeat(*arguments: P.args, **options: P.kwargs) -> T:

@@ -46,7 +46,7 @@ _DEFAULTS: Final = {
 
 
 Aspects: TypeAlias = tuple[dict[str, Facts], Facts]
-"""The aspects, and the dynamic configs by broker id."""
+"""A pair of the observed metadata by category (topics, ACLs and so on) and the dynamic configs by broker id."""
 
 
 async def read_zookeeper(zookeeper: FakeZooKeeper) -> Aspects:
@@ -96,7 +96,7 @@ def _meaning(key: str, value: str) -> str:
 
 
 def _topic_facts(topics: Mapping[str, tuple[str, Mapping[int, list[int]]]], configs: Facts) -> dict[str, Facts]:
-    """Return the aspects of topics, from the id and the replicas of each."""
+    """Return the ids, partition counts, replicas and configs of topics, in the form that a rehearsal compares."""
     return {
         Aspect.TOPIC: {name: {"id": id_, "partitions": str(len(replicas))} for name, (id_, replicas) in topics.items()},
         Aspect.REPLICAS: {

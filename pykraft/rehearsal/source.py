@@ -36,12 +36,15 @@ ZNODE_ACLS_NOT_CHECKED: Final = (
     " let the controllers write"
 )
 _ABOUT_RUNNING_BROKERS: Final = frozenset({Code.NO_BROKERS, Code.NO_CONTROLLER})
-"""A rehearsal starts its own brokers, so a dump needs no registrations."""
+"""The findings to ignore, because a rehearsal starts its own brokers and needs none registered in ZooKeeper."""
 
 
 @dataclass(frozen=True)
 class Source:
-    """A real cluster. `findings` are those of a dry run, and `copy` makes the files and znodes of the rehearsal."""
+    """The real cluster to rehearse.
+
+    `findings` come from a dry run, and `copy` adapts its files and znodes for the lab.
+    """
 
     plan: Plan
     tree: TreeDump
@@ -92,7 +95,7 @@ def _check(files: ClusterFiles, plan: Plan, directory: Path, survey: Survey) -> 
 
 
 def _files(plan: Plan, directory: Path) -> tuple[Mapping[int, NodeProperties], list[str]]:
-    """Return the files on this machine, or else the names of the missing ones."""
+    """Return the nodes' settings from local files, and the paths of missing files. If any is missing, none is read."""
     nodes = [ManagedNode(plan, directory, kind, node_id, None) for kind in Kind for node_id in plan.of(kind).hosts]
     missing = [plan.of(node.kind).path(node.node_id) for node in nodes if not node.file.path.exists()]
     return {} if missing else {node.node_id: node.settings() for node in nodes}, missing
