@@ -32,7 +32,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, Op, ZooKeeperPort, faile
 T = TypeVar("T")
 
 TIMEOUT_S: Final = 120.0
-"""Real brokers take a while to start."""
+"""The timeout of a scenario's waits, long enough for real brokers to start."""
 SETTLE_S: Final = 10.0
 DELETE_TOPICS_VERSION: Final = 6
 
@@ -43,8 +43,11 @@ class ScenarioError(PykraftError):
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """`title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids, and
-    `ends` the fix. `run` runs the scenario. `only_simulated` says why real brokers cannot be used."""
+    """A reproducible migration failure.
+
+    `title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids, and `ends`
+    the fix. `run` runs the scenario. `only_simulated` says why real brokers cannot be used.
+    """
 
     title: str
     kafka: str
@@ -63,7 +66,10 @@ class ScenarioStep:
 
 
 class ScenarioRun:
-    """A cluster in ZooKeeper mode that is to be migrated, with topics. `show` gets each step."""
+    """The operations that a scenario performs on its ZooKeeper-mode cluster.
+
+    `show` is called with each line of output.
+    """
 
     def __init__(self, show: Callable[[ScenarioStep], None], cluster: Stages) -> None:
         self._stages, self._cluster = cluster, cluster.nodes
@@ -71,7 +77,7 @@ class ScenarioRun:
         self._begun_s = real_time.monotonic()
 
     def tell(self, who: str, what: str) -> None:
-        """Show a step."""
+        """Add a line to the scenario's output that says who did what."""
         self._show(ScenarioStep(real_time.monotonic() - self._begun_s, who, what))
 
     @contextmanager
@@ -91,7 +97,7 @@ class ScenarioRun:
 
     @contextmanager
     def brokers(self, brokers: tuple[int, ...] = BROKERS) -> Iterator[None]:
-        """Brokers in ZooKeeper mode, restarted for the migration."""
+        """Restart these brokers in migration mode, and kill them when the block ends."""
         names = " and ".join(map(str, brokers))
         self.tell("operator", f"restarts broker {names} with zookeeper.metadata.migration.enable=true")
         try:
