@@ -24,7 +24,7 @@ _PACKAGE_TEXTS: Final = {
 
 
 def load_all(root: Path) -> list[Message]:
-    """Every schema, in the order of the names."""
+    """Load all message schemas and then all record schemas, each sorted by name."""
     messages = []
     for folder in FOLDERS:
         for path in sorted((root / "schemas" / folder).glob("*.json")):
@@ -36,7 +36,7 @@ def load_all(root: Path) -> list[Message]:
 
 
 def generate(root: Path) -> dict[Path, str]:
-    """Every generated file, by its path from the root of the checkout."""
+    """Return the text of every generated file, by its path from the root of the checkout."""
     messages = load_all(root)
     released = ReleasedClasses(root)
     released.require({name for message in messages for name in qualified_names(message).values()})
@@ -51,9 +51,10 @@ def generate(root: Path) -> dict[Path, str]:
 
 
 def show(name: str, version: int) -> str:
-    """The straight-line reader and writer of one version of a message or record, by schema or class name.
+    """Return the source of the compiled decoder and encoder for one version of a message or record.
 
-    Behind them what reads and writes runs in its arrays, for structs of one shape as an example.
+    `name` is the schema's or the class's name. Examples of the code that handles consecutive array elements of equal
+    layout in bulk follow at the end.
     """
     from pykraft.protocol.codec import compiler
 

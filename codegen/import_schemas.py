@@ -52,7 +52,7 @@ DROPPED: Final = frozenset(
         "latestVersionUnstable",
     }
 )
-# What later releases call otherwise: message -> their name -> the name in BASE, which we keep.
+# Names that later Kafka releases have changed: message -> their name -> the name in BASE, which we keep.
 RENAMED: Final[Mapping[str, dict[str, str]]] = {
     "VoteRequest": {
         "ReplicaEpoch": "CandidateEpoch",
@@ -72,7 +72,7 @@ _COMMENT: Final = re.compile(r'("(?:[^"\\]|\\.)*")|//[^\n]*')
 
 
 def plain(raw: object) -> object:
-    """The schema without what the layout does not show, its loose spellings made one."""
+    """Return a raw schema without the keys that do not affect the wire layout, and with its values normalized."""
     if isinstance(raw, list):
         return [plain(item) for item in raw]
     if not isinstance(raw, Mapping):
@@ -92,7 +92,7 @@ def plain(raw: object) -> object:
 
 
 def raw_schemas(release: str) -> Iterator[dict[str, Any]]:
-    """Every schema in one release's jars that has any version, as it stands there."""
+    """Yield the parsed JSON of each schema in a Kafka release's jars, except schemas without a valid version."""
     jars.ensure(release, lambda line: print(line, file=sys.stderr))
     wanted: dict[str, tuple[str, ...]] = dict.fromkeys(JARS, FOLDERS)
     if release == BASE:
@@ -113,7 +113,7 @@ def raw_schemas(release: str) -> Iterator[dict[str, Any]]:
 
 
 def read_release(release: str) -> tuple[dict[str, Message], Release]:
-    """The messages of one release, under the names of BASE, and its ranges of versions."""
+    """Return a Kafka release's schemas, renamed to the names that release BASE uses, and its version ranges."""
     messages = {}
     apis = {}
     for raw in raw_schemas(release):

@@ -18,7 +18,7 @@ Shape: TypeAlias = tuple[tuple[str, str, int, bool, bool, object, "Shape"], ...]
 
 
 def shape(message: Message, version: int) -> Shape:
-    """The layout of one version, tagged fields last in the order of their tags."""
+    """Return the wire layout of one version of a message. Tagged fields come last, sorted by tag."""
     structs = {struct.name: struct.fields for struct in message.structs()}
     return _shape(message.fields, structs, version, version in message.flexible)
 
@@ -42,7 +42,7 @@ def _shape(fields: Sequence[Field], structs: dict[str, tuple[Field, ...]], versi
 
 
 def differences(first: Message, second: Message, unstable: frozenset[int]) -> list[int]:
-    """The versions, both known and stable, that the two lay out differently."""
+    """Return the stable versions that both schemas have, but with different wire layouts."""
     both = first.versions.within(second.versions)
     return [
         version
@@ -52,9 +52,9 @@ def differences(first: Message, second: Message, unstable: frozenset[int]) -> li
 
 
 def merge(first: Message, second: Message, unstable: frozenset[int] = frozenset()) -> Message:
-    """One schema with the versions of both; SchemaError where they disagree about a stable version.
+    """Return a schema with the versions of both schemas. Raises SchemaError if they differ in a stable version.
 
-    `unstable` are the versions that a release marks as still changing: about them they may disagree.
+    They may differ in the `unstable` versions, which a Kafka release marks as still changing.
     """
     wrong = differences(first, second, unstable)
     if wrong or first.api_key != second.api_key or first.type != second.type:
@@ -87,7 +87,7 @@ class _Span:
         self.union = union
 
     def join(self, one: Versions, other: Versions, name: str) -> Versions:
-        """A range that is `one` in the first's versions and `other` in those that only the second has."""
+        """Merge two version ranges: `one` applies to the first schema's versions, and `other` to the remaining ones."""
         held = [
             version
             for version in range(self.union.lowest, self.union.highest + 1)
@@ -120,7 +120,7 @@ def _structs(first: tuple[Struct, ...], second: tuple[Struct, ...], span: _Span,
 
 
 def _fields(first: tuple[Field, ...], second: tuple[Field, ...], span: _Span, name: str) -> tuple[Field, ...]:
-    """Both lists in one, each field that only the second has behind the one it follows there."""
+    """Merge two field lists. A field that only `second` has is inserted after its predecessor in `second`."""
     others = {field.name: field for field in second}
     joined = [_field(field, others.get(field.name), span, name) for field in first]
     place = 0
@@ -167,7 +167,7 @@ def with_structs_of(message: Message, previous: Message) -> Message:
 
 
 def renamed(message: Message, names: dict[str, str]) -> Message:
-    """The message with fields and structs of other names."""
+    """Return a copy of a schema with the message, its fields and its structs renamed according to `names`."""
 
     def field(old: Field) -> Field:
         brackets = "[]" if old.is_array else ""

@@ -26,18 +26,18 @@ _RESERVED: Final = frozenset(
 
 
 def module_name(message: Message) -> str:
-    """The module's name, which is that of the schema."""
+    """Return the name of a message's generated module: the schema's name in snake case."""
     return snake(message.name)
 
 
 def qualified_names(message: Message) -> dict[str, str]:
-    """Return the name of each class of the module as the listings of the released surface have it."""
+    """Map each class of a message's module to its dotted name in the listings of the released API."""
     module = f"{'records' if message.is_record else 'messages'}.{module_name(message)}"
     return {name: f"{module}.{name}" for name in (*(struct.name for struct in message.structs()), message.class_name)}
 
 
 def module_text(message: Message, released: ReleasedClasses) -> str:
-    """The module with the message's class and those of its structs."""
+    """Return the source of the module that defines the classes of a message and its structs."""
     structs = list(message.structs())
     for struct in structs:
         if struct.name in _RESERVED or struct.name == message.class_name:
@@ -83,7 +83,10 @@ def _every_field(message: Message) -> tuple[Field, ...]:
 
 
 def _frozen(message: Message) -> set[str]:
-    """The structs that messages share where they are absent: those of tagged fields that cannot be null."""
+    """Return the names of the structs that must be immutable, because messages share one default instance.
+
+    These are the structs of tagged fields whose default is not null.
+    """
     return {
         field.element
         for field in _every_field(message)
@@ -120,7 +123,7 @@ def _class_text(name: str, base: str, fields: tuple[Field, ...], message: Messag
 def _class_lines(
     name: str, base: str, fields: tuple[Field, ...], message: Message, order: list[str], former: list[str] | None
 ) -> Iterator[str]:
-    """Yield a class whose attributes are in `order`, and whose `WIRE` text is in the order of the schema."""
+    """Yield the source lines of a class. Its attributes follow `order`, and its `WIRE` text follows the schema."""
     frozen = _frozen(message)
     keywords = ", frozen=True" if base == "FrozenStruct" else ""
     if former:

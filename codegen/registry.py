@@ -13,7 +13,7 @@ from codegen.schema import Message
 
 
 def releases_module_text(releases: Mapping[str, Release]) -> str:
-    """The module of what each release has, as differences to the one before."""
+    """Return the source of `release_tables.py`, which lists how each Kafka release changed the APIs and records."""
     apis = {name: {key: _api_source(api) for key, api in has.apis.items()} for name, has in releases.items()}
     records = {name: {key: f"{tuple(found)}" for key, found in has.records.items()} for name, has in releases.items()}
     lines = [
@@ -49,7 +49,7 @@ K = TypeVar("K", int, str)
 
 
 def _differences(tables: Mapping[str, Mapping[K, str]]) -> Iterator[str]:
-    """The lines of a table by release that holds what each changed of the one before."""
+    """Yield the source lines of a dict that holds, for each release, the entries that differ from the previous one."""
     before: Mapping[K, str] = {}
     for name, table in tables.items():
         changed = {key: source for key, source in table.items() if before.get(key) != source}
@@ -64,7 +64,7 @@ def _differences(tables: Mapping[str, Mapping[K, str]]) -> Iterator[str]:
 
 
 def api_text(messages: list[Message]) -> str:
-    """The module of tables."""
+    """Return the source of `api_tables.py`, which lists the API keys, the record types and their modules."""
     return "\n".join(_lines(messages)) + "\n"
 
 

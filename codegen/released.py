@@ -19,11 +19,13 @@ _RENAMED: Final = {
         "acceptable_recovery_lag": "acceptable_recovery_lag_legacy"
     },
 }
-"""Fields of a former order whose name Kafka has given to another field."""
+"""By class, maps a field's name in an earlier release to its current name, where Kafka has reused the old name."""
 
 
 class ReleasedClasses:
-    """The field orders that releases had, by `messages.MODULE.Class` or `records.MODULE.Class`."""
+    """The field order of each generated class in pykraft's releases, by `messages.MODULE.Class` or
+    `records.MODULE.Class`.
+    """
 
     def __init__(self, root: Path) -> None:
         self._orders: dict[str, list[list[str]]] = {}
@@ -44,7 +46,7 @@ class ReleasedClasses:
         return [*released, *(each for each in attributes if each not in released)]
 
     def former_order(self, name: str) -> list[str] | None:
-        """Return the order of an earlier release if a later release inserted fields into it."""
+        """Return a class's field order in an earlier pykraft release if a later one inserted fields, or else None."""
         latest = self._latest(name)
         for order in self._orders.get(name, ()):
             if order != latest[: len(order)]:
@@ -57,5 +59,5 @@ class ReleasedClasses:
             raise SchemaError(f"{missing[0]} is released, but in no schema: keep it in its schema's commonStructs")
 
     def _latest(self, name: str) -> list[str]:
-        """No release removes a field, so the longest order is the latest."""
+        """Return a class's latest released field order. No release removes a field, so that is the longest one."""
         return max(self._orders.get(name, []), key=len, default=[])

@@ -15,7 +15,7 @@ _API_KEYS: Final = frozenset({"versions", "listeners", "latestVersionUnstable"})
 
 
 class Api(NamedTuple):
-    """An API as one release has it."""
+    """The versions and listeners that one Kafka release supports for an API."""
 
     versions: Versions
     listeners: tuple[str, ...]
@@ -23,14 +23,14 @@ class Api(NamedTuple):
 
 
 class Release(NamedTuple):
-    """What one release has: APIs by key, metadata records by name."""
+    """The APIs of one Kafka release by key, and the versions of its metadata records by name."""
 
     apis: dict[int, Api]
     records: dict[str, Versions]
 
 
 def load_releases(path: Path) -> dict[str, Release]:
-    """Every release; SchemaError for anything this reader does not know."""
+    """Read the Kafka releases from `releases.json`. Raises SchemaError for an unknown key or listener."""
     raw = json.loads(path.read_text("utf-8"))
     return {name: _release(name, facts) for name, facts in raw.items()}
 
@@ -50,7 +50,7 @@ def _release(name: str, facts: Mapping[str, Mapping[str, object]]) -> Release:
 
 
 def releases_text(releases: Mapping[str, Release]) -> str:
-    """The file of the releases: one API a line."""
+    """Return the content of `releases.json`, with one API on each line."""
     blocks = []
     for name, release in releases.items():
         lines = []

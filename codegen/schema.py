@@ -1,4 +1,4 @@
-"""The schema model and its strict reader: whatever it does not know stops it, with file and key named."""
+"""The model of a message schema, and a strict parser that rejects anything unknown and names the file and key."""
 
 from __future__ import annotations
 
@@ -69,12 +69,12 @@ Default = bool | int | float | str | None
 
 
 class SchemaError(ValueError):
-    """A schema that says something this reader does not know or allow; names file, place and key."""
+    """A schema has unknown or invalid content. The message names the file, the location and the key."""
 
 
 @dataclass(frozen=True)
 class Field:
-    """One field; `default` is Kafka's value for it, None meaning null (arrays and structs: None or "")."""
+    """A field of a schema. `default` is Kafka's default, with None for null; arrays and structs have None or ""."""
 
     name: str
     type: str
@@ -133,7 +133,7 @@ class Message:
         return self.name if self.type in ("data", "metadata") else self.name + "Data"
 
     def structs(self) -> Iterator[Struct]:
-        """Every nested struct, each after the ones it holds."""
+        """Yield all nested structs, each after the structs that it contains."""
         yield from (found for struct in self.common for found in _nested(struct))
         for field in self.fields:
             yield from _of_field(field)
@@ -151,7 +151,7 @@ def _of_field(field: Field) -> Iterator[Struct]:
 
 
 class _Place:
-    """Where in a file the reader is; makes the errors."""
+    """A location in a schema file. Its methods validate values and raise errors that name the location."""
 
     def __init__(self, file: str, path: str) -> None:
         self.file = file

@@ -1,4 +1,4 @@
-"""Writes a schema model as JSON: keys in one order, one field a line, what is default left out."""
+"""Writes a schema model as JSON, with a fixed key order and one field per line, and omits default values."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from codegen.schema import Default, Field, Message, Struct
 
 
 def schema_text(message: Message) -> str:
-    """The schema file of a message; `schema.parse` of it gives the same message again."""
+    """Return the JSON text of a message's schema file. Parsing that text yields an equal message."""
     facts: dict[str, object] = {"name": message.name, "type": message.type}
     if message.api_key is not None:
         facts["apiKey"] = message.api_key
