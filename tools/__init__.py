@@ -1,1 +1,1 @@
-"""What a person runs from a checkout."""
+"""The development commands that run from a checkout of pykraft."""

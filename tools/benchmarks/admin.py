@@ -42,16 +42,18 @@ QUICK_SIZES: Final = (1_000, 10_000)
 SIZE_RUNS_MIN: Final = 3
 SIZE_RUNS_MAX: Final = 7
 SIZE_PARTITIONS: Final = 30_000
-"""How many partitions all runs of one size have together, unless it needs more for the runs it has at least."""
+"""The target for the total partitions in all runs of one cluster size. It determines the number of runs."""
 GROWTH_MAX: Final = 1.2
 SETTLE_S: Final = 4.0
 
 ENDS: Final = {"answer_ms": "answer", "records_ms": "records", "rpcs_ms": "requests", "znodes_ms": "znodes"}
-"""The fields of Times, and what a figure calls the end of the time: see the text at the top."""
+"""Maps each field of `Times` to its label in the report. The module's docstring defines the labels."""
 
 
 class Loads:
-    """The figures of the three loads in one mode."""
+    """The measurements of the three workloads (one large topic, many topics, a broker failure) in KRaft or dual-write
+    mode.
+    """
 
     def __init__(self, mode: str, ends: tuple[str, ...]) -> None:
         self.mode, self._ends = mode, ends
@@ -62,22 +64,25 @@ class Loads:
         }
 
     def take(self, impl: str, load: str, times: Times) -> None:
-        """Count one measurement."""
+        """Record one measurement of a workload for an implementation."""
         for end in self._ends:
             self.figures[load, end].values[impl].append(getattr(times, end))
 
     def text(self, load: str, times: Times) -> str:
-        """For the progress."""
+        """Format a workload's times for the progress output."""
         return f"{load}: " + ", ".join(f"{getattr(times, end):.0f}" for end in self._ends) + " ms"
 
 
 def topics(name: str, partitions: int) -> dict[str, int]:
-    """Names of topics of TOPIC_PARTITIONS each."""
+    """Return topic names and partition counts that divide `partitions` into topics of TOPIC_PARTITIONS each."""
     return {f"{name}-{number}": TOPIC_PARTITIONS for number in range(partitions // TOPIC_PARTITIONS)}
 
 
 def one_round(cluster: Cluster, name: str, *, check_zookeeper: bool) -> dict[str, Times]:
-    """The three loads on a cluster without topics, which has none again afterwards."""
+    """Time the creation of one large topic and of many small ones, and a broker failure.
+
+    Delete the topics afterwards.
+    """
     one, many = {f"{name}-one": TOPIC_PARTITIONS}, {f"{name}-many-{number}": 1 for number in range(TOPIC_PARTITIONS)}
     led = topics(f"{name}-led", LED_PARTITIONS)
     result = {ONE_TOPIC: cluster.create(one)}
@@ -94,7 +99,7 @@ def one_round(cluster: Cluster, name: str, *, check_zookeeper: bool) -> dict[str
 
 
 def measure_loads(args: argparse.Namespace, loads: Loads, folder: Path, *, dual_write: bool) -> list[Figure]:
-    """Rounds of the three loads, the implementations taking turns."""
+    """Measure repeated rounds of topic creation and broker failure, alternating between pykraft and Kafka."""
     warmups = args.warmups if not dual_write else args.dual_warmups
     with clusters(folder, wanted(args), args.kafka, dual_write=dual_write) as running:
         for number in range(warmups + args.runs):
@@ -111,7 +116,7 @@ def measure_loads(args: argparse.Namespace, loads: Loads, folder: Path, *, dual_
 
 @dataclass
 class Sizes:
-    """The cost of each partition by the number there are, in one mode, and the memory that the most of them take."""
+    """The time per partition at each cluster size, and the memory at the largest size, in KRaft or dual-write mode."""
 
     mode: str
     sizes: tuple[int, ...]
@@ -125,12 +130,12 @@ class Sizes:
                 self.figures[load, size] = Figure(f"{self.mode}, {load} of {_spaced(size)}, each", "µs")
 
     def growth(self, load: str, impl: str) -> float:
-        """The largest cost of a partition over that in the smallest cluster."""
+        """Return the highest time per partition at any cluster size, divided by that in the smallest cluster."""
         medians = [self.figures[load, size].median(impl) for size in self.sizes]
         return max(medians) / medians[0]
 
     def notes(self, impls: Sequence[str]) -> tuple[dict[str, str], bool]:
-        """How much the costs grow, and whether pykraft's grow little enough."""
+        """Return report notes on how the time per partition grows with size, and whether pykraft meets its goal."""
         notes, good = {}, True
         for load in (CREATION, LOST):
             for impl in impls:
@@ -145,7 +150,10 @@ class Sizes:
 
 
 def measure_sizes(args: argparse.Namespace, sizes: Sizes, impls: Sequence[str], folder: Path) -> None:
-    """Clusters of each size, taking turns; the first are not counted. Times are until everything was sent."""
+    """Measure topic creation and broker failure at each cluster size, until all effects are delivered.
+
+    Skip the warm-ups.
+    """
     dual_write = sizes.mode == DUAL
     with clusters(folder, impls, args.kafka, dual_write=dual_write) as running:
         for number, (size, counts) in enumerate(size_plan(sizes.sizes)):
@@ -167,7 +175,7 @@ def measure_sizes(args: argparse.Namespace, sizes: Sizes, impls: Sequence[str], 
 
 
 def size_plan(sizes: Sequence[int]) -> list[tuple[int, bool]]:
-    """(size, whether it counts), in order: a warm-up, then small ones more often, as what disturbs is more to them."""
+    """Return (size, is measured) for each run: first the warm-ups, then more runs of small sizes, which are noisier."""
     runs = [
         (size, True) for size in sizes for _ in range(max(SIZE_RUNS_MIN, min(SIZE_RUNS_MAX, SIZE_PARTITIONS // size)))
     ]
@@ -189,7 +197,7 @@ def wanted(args: argparse.Namespace) -> list[str]:
 
 
 def options(arguments: list[str] | None = None) -> argparse.Namespace:
-    """The command line."""
+    """Parse the command line."""
     result = parser(__doc__.splitlines()[0])
     result.epilog = "example: tools/bench admin --quick --parts kraft"
     result.add_argument("--warmups", type=int, default=10, metavar="N", help="rounds that do not count (10)")

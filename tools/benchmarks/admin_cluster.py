@@ -1,7 +1,7 @@
-"""A controller of either implementation with three simulated brokers, and when the effects of a request reach them.
+"""Runs pykraft's or Kafka's controller with three simulated brokers, and times when a request's effects reach them.
 
-What the brokers are sent is kept as bytes with the time of its last byte, and looked into only when nothing has come
-for a while: looking takes time, and must not take it from what is measured.
+The brokers store what they receive as bytes, with the time of the last byte. Decoding waits until nothing has arrived
+for a while, so that it takes no CPU from the measurement.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ FAILING: Final = 0
 """The broker that fails."""
 
 SETTINGS: Final = {"broker.session.timeout.ms": 60_000}
-"""No session is to end because this machine is slow."""
+"""A long broker session timeout, so that no session expires on a slow machine."""
 HEAP_MB: Final = 1024
 JVM_OPTIONS: Final = (
     "-Xms1024m",
@@ -62,7 +62,7 @@ JVM_OPTIONS: Final = (
     "-XX:InitiatingHeapOccupancyPercent=35",
     "-XX:+ExplicitGCInvokesConcurrent",
 )
-"""What Kafka's own start script gives a controller."""
+"""The JVM options that Kafka's own start script uses."""
 
 QUIET_S: Final = 0.15
 POLL_S: Final = 0.005
@@ -72,7 +72,7 @@ CREATE_TOPICS: Final = 7
 DELETE_TOPICS: Final = 6
 HEARTBEAT: Final = 1
 REQUEST_PARTITIONS_MAX: Final = 9_000
-"""Partitions created by one request, which may not need more than 10 000 records."""
+"""The most partitions in one CreateTopics request, which must stay within the limit of 10 000 records."""
 
 _CHANGES: Final = (PartitionRecord.API_KEY, PartitionChangeRecord.API_KEY)
 _TOPICS: Final = (*_CHANGES, TopicRecord.API_KEY, RemoveTopicRecord.API_KEY)
@@ -80,8 +80,10 @@ _TOPICS: Final = (*_CHANGES, TopicRecord.API_KEY, RemoveTopicRecord.API_KEY)
 
 @dataclass(frozen=True, slots=True)
 class Times:
-    """Milliseconds from the request to: its answer; the last record at the last broker; with ZooKeeper brokers, the
-    last LeaderAndIsr and UpdateMetadata at the last of them, and the last znode."""
+    """The milliseconds from a request until its response, and until its last record has reached all brokers.
+
+    In dual write, `rpcs_ms` is until the last LeaderAndIsr and UpdateMetadata, and `znodes_ms` until the last znode.
+    """
 
     answer_ms: float
     records_ms: float
@@ -90,14 +92,14 @@ class Times:
 
     @property
     def last_ms(self) -> float:
-        """When all of that was there."""
+        """The longest of the measured times."""
         ends = (self.answer_ms, self.records_ms, self.rpcs_ms, self.znodes_ms)
         return max(end for end in ends if not math.isnan(end))
 
 
 @dataclass(slots=True)
 class Arrivals:
-    """What the brokers got since the last `clear`: (broker, time, API, bytes), in order."""
+    """The data that the brokers have received, as (broker id, time, API, bytes) in order of arrival."""
 
     items: list[tuple[int, float, ApiKey, bytes]] = field(default_factory=list)
 
@@ -106,7 +108,7 @@ class Arrivals:
 
 
 class Progress:
-    """Counts, broker by broker, what of a change has arrived; `look` at bytes in the order in which they came."""
+    """Tracks how much of a metadata change has reached each broker. Call `look` in the order of arrival."""
 
     def __init__(self, partitions: int, brokers: Sequence[int], rpc_brokers: Sequence[int]) -> None:
         self._partitions = partitions
@@ -119,7 +121,7 @@ class Progress:
 
     @property
     def done(self) -> bool:
-        """Whether everybody has everything."""
+        """Whether every broker has received all records and control requests of the change."""
         return self.has_records() and self._have_rpcs()
 
     def __str__(self) -> str:
@@ -127,7 +129,7 @@ class Progress:
         return f"of {self._partitions} partitions: records at {self._records}, {answered}"
 
     def look(self, broker: int, arrived_s: float, key: ApiKey, data: bytes) -> None:
-        """Take in one arrival."""
+        """Count the partitions in the fetched records or the control request that a broker has received."""
         if key is ApiKey.FETCH:
             if broker in self._records and not self.has_records():
                 self._look_at_records(broker, data)
@@ -155,7 +157,7 @@ class Progress:
                 self.last_offset = max(self.last_offset, batch.header.base_offset + changes[-1])
 
     def has_records(self) -> bool:
-        """Whether everybody has all records."""
+        """Return whether every broker has fetched all records of the change."""
         return all(count >= self._partitions for count in self._records.values())
 
     def _have_rpcs(self) -> bool:
@@ -170,7 +172,7 @@ class ZooKeeperOffsets:
         self.seen: list[tuple[float, int]] = []
 
     def poll(self) -> int:
-        """Read it and remember when it was read."""
+        """Return the metadata offset in /migration, and record the time if it has changed."""
         data, _ = self._client.get(paths.MIGRATION)
         offset = znodes.decode_migration(data).kraft_metadata_offset
         if not self.seen or self.seen[-1][1] != offset:
@@ -209,7 +211,10 @@ class Cluster:
         return self._measure(ApiKey.CREATE_TOPICS, CREATE_TOPICS, request, sum(topics.values()), range(BROKERS))
 
     def create_led(self, topics: dict[str, int], leader: int) -> list[Times]:
-        """The same with one leader for all of them, in as few requests as may be."""
+        """Create topics whose partitions all have one leader, in as few requests as possible.
+
+        Return each request's times.
+        """
         others = [broker for broker in range(BROKERS) if broker != leader]
         replicas = ([leader, *others], [leader, *reversed(others)])
         times = []
@@ -238,7 +243,7 @@ class Cluster:
         return self._measure(ApiKey.BROKER_HEARTBEAT, HEARTBEAT, request, partitions, left)
 
     def revive(self, broker_id: int) -> None:
-        """Have a failed broker unfenced again."""
+        """Resume a fenced broker's heartbeats, and wait until it is unfenced."""
         broker = self.brokers[broker_id]
         broker.fenced, broker.silent = True, False
         self.wait_until_unfenced()
@@ -248,14 +253,14 @@ class Cluster:
         self._wait(lambda: not any(each.fenced for each in self.brokers), "unfenced all brokers")
 
     def delete(self, names: Sequence[str]) -> None:
-        """Delete topics and wait until that is through."""
+        """Delete topics, and wait until the cluster is idle again."""
         request = DeleteTopicsRequestData(topics=[DeleteTopicState(name) for name in names], timeout_ms=TIMEOUT_MS)
         self._quiet()
         _check(self._ask(ApiKey.DELETE_TOPICS, DELETE_TOPICS, request)[1])
         self._quiet()
 
     def check_zookeeper(self, topics: dict[str, int], leader: int) -> None:
-        """Every partition state in ZooKeeper must be there and have another leader. Raises LabError."""
+        """Raise LabError if ZooKeeper still names `leader` as the leader of any partition of these topics."""
         assert self._zookeeper is not None
         answers = [
             self._zookeeper.get_async(paths.topic_partition_state(name, number))
@@ -300,7 +305,7 @@ class Cluster:
         return Times(*((end - sent_s) * 1000 for end in ends))
 
     def _ask(self, key: ApiKey, version: int, request: Message) -> tuple[float, Any, float]:
-        """When it was sent, the answer, and when its last byte was there."""
+        """Send a request, and return the send time, the response, and the arrival time of its last byte."""
         sent_s = time.monotonic()
         self._connection.send(request, version)
         answer = self._connection.receive()
@@ -330,7 +335,9 @@ class Cluster:
 
 
 def _last_change(broker: int, arrived_s: float, key: ApiKey, data: bytes) -> int | None:
-    """The offset of the last batch of an arrival that changes a topic, -1 for a request, None for no change."""
+    """Return the last offset of the last fetched batch that changes a topic; None without one, and -1 for a control
+    request.
+    """
     if key is not ApiKey.FETCH:
         return -1
     last = None
@@ -341,7 +348,7 @@ def _last_change(broker: int, arrived_s: float, key: ApiKey, data: bytes) -> int
 
 
 def parts(topics: dict[str, int]) -> Iterator[dict[str, int]]:
-    """Topics cut into what one request may create."""
+    """Split topics into groups that each fit into one CreateTopics request."""
     part: dict[str, int] = {}
     for name, count in topics.items():
         if part and sum(part.values()) + count > REQUEST_PARTITIONS_MAX:
@@ -353,7 +360,7 @@ def parts(topics: dict[str, int]) -> Iterator[dict[str, int]]:
 
 
 def _check(answer: Any) -> None:
-    """Raises LabError when the answer to a request holds an error."""
+    """Raise LabError if a response has an error code."""
     for each in (answer, *getattr(answer, "topics", ()), *getattr(answer, "responses", ())):
         code = getattr(each, "error_code", 0)
         if code:
@@ -394,7 +401,10 @@ def clusters(folder: Path, impls: Sequence[str], version: str, *, dual_write: bo
 
 
 def _start(lab: Lab, impl: str, *, dual_write: bool) -> tuple[Node, str, str | None]:
-    """The controller, its cluster id, and its ZooKeeper, which holds a cluster without topics."""
+    """Start a controller, and for dual write a ZooKeeper without topics.
+
+    Return the node, cluster id and ZooKeeper address.
+    """
     zookeeper, cluster_id = None, new_cluster_id()
     if dual_write:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB).address

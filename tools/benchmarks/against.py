@@ -30,7 +30,7 @@ ALONE: Final = {
     **dict.fromkeys(("start", "log", "migrate", "admin"), ("--only", "pykraft", "--runs", "1")),
     "codec": ("--peers", "", "--rounds", "1"),
 }
-"""The benchmarks in all of whose figures less is better, and their options for one run of pykraft alone."""
+"""The options that run each benchmark once, for pykraft only. In all these benchmarks, lower figures are better."""
 _TIME: Final = re.compile(r"([\d.]+) s\b")
 
 Runs = Mapping[str, Sequence[float]]
@@ -46,7 +46,7 @@ class Row(NamedTuple):
 
     @property
     def ratio(self) -> float:
-        """Now / before, of the medians."""
+        """The current median divided by the earlier commit's median."""
         return statistics.median(self.now) / statistics.median(self.before)
 
     def __str__(self) -> str:
@@ -55,12 +55,12 @@ class Row(NamedTuple):
 
 
 def rows(before: Runs, now: Runs) -> list[Row]:
-    """The figures that both have."""
+    """Return a comparison row for each figure that both commits have measured."""
     return [Row(name, before[name], values) for name, values in now.items() if name in before]
 
 
 def figures(printed: Mapping[str, Any]) -> dict[str, float]:
-    """pykraft's figures in what a benchmark prints with --json, and the times that its notes begin with."""
+    """Extract pykraft's figures from a benchmark's --json output, including the times at the start of its notes."""
     if "cases" in printed:
         ways = ("encode", "decode")
         return {f"{each['name']}, {way}, µs": each[f"{way}_us"]["pykraft"] for each in printed["cases"] for way in ways}

@@ -67,11 +67,11 @@ SETTLE_S: Final = 2.0
 FURTHER_CLUSTERS: Final = 5
 WRITES: Final = 500
 COSTED_WRITES: Final = 3000
-"""More than WRITES, because a process's CPU time comes in steps of 10 ms."""
+"""The number of writes for measuring CPU time. It is large because CPU time is counted in steps of 10 ms."""
 STORED_MB: Final = 200
 WITH_NEW_GROUPS: Final = "4.4.0"
 CLIENT: Final = {"retry.backoff.ms": 5, "reconnect.backoff.ms": 5, "log_level": 2}
-"""Short backoffs, so that the time is the cluster's."""
+"""Client settings with short backoffs, so that the measured time depends on the cluster and not on the client."""
 
 
 class Started(NamedTuple):
@@ -178,7 +178,7 @@ def first_message(servers: str) -> float:
 
 
 def round_trip_s(servers: str, count: int) -> float:
-    """Return the time to produce messages and then to consume them, with the first message."""
+    """Return the time to produce `count` messages and consume them, together with the topic's initial message."""
     begun_s = time.monotonic()
     produce(servers, count)
     settings = {"group.id": "bench", "enable.auto.commit": False, "queued.min.messages": 10 * count}
@@ -220,7 +220,7 @@ def further_cluster_ms() -> float:
 
 
 def beside_kafka(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `kafka`."""
+    """Compare the start time, throughput, memory and idle CPU of `pykraft cluster` with Kafka's."""
     if args.only != "pykraft":
         jars.ensure(args.kafka, progress)
     start = Figure("start to first acknowledged message", "s")
@@ -242,7 +242,7 @@ def beside_kafka(args: argparse.Namespace) -> list[Figure]:
 
 
 def beside_kfake(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `kfake`."""
+    """Compare throughput and write latency with kfake's, and measure the cost of idle partitions."""
     trip = Figure(f"{args.messages} messages there and back, against kfake", "s", ratio_max=1.5, baseline="kfake")
     single = Figure(f"{WRITES} writes, against kfake", "s", ratio_max=10, baseline="kfake")
     cost = Figure("CPU time of one such write, against kfake", "ms", baseline="kfake")
@@ -274,7 +274,7 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
 
 
 def with_coordinators(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `coordinators`."""
+    """Compare the time for small transactions and for a large group's rebalance with Kafka's."""
     if args.only != "pykraft":
         jars.ensure(WITH_NEW_GROUPS, progress)
     members, settings = coordinators.MEMBERS, coordinators.SETTINGS
@@ -294,7 +294,7 @@ def with_coordinators(args: argparse.Namespace) -> list[Figure]:
 
 
 def by_size(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `size`."""
+    """Measure how CPU time grows with the partition count, and memory with the stored bytes."""
     loads = ("creation", "a broker's return", "a Produce to all")
     times = [
         Figure(f"{each}: CPU for 10000 partitions, against 1000", "s", ratio_max=12, baseline="1000") for each in loads
@@ -319,7 +319,7 @@ def by_size(args: argparse.Namespace) -> list[Figure]:
 
 
 def from_log(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `from-log`."""
+    """Measure the time until a large cluster started with --from-log acknowledges its first message."""
     title = f"{LARGE.brokers} brokers, {LARGE.partitions} partitions"
     elapsed, used = Figure(f"{title}: first message", "s", value_max=15), Figure(f"{title}: CPU until then", "s")
     with work_folder() as folder:

@@ -81,7 +81,7 @@ def _produce(c: Cluster, requests: dict[int, ProduceRequestData]) -> None:
 
 
 def _processor_s(load: Callable[[], None]) -> float:
-    """Return the processor time of this process from one rest, over a load, to the next."""
+    """Return the CPU time that this process uses from the start of `load` until it is idle again."""
     wait_for_rest(time.process_time)
     gc.collect()
     before_s = time.process_time()
@@ -90,7 +90,7 @@ def _processor_s(load: Callable[[], None]) -> float:
 
 
 def wait_for_rest(processor_s: Callable[[], float]) -> float:
-    """Return the processor time of a cluster at the beginning of its next rest."""
+    """Wait until a cluster is idle, and return the CPU time that it had used by then."""
     while True:
         before_s = processor_s()
         time.sleep(REST_S)

@@ -61,11 +61,11 @@ TOPIC_ID: Final = bytes(range(16))
 
 @dataclass(slots=True)
 class Case:
-    """One message that is measured: the times by implementation and direction, in microseconds.
+    """A message to benchmark, with its times in microseconds by implementation and direction.
 
-    `bound`: what reads and writes the version is looked up once. `lazy`: the implementations that do not build all of
-    it when they decode, and what they leave out; their goal is held on reading it, too. `mixed`: its elements differ
-    in their lengths, there is no goal.
+    With `bound`, the version's encoder and decoder are looked up once instead of in each call. `lazy` names the
+    implementations that decode only part of the message, and what they omit; the goal then also applies to reading
+    every field. A `mixed` message has elements of different lengths, and no goal.
     """
 
     name: str
@@ -86,12 +86,12 @@ class Case:
         return [direction for direction in DIRECTIONS if direction != "read" or self.lazy]
 
     def ratio(self, impl: str, direction: str) -> float:
-        """pykraft / peer; NaN when one was not measured."""
+        """Return pykraft's time divided by another codec's; NaN if either was not measured."""
         own, other = (self.times_us.get((which, direction), math.nan) for which in ("pykraft", impl))
         return own / other
 
     def goal(self, impl: str, direction: str) -> float:
-        """The greatest ratio that is good; infinite when there is no goal."""
+        """Return the highest acceptable ratio of pykraft's time to another codec's; infinity if there is no goal."""
         if self.mixed:
             return math.inf
         return GOALS.get((impl, "decode" if direction == "read" else direction), math.inf)
@@ -102,7 +102,7 @@ class Case:
 
 
 def metadata_value(topics: int, partitions: int, lagging: int = 0) -> Message:
-    """A MetadataResponse; of `lagging` partitions one has a replica that is not in sync, if it is not 0."""
+    """Build a MetadataResponse. Unless `lagging` is 0, one in `lagging` partitions has an out-of-sync replica."""
     behind = set(random.Random(lagging).sample(range(partitions), partitions // lagging)) if lagging else set()
 
     def partition(number: int) -> metadata.MetadataResponsePartition:
@@ -151,7 +151,7 @@ def fetch_value(*, records: bool = False) -> Message:
 
 
 def raft_fetch_value() -> Message:
-    """What a broker gets that fetches the metadata log: one partition, its leader, a batch of a thousand bytes."""
+    """Build a FetchResponse for the metadata log: one partition, its leader, and 1000 bytes of records."""
     partition = fetch_response.PartitionData(
         0,
         0,
@@ -245,7 +245,7 @@ def names_of(cls: type[AnyStruct], version: int) -> dict[str, Any]:
 
 
 def peer_python() -> str:
-    """The interpreter that has the Python peers; they are installed when it is not there."""
+    """Return the Python interpreter that has kio and kafka-python, and install them first if necessary."""
     python = PEER_PYTHON / "bin" / "python"
     wanted = PEER_PYTHON / "installed"
     if not wanted.exists() or wanted.read_text("utf-8").split() != list(PEER_PACKAGES):
@@ -285,7 +285,7 @@ def question(impl: str, case: Case) -> str:
 
 
 def asked(impl: str, every: list[Case]) -> list[Case]:
-    """The messages an implementation is asked for: Java's classes have nothing to look up."""
+    """Return the cases to run with an implementation. Java skips the `bound` cases, since it has no codec lookup."""
     return [case for case in every if impl != "java" or not case.bound]
 
 
@@ -323,18 +323,18 @@ def measure(impl: str, every: list[Case], kafka: str) -> None:
 
 
 def turns(impls: list[str], rounds: int) -> list[str]:
-    """Who has its turn when; Java, whose warm-up takes longest and which has no goal, only once."""
+    """Return the order in which the implementations run. Java, with its long warm-up and no goal, runs only once."""
     return [impl for number in range(rounds) for impl in impls if number == 0 or impl != "java"]
 
 
 def planned_s(impl: str, every: list[Case]) -> float:
-    """How long a turn is going to take."""
+    """Estimate how long one implementation takes to run all cases."""
     functions = [direction for case in asked(impl, every) for direction in case.directions]
     return PLANNED_S[impl] * sum(impl != "java" or direction != "read" for direction in functions)
 
 
 def progress(text: str) -> None:
-    """Progress, on stderr."""
+    """Print a progress line to stderr."""
     print(text, file=sys.stderr, flush=True)
 
 
@@ -362,7 +362,10 @@ def table(every: list[Case], impls: list[str]) -> Iterator[str]:
 
 
 def goal_met(every: list[Case], impl: str, direction: str) -> bool:
-    """Whether a goal is met by all messages; that of decoding by reading, too."""
+    """Return whether all messages meet a speed goal.
+
+    The decoding goal also applies to decoding and reading every field.
+    """
     ways = ("decode", "read") if direction == "decode" else (direction,)
     return all(case.good(impl, way) for case in every for way in ways)
 

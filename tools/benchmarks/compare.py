@@ -22,7 +22,7 @@ CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", 
 """Where generated input is kept between runs."""
 IMPLEMENTATIONS = ("pykraft", "kafka")
 AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
-"""For a JVM whose start is measured: without the archive of Kafka's classes that the lab makes."""
+"""JVM options that disable the lab's class archive, so that Kafka's start time is that of a normal installation."""
 
 
 @dataclass(slots=True)
@@ -51,19 +51,19 @@ class Figure:
 
     @property
     def ratio(self) -> float:
-        """pykraft / `baseline`, of the medians; NaN unless both were measured."""
+        """pykraft's median divided by the baseline's; NaN unless both were measured."""
         baseline = self.median(self.baseline)
         return self.median("pykraft") / baseline if baseline else float("nan")
 
     @property
     def good(self) -> bool:
-        """Whether the goals are met; yes when there are none or what they concern was not measured."""
+        """Whether the figure meets its goals. A goal that is absent or was not measured counts as met."""
         return not (self.ratio_max is not None and self.ratio > self.ratio_max) and not (
             self.value_max is not None and self.median("pykraft") > self.value_max
         )
 
     def to_json(self) -> dict[str, Any]:
-        """For --json; no NaN in it."""
+        """Return the figure for --json output, with None as the ratio unless both sides were measured."""
         return {
             "name": self.name,
             "unit": self.unit,
@@ -76,7 +76,7 @@ class Figure:
 
 
 def parser(description: str, runs: int = 3) -> argparse.ArgumentParser:
-    """The options every benchmark has."""
+    """Return an argument parser with the options that the benchmarks share."""
     result = argparse.ArgumentParser(description=description)
     result.add_argument("--runs", type=int, default=runs, help=f"runs of each implementation, alternating ({runs})")
     result.add_argument("--only", choices=IMPLEMENTATIONS, help="measure one implementation only")
@@ -86,7 +86,7 @@ def parser(description: str, runs: int = 3) -> argparse.ArgumentParser:
 
 
 def alternating_runs(args: argparse.Namespace) -> Iterator[tuple[int, str]]:
-    """(run, implementation) in the order to measure: alternating, so that what else the machine does hits both."""
+    """Yield (run, implementation), alternating the implementations so that background load affects both alike."""
     for run in range(args.runs):
         for impl in IMPLEMENTATIONS:
             if args.only in (None, impl):
@@ -101,12 +101,12 @@ def work_folder() -> Iterator[Path]:
 
 
 def progress(text: str) -> None:
-    """Progress, on stderr."""
+    """Print a progress line to stderr."""
     print(text, file=sys.stderr, flush=True)
 
 
 def report(title: str, figures: list[Figure], *, as_json: bool, notes: dict[str, Any] | None = None) -> int:
-    """Print the figures; the exit code: 0, or 1 when a goal is missed."""
+    """Print the figures, and return the exit code: 1 if a goal is missed, or else 0."""
     good = all(figure.good for figure in figures)
     machine = f"{os.cpu_count()} cores, {platform.machine()}, Python {platform.python_version()}"
     if as_json:

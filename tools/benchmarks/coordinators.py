@@ -21,8 +21,11 @@ SETTINGS: Final = {
     "transaction.state.log.replication.factor": "3",
     "transaction.state.log.min.isr": "2",
 }
-"""For both clusters. With heartbeats every 5 s, as by default, a group takes a multiple of that on any broker.
-librdkafka gives a heartbeat one interval for its response, so a much shorter one can keep the members reconnecting."""
+"""The broker settings for both pykraft and Kafka.
+
+With the default heartbeat interval of 5 s, a rebalance takes a multiple of that on any broker. librdkafka gives a
+heartbeat one interval for its response, so a much shorter one can keep the members reconnecting.
+"""
 TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.01
 

@@ -27,7 +27,7 @@ ANSWER_TIMEOUT_S = 5.0
 FAILOVER_TIMEOUT_S = 60.0
 RETRY_INTERVAL_S = 0.005
 BROKER = 4
-"""The resource type of brokers' settings; without a name it is the default of all."""
+"""The config resource type BROKER. With an empty name, it means the cluster-wide default."""
 
 
 def commits(port: int, value: int) -> bool:
@@ -43,7 +43,10 @@ def commits(port: int, value: int) -> bool:
 
 
 def fail_over(quorum: Quorum, number: int) -> float:
-    """Kill the active controller; the seconds until another one works. Raises LabError."""
+    """Kill the active controller, and return the seconds until another commits a change.
+
+    Then restart it. Raises LabError.
+    """
     leader = quorum.wait_leader()
     others = [node for node_id, node in quorum.nodes.items() if node_id != leader]
     quorum.nodes[leader].kill()

@@ -59,7 +59,7 @@ EXTRA: Final = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
 }
-"""With an authorizer, so that there can be ACLs."""
+"""The controller's settings. They include an authorizer, so that ACL requests work."""
 DELAY_MS_MAX: Final = 100.0
 MEMORY_MB_MAX: Final = 100.0
 CROWD_RATIO_MAX: Final = 2.0
@@ -127,8 +127,10 @@ def _probe(port: int, cluster_id: str, pipe: Pipe) -> None:
 
 
 def percentile(delays_ms: Sequence[float], share: float) -> float:
-    """The delay that a share of all heartbeats stays below, whenever they are sent: one that waits for 100 ms stands
-    for those that would have been sent meanwhile."""
+    """Return a percentile of the heartbeat latency, corrected for coordinated omission.
+
+    A slow heartbeat also counts for those that would have been sent while it waited.
+    """
     interval_ms = PROBE_INTERVAL_S * 1000
     all_ms = sorted(left for delay in delays_ms for left in _while_waiting(delay, interval_ms))
     return all_ms[min(len(all_ms) - 1, math.floor(len(all_ms) * share))]
@@ -173,27 +175,27 @@ class Target:
 
 
 def wrong_byte(target: Target) -> None:
-    """A large request that is right up to its last byte."""
+    """Send a large CreateTopics request in which only the last byte is invalid."""
     topics = [CreatableTopic(f"{number:07}", 1, 1) for number in range(REQUEST_BYTES // 18)]
     frame = encode_request(RequestHeaderData(19, 7, 1, "bench"), CreateTopicsRequestData(topics=topics))
     _send(target, frame[:-1] + b"\x7f")
 
 
 def long_value(target: Target) -> None:
-    """A name that the error message quotes."""
+    """Send DescribeConfigs with a 32 KB resource name, which the error message quotes."""
     resource = DescribeConfigsResource(ResourceType.BROKER, "x" * 32_767, None)
     _send(target, encode_request(RequestHeaderData(32, 4, 1, "bench"), DescribeConfigsRequestData([resource])))
 
 
 def repeated_resource(target: Target) -> None:
-    """The same resource 1 000 times."""
+    """Send DescribeConfigs with the same resource 1 000 times."""
     resources = [DescribeConfigsResource(ResourceType.BROKER, str(NODE_ID), None)] * 1_000
     request = DescribeConfigsRequestData(resources, include_synonyms=True, include_documentation=True)
     _send(target, encode_request(RequestHeaderData(32, 4, 1, "bench"), request))
 
 
 def _send(target: Target, frame: bytes) -> None:
-    """Send a frame and wait for the end of its answer, or of the connection."""
+    """Send a frame, and wait until the whole response has arrived or the connection closes."""
     with socket.create_connection((HOST, target.node.port), TIMEOUT_S) as connection:
         connection.sendall(len(frame).to_bytes(4) + frame)
         left = int.from_bytes(connection.recv(4, socket.MSG_WAITALL))
@@ -202,7 +204,7 @@ def _send(target: Target, frame: bytes) -> None:
 
 
 def silent_connections(target: Target) -> None:
-    """Connections that never send anything, and then one that does."""
+    """Open many idle connections, and then send a request on another one."""
     with ExitStack() as stack:
         for _ in range(SILENT):
             stack.enter_context(socket.create_connection((HOST, target.node.port), TIMEOUT_S))
@@ -210,7 +212,7 @@ def silent_connections(target: Target) -> None:
 
 
 def unread_answers(target: Target) -> None:
-    """Fetches of the whole log whose answers nobody reads."""
+    """Send many Fetch requests for the whole metadata log, and never read the responses."""
     with target.connect() as connection:
         answer = connection.ask(_fetch(target, 0, 0, 0), FETCH_VERSION, FetchResponseData)
     epoch = answer.responses[0].partitions[0].current_leader.leader_epoch
@@ -225,7 +227,7 @@ def unread_answers(target: Target) -> None:
 
 
 def fresh_readers(target: Target) -> None:
-    """Brokers that all read the whole log."""
+    """Fetch the whole metadata log on many connections at once, as new brokers do."""
 
     async def read_all() -> None:
         async with trio.open_nursery() as nursery:
@@ -259,19 +261,19 @@ def _fetch(target: Target, leader_epoch: int, offset: int, last_epoch: int) -> F
 
 
 def leaders_lost(target: Target) -> None:
-    """The broker that leads every partition fails."""
+    """Fence the broker that leads every partition."""
     target.fail(target.brokers[0])
 
 
 def failures(target: Target) -> None:
-    """Brokers fail one after the other."""
+    """Fence several brokers one after the other."""
     for broker in target.brokers[:FAILURES]:
         target.fail(broker)
         time.sleep(FAILURE_INTERVAL_S)
 
 
 def large_request(name: str, target: Target) -> None:
-    """A valid request of REQUEST_BYTES."""
+    """Send the large, valid request with this name in LARGE_REQUESTS."""
     version, make = LARGE_REQUESTS[name]
     request = make(target.brokers[0].epoch)
     _send(target, encode_request(RequestHeaderData(request.API_KEY, version, 1, "bench"), request))
@@ -288,7 +290,7 @@ ROWS: Final[dict[str, Callable[[Target], None]]] = {
     **{f"2 MB of {name}": partial(large_request, name) for name in LARGE_REQUESTS},
     "100 000 leaders lost": leaders_lost,
 }
-"""What is sent to the first cluster, in this order."""
+"""The workloads for the three-broker cluster, by their names in the report, in the order in which they run."""
 CROWD_ROW: Final = f"{FAILURES} of {CROWD} brokers fail"
 
 
@@ -307,7 +309,9 @@ def measure(target: Target, probe: Probe, send: Callable[[Target], None]) -> tup
 
 @contextmanager
 def cluster(impl: str, version: str, brokers: int) -> Iterator[tuple[Target, Probe]]:
-    """A controller with simulated brokers that read its log, and the probe."""
+    """Run a controller with simulated brokers that fetch its log, and one more broker that measures
+    heartbeat latency.
+    """
     cluster_id = new_cluster_id()
     with work_folder() as folder, Lab(folder, version) as lab, ExitStack() as stack:
         if impl == "pykraft":

@@ -24,12 +24,12 @@ TURN_MS_MAX: Final = 500
 GROWTH_MAX: Final = 12
 """How many times as much the large cluster may cost as a tenth of it."""
 FOR_EACH_BROKER: Final = "all brokers have metadata"
-"""Rows with these words send full metadata to every broker, so their growth is that of the cost for one broker."""
+"""Marks the report rows that send full metadata to every broker. Their growth is computed per broker."""
 WARM_UP_CHANGES: Final = 5
 
 
 class Results:
-    """The figures of one size."""
+    """The measurements for one cluster size."""
 
     def __init__(self, size: Size) -> None:
         self.size = size
@@ -104,7 +104,7 @@ def _measure(args: argparse.Namespace, impl: str, folder: Path, results: Results
 
 
 def _growth(tenth: Results, large: Results) -> list[Figure]:
-    """How many times the processor time and the memory of the tenth the large cluster takes."""
+    """Return the large cluster's CPU time and memory as multiples of those of the cluster a tenth its size."""
     pairs = {row: (tenth.processor[row], large.processor[row]) for row in large.processor}
     figures = []
     for row, (small, big) in (pairs | {"peak memory": (tenth.memory, large.memory)}).items():

@@ -40,7 +40,7 @@ from tools.benchmarks.start import resident_mb
 
 CONTROLLERS: Final = 3
 HEARTBEAT_INTERVAL_S: Final = 2.0
-"""Kafka's default."""
+"""Kafka's default interval between broker heartbeats."""
 TIMEOUT_S: Final = 1_200.0
 REPORT_INTERVAL_S: Final = 30.0
 POLL_S: Final = 0.02
@@ -52,7 +52,7 @@ TOPIC, LITERAL, READ, ALLOW = 2, 3, 3, 3
 
 
 class Cost(NamedTuple):
-    """Wall time, and the processor time of all controllers; or, as a moment, the readings of those two clocks."""
+    """Wall time and the controllers' total CPU time, either as durations or as clock readings."""
 
     wall_s: float
     processor_s: float
@@ -65,7 +65,9 @@ class Cost(NamedTuple):
 
 
 class _MeasuredLab(Lab):
-    """Starts Kafka's controllers as its start script does, and pykraft's with a log of their long turns."""
+    """A lab that gives Kafka's controllers their usual JVM options, and makes pykraft's log slow
+    event loop iterations.
+    """
 
     kafka_heap_mb = 0
 
@@ -96,8 +98,10 @@ class ReceivedMetadata:
 
 
 class LargeCluster:
-    """A quorum that waits for the brokers of its ZooKeeper. Its methods return costs by the names of their rows, and
-    raise LabError."""
+    """A migrating quorum with simulated brokers.
+
+    Its measuring methods return times by report row, and raise LabError.
+    """
 
     def __init__(self, size: Size, quorum: Quorum, zookeeper: str, client: KazooClient) -> None:
         self._quorum, self._client = quorum, client
@@ -121,7 +125,7 @@ class LargeCluster:
         self._watch = Watch(list(quorum.nodes.values()), zookeeper, lambda _: None, lambda _: None)
         self._logs = [LogReader(node.process.log) for node in quorum.nodes.values()]
         self._processor_s: dict[int, float] = {}
-        """By process id, also of the controllers that were killed."""
+        """The CPU time of each controller by process id, including the controllers that were killed."""
         self.peak_memory_mb = 0.0
 
     @property
@@ -210,7 +214,9 @@ class LargeCluster:
         return sum(state == "WAIT_FOR_CONTROLLER_QUORUM" for state, _ in self._watch.states)
 
     def long_turns(self) -> list[tuple[float, str]]:
-        """Return the long turns of pykraft's event loops since the last call: processor time in ms, and the task."""
+        """Return the CPU time in ms and the task of each slow event loop iteration that pykraft logged since the last
+        call.
+        """
         lines = (line.removeprefix(turns.MARK) for log in self._logs for line in log.new_lines() if turns.MARK in line)
         return [(float(taken_ms), task) for taken_ms, task in (line.split(maxsplit=1) for line in lines)]
 

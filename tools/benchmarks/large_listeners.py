@@ -1,4 +1,4 @@
-"""Client listeners of brokers that all know one image: enough for the checks of a rollback."""
+"""Minimal broker listeners that respond from one shared metadata image, enough for a rollback's checks."""
 
 from __future__ import annotations
 
@@ -36,9 +36,10 @@ class Listeners:
         self._asked = defaultdict(set)
 
     def not_treated_as_healthy(self) -> list[int]:
-        """Return the brokers that a rollback has not asked about just their own topics and a sample of the others.
+        """Return the brokers that the rollback did not treat as healthy, judging by its Metadata requests.
 
-        It asks a doubtful broker about every topic, and one that it does not take for a follower about none.
+        It queries a healthy broker for its own topics and a sample of the others, a doubtful broker for every topic,
+        and a broker that it does not consider a follower for none.
         """
         hosted = hosted_topics(self._image)
 

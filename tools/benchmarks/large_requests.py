@@ -168,4 +168,4 @@ LARGE_REQUESTS: Final[dict[str, tuple[int, Callable[[int], Message]]]] = {
     "AlterUserScramCredentials": (0, _alter_credentials),
     "UpdateFeatures": (1, _update_features),
 }
-"""The version, and what makes the request, given the epoch of broker 0."""
+"""By name, the API version and a function that builds the request from the epoch of broker 0."""

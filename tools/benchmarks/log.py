@@ -112,7 +112,10 @@ def _heartbeat_error(port: int) -> int:
 
 
 def start(impl: str, data: Path, cluster_id: str, args: Any) -> tuple[float, float]:
-    """(seconds until active, MB held after a while) of one implementation's controller on a copy of the log."""
+    """Start a controller on a copy of a log.
+
+    Return the seconds until it is active, and its resident MB after idling.
+    """
     with work_folder() as folder, Lab(folder, args.kafka) as lab:
         home = folder / f"controller-{NODE_ID}" / "data"
         shutil.copytree(data, home)
@@ -126,7 +129,7 @@ def start(impl: str, data: Path, cluster_id: str, args: Any) -> tuple[float, flo
 
 
 def child(script: str, *arguments: str) -> dict[str, Any]:
-    """What a process of ours printed as JSON; its bar, on a terminal, is seen."""
+    """Run a Python script in a subprocess and return its JSON output. Its progress bar on stderr stays visible."""
     done = subprocess.run([sys.executable, "-c", script, *arguments], stdout=subprocess.PIPE, check=False)
     if done.returncode:
         raise LabError(f"a measuring process ended with {done.returncode}")
@@ -135,7 +138,7 @@ def child(script: str, *arguments: str) -> dict[str, Any]:
 
 
 def alone(folder: Path, args: Any) -> tuple[dict[str, str], bool]:
-    """Figures that only pykraft has, and whether they are good."""
+    """Measure pykraft's log appends and replay. Return the report notes, and whether the memory goal is met."""
     appended = child(_APPEND, str(folder / "append"), str(args.append), str(args.batch))
     total = appended["seconds"]
     shares = ", ".join(f"{name} {appended[name] / total:.0%}" for name in ("crc", "encode", "fsync"))

@@ -1,4 +1,4 @@
-"""Measures the `log` commands on the generated week: whole processes, with their output thrown away."""
+"""Measures the `pykraft log` commands on a generated one-week log, as whole processes with their output discarded."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ RATIOS_MAX: Final = {
 }
 """The goal of each command, as a share of the time of kafka-dump-log."""
 GROWTH_MAX: Final = 11.0
-"""The time for the sample, divided by the time for a tenth of it."""
+"""The limit on a command's time for the whole log, divided by its time for a tenth of the log."""
 MEMORY_GROWTH_MAX: Final = 1.5
-"""The same for peak memory. Caches of a bounded size are not yet full in a tenth."""
+"""The limit on peak memory for the whole log, divided by that for a tenth, in which bounded caches are not yet full."""
 SNAPSHOT_RATIO_MAX: Final = 2.0
 """The time of `image` on a log with snapshots, divided by the time on its newest snapshot alone."""
 IDLE_REPLAY_RATIO_MAX: Final = 3.0
@@ -50,7 +50,7 @@ class Cost(NamedTuple):
 
 
 def week_options(options: argparse.ArgumentParser) -> None:
-    """Add the options of the week."""
+    """Add the command-line options for the generated one-week log."""
     option = options.add_argument
     option("--weeks", type=float, default=1.0, help="length of the generated log, such as 0.1 (1)")
     option(
@@ -113,7 +113,10 @@ def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float
 
 
 def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
-    """Return the figures beside Kafka's, the notes on pykraft alone, and whether the goals in the notes are met."""
+    """Measure the `log` commands on a generated week.
+
+    Return the figures, the notes, and whether the notes' goals are met.
+    """
 
     def seconds(cost: Cost) -> float:
         return cost.cpu_seconds if args.cpu else cost.seconds

@@ -24,13 +24,13 @@ from tools.benchmarks.log_commands import Cost, run_command
 REPLICAS: Final = 4000
 SEGMENTS: Final = 5
 BATCHES: Final = 1000
-"""Of about 1 kB each, in a segment of the smaller size."""
+"""The number of batches, of about 1 kB each, in a segment of the smaller sample."""
 SURVEY_SECONDS_MAX: Final = 30.0
 SURVEY_MB_MAX: Final = 200.0
 SURVEY_GROWTH_MAX: Final = 1.5
-"""The cost with segments ten times as large, divided by that with the smaller ones."""
+"""The most by which the time or memory of `log survey` may multiply when segments are ten times as large."""
 DECISION_GROWTH_MAX: Final = 12.0
-"""The time for ten times the partitions, divided by that for a tenth."""
+"""The most by which the time of `log recover` may multiply with ten times as many partitions."""
 _BROKERS: Final = [1, 2, 3]
 _TOPIC_ID: Final = b"t" * 16
 _TIME_MS: Final = 1_700_000_000_000
@@ -38,7 +38,10 @@ _BATCHES_PER_INDEX_ENTRY: Final = 4
 
 
 def measure_recovery(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
-    """Return no figure, since Kafka has no counterpart; the notes; and whether their goals are met."""
+    """Measure `log survey` and `log recover`.
+
+    Return an empty list of figures, the notes, and whether the goals are met.
+    """
     if args.only == "kafka":
         return [], {}, True
     survey, recovery = _measure(REPLICAS, BATCHES, args)

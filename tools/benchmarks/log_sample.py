@@ -71,7 +71,7 @@ def _broker(number: int, directory: bytes, rng: random.Random) -> Message:
 
 
 def _partition(number: int, topic_id: bytes, directories: list[bytes], rng: random.Random, version: int) -> Message:
-    """A partition with a history: no two need have the same state."""
+    """Build a PartitionRecord with random replicas and epochs, so that partitions rarely share a state."""
     replicas = rng.sample(range(len(directories)), REPLICAS)
     return PartitionRecord(
         partition_id=number,
@@ -86,7 +86,7 @@ def _partition(number: int, topic_id: bytes, directories: list[bytes], rng: rand
 
 
 def write_log(data: Path, cluster: Cluster, cluster_id: str) -> Path:
-    """Write a formatted data directory with a log of one segment; the segment's path."""
+    """Write a formatted data directory whose log has one segment, and return the segment's path."""
     directory = data / METADATA_DIRECTORY
     directory.mkdir(parents=True)
     path = directory / segment_name(0)

@@ -102,7 +102,7 @@ def _make_template(folder: Path, version: str, partitions: int) -> tuple[Path, s
 
 
 def _migrate(impl: str, folder: Path, version: str, cluster_id: str) -> tuple[Status, float, float]:
-    """One run: how it stood at the end, milliseconds by the log, seconds from registration to dual write."""
+    """Run one migration. Return its final status, the copy's ms by log timestamps, and the seconds until dual write."""
     with Lab(folder, version) as lab:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB)
         if impl == "pykraft":

@@ -37,14 +37,14 @@ from tools.benchmarks.large_tree import Size
 from tools.release_history.commits import ROOT, unpack
 
 BASELINE: Final = "f14c3a7a"
-"""The commit that the two goals below are relative to."""
+"""The commit to which the CPU and memory goals are relative."""
 PROCESSOR_RATIO_MAX: Final = 0.4
 MEMORY_RATIO_MAX: Final = 1 / 3
 PARTS: Final = ("poll", "rehearsal")
 
 
 class Command:
-    """A `pykraft migration` command, and its figures with the package of each tree."""
+    """Measures the CPU time and memory of a `pykraft migration` command in each of several source trees."""
 
     def __init__(self, name: str, trees: Mapping[str, Path], memory_ratio_max: float | None = None) -> None:
         self._name, self._trees = name, trees
@@ -110,7 +110,10 @@ def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
 
 
 def _fetch_once(cluster: LargeCluster, image: MetadataImage) -> None:
-    """Make the brokers observers of the quorum for five minutes. A broker that is none counts as cut off."""
+    """Send one Fetch from each broker, which makes it a quorum observer for five minutes.
+
+    Otherwise it counts as cut off.
+    """
     for broker in cluster.brokers:
         request = fetch_request(image.epoch, image.offset + 1, image.epoch)
         set_replica(request, server_of(broker).channel.version(ApiKey.FETCH), broker.broker_id)

@@ -45,7 +45,7 @@ def wait_for_response(node: Node) -> None:
 
 
 def resident_mb(pid: int, which: str = "VmRSS") -> float:
-    """The resident memory of a process in MB; with VmHWM the most there was."""
+    """Return a process's resident memory in MB, or its peak if `which` is VmHWM."""
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
         if line.startswith(f"{which}:"):
             return int(line.split()[1]) / 1024
@@ -53,7 +53,7 @@ def resident_mb(pid: int, which: str = "VmRSS") -> float:
 
 
 def start(lab: Lab, impl: str) -> tuple[Node, float]:
-    """Start one implementation's controller; the node and the seconds until it responded."""
+    """Start pykraft's or Kafka's controller, and return the node and the seconds until its first response."""
     if impl == "pykraft":
         node: Node = lab.pykraft(3000, cluster_id=new_cluster_id(), wait=False)
     else:

@@ -31,11 +31,11 @@ from tools.benchmarks.compare import Figure, alternating_runs, parser, progress,
 
 BROKERS: Final = 500
 CLIENTS: Final = 4
-"""How many connect again and again."""
+"""The number of concurrent clients that keep reconnecting."""
 CONNECTED_S: Final = 5.0
 TIMEOUT_S: Final = 10.0
 CONNECTING: Final = 20
-"""How many connect at a time: each of their handshakes takes this process as long as the controller."""
+"""The most brokers that connect at once. A handshake costs this process as much time as it costs the controller."""
 HEARTBEAT_INTERVAL_S: Final = 2.0
 MEASURED_S: Final = 20.0
 SHARE: Final = 0.99
@@ -43,7 +43,7 @@ PASSWORD: Final = "secret"
 
 
 def handshakes_per_s(port: int, context: ssl.SSLContext) -> float:
-    """How many connections a second got an answer."""
+    """Return how many connections per second complete a TLS handshake and one request."""
     end_s = time.monotonic() + CONNECTED_S
 
     def connect_anew(_: int) -> int:
@@ -60,7 +60,10 @@ def handshakes_per_s(port: int, context: ssl.SSLContext) -> float:
 
 
 class Crowd:
-    """The brokers. `registered_s` is when the last one had registered, `delays_ms` how long heartbeats took then."""
+    """Many brokers that register and send heartbeats.
+
+    It records the total registration time and the later latencies.
+    """
 
     def __init__(self, node: Node, cluster_id: str, security: ClientSecurity | None) -> None:
         self.registered_s = 0.0
@@ -71,7 +74,7 @@ class Crowd:
         self._connecting = trio.Semaphore(CONNECTING)
 
     async def run(self) -> None:
-        """Register them all, and measure for a while."""
+        """Register all brokers, and then measure their heartbeat latency for MEASURED_S."""
         begun_s = trio.current_time()
         async with trio.open_nursery() as nursery:
             for number in range(1, BROKERS + 1):
@@ -108,7 +111,7 @@ class Crowd:
 
 
 def measure(lab: Lab, impl: str, folder: Path) -> tuple[float, Crowd]:
-    """Start one implementation's controller, and the clients: handshakes a second, and the brokers."""
+    """Start a controller with TLS, and return its handshakes per second and the brokers' measurements."""
     cluster_id = new_cluster_id()
     settings = {
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",

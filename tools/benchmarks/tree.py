@@ -1,4 +1,4 @@
-"""Trees as a ZooKeeper-mode cluster leaves them, of any size, written straight into a ZooKeeper."""
+"""Generates the znodes of a ZooKeeper-mode cluster of any size, and writes them directly into a ZooKeeper."""
 
 from __future__ import annotations
 

@@ -36,9 +36,9 @@ PAINT_MS_MAX: Final = 300.0
 STEP_MS_MAX: Final = 200.0
 MEMORY_MB_MAX: Final = 200.0
 OPEN_RATIO_MAX: Final = 1.25
-"""Between 99th percentiles of heartbeats with an open page and without one; they differ as much from run to run."""
+"""The allowed ratio of p99 heartbeat latency with an open page to that without. Runs differ by about this much."""
 SIZES: Final = (100_000, 200_000, 2_000_000)
-"""Partitions and records of the large log, records of the long one."""
+"""The partitions and records of the many-partition log, and the records of the long log."""
 STEPS: Final = 50
 HEARTBEATS_S: Final = 10.0
 READ_TIMEOUT_MS: Final = 300_000
@@ -58,7 +58,7 @@ _STEP: Final = """(place) => new Promise((done) => {
 
 
 def write_history(folder: Path, partitions: int, records: int) -> Path:
-    """A log of so many partitions and then of changes of their ISR, up to so many records."""
+    """Write a log with `partitions` partitions, followed by ISR changes until it has `records` records."""
     segment = write_log(folder, Cluster(partitions, 50), new_cluster_id())
     rng = random.Random(1)
     image = open_log(folder).image()
@@ -79,7 +79,7 @@ def write_history(folder: Path, partitions: int, records: int) -> Path:
 
 
 def first_paint_ms(page: Page, link: str) -> float:
-    """From the request of a link, in a tab that is open, to the first content."""
+    """Return the time from navigating to a URL in an open tab until the first paint."""
     page.goto(link)
     paint: float = page.evaluate(
         "new Promise((done) => new PerformanceObserver((list) => done(list.getEntries()[0].startTime))"
@@ -90,7 +90,7 @@ def first_paint_ms(page: Page, link: str) -> float:
 
 
 def opened(browser: Browser, link: str) -> Page:
-    """The page, once the log is read to its end."""
+    """Open a URL in a new tab, and wait until the UI has read the whole log."""
     page = browser.new_page(viewport=VIEW)
     page.goto(link)
     page.get_by_text("reading").wait_for(state="hidden", timeout=READ_TIMEOUT_MS)
@@ -98,7 +98,7 @@ def opened(browser: Browser, link: str) -> Page:
 
 
 def page_mb(browser: Browser) -> float:
-    """The memory of the largest process that shows a page, and its share of what it has in common with others."""
+    """Return the memory (proportional set size) of the browser's largest renderer process."""
     found = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")
     return max(_share_mb(each["id"]) for each in found["processInfo"] if each["type"] == "renderer")
 
@@ -109,13 +109,13 @@ def _share_mb(pid: int) -> float:
 
 
 def steps_ms(page: Page, count: int) -> list[float]:
-    """How long the slider takes to some places."""
+    """Move the timeline slider to random positions, and return the time that each update takes."""
     rng = random.Random(1)
     return [page.evaluate(_STEP, rng.random()) for _ in range(count)]
 
 
 def heartbeats_ms(folder: Path, *, has_page: bool) -> float:
-    """The 99th percentile of a broker's heartbeats, also while a page is open."""
+    """Return the 99th percentile of a broker's heartbeat latency, with or without an open UI page."""
     address, cluster_id = f"{HOST}:{free_port()}", new_cluster_id()
     with Lab(folder) as lab, ExitStack() as stack:
         probe = Probe(lab.pykraft(cluster_id=cluster_id, arguments=("--ui", address) if has_page else ()), cluster_id)
@@ -129,7 +129,7 @@ def heartbeats_ms(folder: Path, *, has_page: bool) -> float:
 
 @contextmanager
 def _followed(link: str) -> Iterator[None]:
-    """Asks for all that a browser does which shows the requests."""
+    """Poll the requests page during the block, as an open browser tab would."""
     is_open = True
 
     def follow() -> None:
@@ -154,7 +154,7 @@ def _number(size: int) -> str:
 
 
 def main() -> int:
-    """0 when the goals are met."""
+    """Measure and report. Return 0 if the goals are met."""
     options = parser(__doc__ or "")
     options.add_argument("--quick", action="store_true", help="a twentieth of the sizes: a rough measurement")
     args = options.parse_args()

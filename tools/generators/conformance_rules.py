@@ -21,7 +21,7 @@ DIRECTORY: Final = Path(__file__).parents[2] / "docs" / "conformance" / "rules"
 TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
 GENERATED: Final = "<!-- `tools/generate` generates this page: do not edit it. -->"
 _LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_/-]+)")
-"""Errors, internal topics, settings and znodes."""
+"""Matches the error names, internal topics, settings and znode paths that are formatted as code."""
 _KAFKA_NAME: Final = re.compile(r"(?!KIP-|KAFKA-)[\w.$]+")
 
 INDEX: Final = """# The rules of the KRaft protocol
@@ -51,7 +51,10 @@ its error codes. A *top-level* error is that of the whole response, not of a top
 
 
 class Topic(msgspec.Struct, forbid_unknown_fields=True):
-    """A group of cases with its introduction. The cases with the numbers of `first` lead their level."""
+    """A section of the rules: a group of cases and its introduction.
+
+    The cases numbered in `first` come first in their level.
+    """
 
     id: str
     title: str
@@ -60,7 +63,7 @@ class Topic(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Page(msgspec.Struct, forbid_unknown_fields=True):
-    """Some topics for the author of a controller or of a broker, as `part` says."""
+    """A page of conformance rules. `part` says whether it is for authors of controllers or of brokers."""
 
     name: str
     part: str

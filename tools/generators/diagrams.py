@@ -16,7 +16,7 @@ from tools.generators import page_parts
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "internals" / "states.md"
 SHARED_MIN: Final = 5
-"""An arrow that so many states have is drawn once."""
+"""A transition that at least this many states share is drawn as a single arrow."""
 
 
 class Arrow(NamedTuple):
@@ -26,7 +26,10 @@ class Arrow(NamedTuple):
 
 
 def broker_life() -> Iterator[Arrow]:
-    """The first row that fits counts, so a row holds unless the guard of one before it does."""
+    """Yield the arrows of the broker state diagram.
+
+    The first matching transition wins, so labels exclude earlier guards.
+    """
     for at, move in enumerate(HEARTBEAT_MOVES):
         before = [row for row in HEARTBEAT_MOVES[:at] if row.state is move.state and row.wishes & move.wishes]
         yield Arrow(move.state.name, move.next_state.name, _heartbeat(move, before))
@@ -93,7 +96,7 @@ def diagram(names: list[str], arrows: list[Arrow]) -> str:
 
 
 def render(page: str) -> str:
-    """The page with the diagrams of now between their markers. Ends the program when it does not explain a state."""
+    """Return the page with current state diagrams. Exit if the page lacks a table row for some state."""
     for title, (machine, arrows) in MACHINES.items():
         names = [state.name for state in machine]
         if missing := [name for name in names if f"| {name} |" not in page]:

@@ -40,7 +40,9 @@ READERS: Final = (
 )
 """The modules that read settings by name, in addition to the fields of ControllerConfig."""
 COMPOSED: Final = ("delegation.token.master.key", "zookeeper.set.acl")
-"""The settings whose names those modules build from parts, or that ControllerConfig reads without a field."""
+"""The settings that a source scan misses: their names are built from parts, or ControllerConfig has
+no field for them.
+"""
 
 
 def accepted(values: tuple[str, ...]) -> str:
@@ -53,7 +55,7 @@ REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
     **{key: accepted(builtin.values) for key, builtin in support.JAVA_CODE.items()},
     **support.REFUSED,
 }
-"""When each is refused. tests/docs/test_supported.py starts a controller with each."""
+"""The condition under which each security setting is refused. tests/docs/test_supported.py checks each one."""
 
 
 def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:

@@ -56,7 +56,7 @@ MIGRATION_SETTINGS: Final = {
     "super.users": "User:ANONYMOUS",
     "delegation.token.secret.key": "conformance",
 }
-"""With these, no migration case is skipped."""
+"""The controller settings with which no migration case is skipped."""
 
 
 class Column(NamedTuple):
@@ -71,7 +71,10 @@ class Column(NamedTuple):
 
 
 class Table(NamedTuple):
-    """The targets that one package of cases compares. `started` runs a target and yields its command arguments."""
+    """A table of conformance results: one package of cases, run against several implementations.
+
+    `started` runs an implementation and yields the command-line arguments that test it.
+    """
 
     title: str
     about: str
@@ -82,13 +85,15 @@ class Table(NamedTuple):
     started: Callable[[Column, Path], AbstractContextManager[list[str]]]
 
     def parts_of(self, column: Column) -> list[Sequence[str]]:
-        """Return the parts that apply to a target."""
+        """Return the case groups of each run for an implementation, without the migration if it lacks ZooKeeper
+        support.
+        """
         return [each for each in self.parts if each != MIGRATION or Release.from_text(column.version).has_zookeeper]
 
 
 @contextmanager
 def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
-    """A controller that writes snapshots and is in its second epoch."""
+    """Run a controller that writes snapshots and is in its second epoch, and yield the arguments that test it."""
     cluster_id = new_cluster_id()
     with Lab(directory, column.version) as lab:
 
@@ -133,7 +138,7 @@ def _migration(column: Column, directory: Path) -> Iterator[list[str]]:
 
 @contextmanager
 def _broker(column: Column, directory: Path, *, has_zookeeper: bool = False) -> Iterator[list[str]]:
-    """A command that starts brokers, and a ZooKeeper for those that need one."""
+    """Write a broker start script, start ZooKeeper if needed, and yield the arguments that test the broker."""
     command = jvm_command(column.version, directory, "kafka.Kafka", [], class_path=jars.class_path(column.version))
     start = directory / START
     start.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
@@ -241,7 +246,10 @@ def main() -> int:
 
 
 def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
-    """Run all cases but the slow ones and the migration repeatedly; how many runs differ, whose reports are kept."""
+    """Repeat all cases except the slow and migration ones.
+
+    Return how many runs differ from `earlier`, and keep their reports.
+    """
     verdicts = {each.id: each.verdict for each in earlier.cases}
     differing = 0
     REPORTS.mkdir(exist_ok=True)
@@ -266,7 +274,7 @@ def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
 
 
 def _write_report(table: Table, column: Column, groups: Sequence[str], report: Path) -> None:
-    """Write the report of some groups, unless there is one."""
+    """Run some groups of cases and write their report, unless the report already exists."""
     if report.exists():
         _say(f"  tested before: {report}")
         return
@@ -356,7 +364,10 @@ def _run(report: Report) -> str:
 
 
 def _latest(directory: str, table: Table, column: Column) -> Report | None:
-    """The report of all cases, with a command that runs them: a new one, or the one that was published before."""
+    """Merge an implementation's new partial reports into one.
+
+    If any is missing, return the published report, or None.
+    """
     parts = _reports(table, column)
     if not all(each.exists() for each in parts):
         path = _path(directory, column)
@@ -371,7 +382,10 @@ def _latest(directory: str, table: Table, column: Column) -> Report | None:
 
 
 def _reports(table: Table, column: Column) -> list[Path]:
-    """Return the path of each part's report, under a digest of all code but the cases of other tables."""
+    """Return each part's report path.
+
+    The directory name is a hash of pykraft's source, excluding other tables' cases.
+    """
     others = {ROOT / "pykraft" / "conformance" / each.cases for each in TABLES.values()}
     if table.cases == "zk_broker":
         others.discard(ROOT / "pykraft" / "conformance" / "broker")  # It has some of these cases.

@@ -18,13 +18,14 @@ from playwright.sync_api import Browser, Playwright, sync_playwright
 
 ROOT: Final = Path(__file__).parents[2]
 BROWSERS: Final = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
-"""The first is the quickest, because it builds no browser window for each page."""
+"""The browser executables to look for. The first is the fastest, because it creates no window for each page."""
 WIDTH: Final = 1280
 
 
 class Picture(NamedTuple):
-    """A file in docs/, and what it shows: what serves a page, the end of the link, a text that has to be there, and
-    its height in pixels."""
+    """A screenshot: its file name, the server to start, the URL's query, a text to wait for, and
+    its height in pixels.
+    """
 
     name: str
     serve: Callable[[], AbstractContextManager[str]]
@@ -34,18 +35,18 @@ class Picture(NamedTuple):
 
 
 def browser_path() -> str | None:
-    """The program of a Chromium, None where there is none."""
+    """Return the path of a Chromium executable, or None if there is none."""
     return next(filter(None, map(shutil.which, BROWSERS)), None)
 
 
 def launched(playwright: Playwright) -> Browser:
-    """Headless Chromium, in its sandbox: only for root it has none."""
+    """Launch headless Chromium, with its sandbox unless this process runs as root."""
     return playwright.chromium.launch(executable_path=browser_path(), chromium_sandbox=os.geteuid() != 0)
 
 
 @contextmanager
 def serving(*arguments: str | Path) -> Iterator[str]:
-    """Run a `pykraft … view` command; gives its link."""
+    """Run a `pykraft … view` command during the block, and yield its URL."""
     command = [sys.executable, "-m", "pykraft", *map(str, arguments), "--no-browser"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         assert process.stdout is not None
@@ -57,7 +58,7 @@ def serving(*arguments: str | Path) -> Iterator[str]:
 
 
 def pictures() -> tuple[Picture, ...]:
-    """All of them."""
+    """Return the definitions of the manual's screenshots."""
     from tests.ui.migrating import migration_page  # The tests import this module.
 
     log = partial(serving, "log", "view", "tests/data/replay/4.4.0")
@@ -70,7 +71,7 @@ def pictures() -> tuple[Picture, ...]:
 
 
 def main() -> None:
-    """Write all of them."""
+    """Take all screenshots and save them in the manual's directory."""
     with sync_playwright() as playwright:
         browser = launched(playwright)
         page = browser.new_page(color_scheme="light")

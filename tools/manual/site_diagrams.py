@@ -7,7 +7,7 @@ from typing import Any, Final
 import mermaidx
 
 _LABEL_WIDTH: Final = 400
-"""In pixels. A longer state name would be cut off."""
+"""The width in pixels at which Mermaid wraps a label. A longer state name would be cut off."""
 _THEMES: Final = ("default", "dark")
 """Mermaid's themes. docs/site.css shows the one that fits the colour scheme."""
 

@@ -19,7 +19,10 @@ class Signatures(griffe.Extension):
     """Shows a function as its caller sees it: with the values of its defaults, and as a context manager."""
 
     def on_function_instance(self, *, func: griffe.Function, **rest: Any) -> None:
-        """Called by griffe."""
+        """Replace constant names in defaults with their values, and show a context manager's return type.
+
+        Called by griffe.
+        """
         for parameter in func.parameters:
             if isinstance(parameter.default, griffe.ExprName) and parameter.default.name.isupper():
                 value = getattr(import_module(func.module.path), parameter.default.name, None)
@@ -37,7 +40,7 @@ class Examples(griffe.Extension):
     """Makes blocks of code of the examples in docstrings; in Markdown `>>>` would be a quotation."""
 
     def on_instance(self, *, obj: griffe.Object, **rest: Any) -> None:
-        """Called by griffe."""
+        """Turn the `>>>` examples in an object's docstring into code blocks. Called by griffe."""
         if obj.docstring is not None:
             obj.docstring.value = with_code_blocks(obj.docstring.value)
 

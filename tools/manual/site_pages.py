@@ -38,7 +38,7 @@ SEARCH_BOOSTS: Final = {
     "CHANGELOG.md": 0.1,
     "conformance": 0.01,
 }
-"""The weight in the search of the directories and pages that are no part of the guide."""
+"""The search weights of the directories and pages outside the user guide."""
 _RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
 """The classes of results whose members are public, although their names and constructors are not."""
 
@@ -171,7 +171,7 @@ _LONG_NAME: Final = re.compile(r"<code>\w{30,}")
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add the pages."""
+    """Add the top-level Markdown files and the generated reference to the site. Called by mkdocs."""
     pages = {name: (ROOT / name).read_text("utf-8") for name in BESIDE_THE_CODE}
     pages |= {f"reference/{name}.md": text for name, text in reference().items()}
     for name, text in pages.items():

@@ -29,7 +29,7 @@ PARTS: Final = (
     "server",
     "words",
 )
-"""Each is a module of this package with a function `listing()`."""
+"""The parts of a public API listing. Each is a module of this package with a function `listing()`."""
 
 
 def checkout_arguments(program: str, description: str | None, *, parts: bool) -> argparse.Namespace:
@@ -48,16 +48,16 @@ def checkout_arguments(program: str, description: str | None, *, parts: bool) ->
 
 
 def list_part(part: str) -> Listing:
-    """List one part of the pykraft that this process imports."""
+    """List one part of the public API of the pykraft that this process imports."""
     listing: Listing = import_module(f"tools.public_api.{part}").listing()
     return listing
 
 
 def write(path: Path, listing: Listing) -> None:
-    """Store a part, sorted by name."""
+    """Write an API listing to a file, sorted by name."""
     path.write_text("".join(f"{name}\t{details}".rstrip() + "\n" for name, details in sorted(listing.items())))
 
 
 def read(path: Path) -> Listing:
-    """Load a stored part."""
+    """Read an API listing from a file."""
     return {name: details for name, _, details in (line.partition("\t") for line in path.read_text().splitlines())}

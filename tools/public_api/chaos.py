@@ -30,7 +30,9 @@ while len(producer.list_topics("orders", 60).topics["orders"].partitions) < 2 an
     time.sleep(0.05)
 sys.exit(3)
 """
-"""Produces until the last step of SCHEDULE and then fails, so that the report has faults and a finding."""
+"""A sample application that produces until the schedule's last step and then fails, so that the
+report has a finding.
+"""
 
 
 def listing() -> Listing:

@@ -10,7 +10,7 @@ from tools.public_api import Listing
 
 
 class _Help(BaseException):
-    """Carries a parser out of `--help`."""
+    """Raised in place of printing `--help`, to capture the argument parser."""
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Has a checkout write the samples of the znodes that only a controller in dual write makes."""
+"""Makes a checkout write compatibility samples of the znodes that only a controller in dual write creates."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ def store_unusual_configs() -> None:
 
 
 def store_refusals() -> None:
-    """Store a refused log, the newest one, and the znodes after the refusal and after the newest log has returned."""
+    """Store samples of a rejected outdated log and of the newest log, and the znodes after a
+    controller starts on each.
+    """
     from pykraft.testing import kafka_migration
 
     with kafka_migration(simulated=True) as m, TemporaryDirectory() as name:

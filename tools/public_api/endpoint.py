@@ -47,7 +47,7 @@ def failing_run() -> Iterator[tuple[object, ...]]:
 
 @contextmanager
 def run_that_stops_a_client() -> Iterator[tuple[object, ...]]:
-    """As `failing_run`, with a cluster that rejects kafka-go, whose client id is empty."""
+    """Run a cluster that rejects empty client ids, as kafka-go sends them, and yield a command line that tests it."""
     with _tested_cluster() as (c, command):
         for api in ("ApiVersions", "Produce"):
             c.on(api, when=lambda request: request.header.client_id == "", close=True, times=None)

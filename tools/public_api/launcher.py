@@ -25,7 +25,7 @@ MODULE: Final = "pykraft.cli.launched"
 ARGUMENTS: Final = ("controller.properties", "--override", "log.dirs=data")
 LOG_LINE: Final = re.compile(r"\[[^]]*] [A-Z]+ (?P<message>.*) \((?P<logger>\S+)\)")
 GAUGE: Final = re.compile(r"\S+ (current-state \S+|\S+-(rate|avg|total) (nan|[-+.e\d]+)|\S+ -?\d+)")
-"""The messages whose value the jar can convert."""
+"""Matches the gauge log messages whose value the launcher jar can parse."""
 PROPERTIES: Final = """\
 process.roles=controller
 node.id=1
@@ -80,7 +80,9 @@ def _with_system_property() -> Listing:
 
 
 def _with_kafkas_loggers() -> Listing:
-    """Start the controller as a jar of 0.6.0 does, and list the loggers at the end of a line."""
+    """Start the controller as a jar that enables Kafka's logger names does, and list the logger of
+    its start message.
+    """
     passed = "".join(f"pykraft.argument.{index}={word}\n" for index, word in enumerate(ARGUMENTS))
     with _launched(system_properties=f"pykraft.kafka.loggers=true\n{passed}", arguments=()) as (_, _, log):
         line = next(line for line in log if "Kafka Server started" in line)
@@ -94,7 +96,9 @@ def _log_lines() -> Listing:
 
 
 def _defaults() -> Listing:
-    """List what an empty file means. A running controller would use a fixed port and directory."""
+    """List the settings' defaults for an empty properties file, without starting a controller on the fixed default
+    port.
+    """
     config, _ = find(f"{MODULE}:_configure")(find("pykraft.cli.main:parse")(["controller", "--data", "data"]), {})
     settings = find("pykraft.controller.configs.controller_config:SETTINGS")
     values = {key: getattr(config, key.replace(".", "_"), None) for key in settings}

@@ -14,7 +14,7 @@ MODULES: Final = (
     "pykraft.testing",
     *(f"pykraft.protocol.{name}" for name in ("api", "message", "fields", "layout")),
 )
-"""Their `__all__` is public."""
+"""The modules whose `__all__` is public."""
 
 NAMES: Final = (
     "pykraft.journal.file:read_journal",
@@ -46,7 +46,7 @@ NOT_CONSTRUCTED: Final = frozenset({
     "Replay", "Mark", "MigrationControl", "Node", "PykraftNode", "Request", "RequestRule", "Rule", "Rules",
     "MigratingControllers", "StartBrokers", "ZooKeeperNode", "ZooKeeperRule",
 })  # fmt: skip
-"""Users get these from a function or a fixture. The constructors take internal objects."""
+"""The classes whose constructors are not public. Users get their instances from a function or a fixture."""
 
 DOCUMENTED: Final = {
     "RecordedLog": ("image", "history", "diagnose", "stats", "compare", "__iter__"),

@@ -156,7 +156,7 @@ def _ids(kind: str, key: str, command: str) -> Listing:
 
 
 def _lab_report() -> Listing:
-    """`lab migrate` needs Kafka, so this fills in the report that the command prints."""
+    """List the JSON keys of `lab migrate` from a dummy report, since running the command needs Kafka."""
     report = find("pykraft.lab.report:Report")
     types = get_type_hints(report)
     stage, check, accounts = (_blank(get_args(types[name])[0]) for name in ("stages", "checks", "messages"))

@@ -11,16 +11,16 @@ from tools.release_history.releases import RELEASES
 
 LISTINGS: Final = Path(__file__).resolve().parents[2] / "tests/compatibility/released"
 REMOVED: Final = "removed"
-"""The details of a name that the previous release has and this release lacks."""
+"""Marks a name in a stored listing that the previous release has and this release lacks."""
 
 
 def listing_of(commit: str, part: str) -> Listing:
-    """Return the whole listing of a part of a release."""
+    """Return one part of a release's public API listing, by merging the stored differences up to that release."""
     return _merged([*_before(commit), commit], part)
 
 
 def store(commit: str, part: str, listing: Listing) -> None:
-    """Store how the whole listing of a part of a release differs from that of the previous release."""
+    """Store one part of a release's public API listing as its differences from the previous release."""
     previous = _merged(_before(commit), part)
     changed = {name: details for name, details in listing.items() if previous.get(name) != details.rstrip()}
     write(LISTINGS / commit / f"{part}.txt", changed | dict.fromkeys(previous.keys() - listing.keys(), REMOVED))

@@ -38,7 +38,7 @@ count = 2
 topic = "orders"
 """
 _MESSAGES: Final = ("request", "response", "answers")
-"""Keys of Kafka messages, whose own keys depend on which messages were sent."""
+"""The JSON keys that hold Kafka messages. Their content is not listed, since it depends on the messages sent."""
 
 
 class Result(NamedTuple):
@@ -154,7 +154,10 @@ def _replace(old: object, new: object) -> None:
 
 
 def rehearsal_arguments(dump: Path, directory: Path) -> list[object]:
-    """Return the arguments to rehearse the first stage on a raw dump, less the ACLs and tokens, which need settings."""
+    """Return the arguments that rehearse a migration's first stage on a ZooKeeper dump.
+
+    The dump is copied without ACLs and delegation tokens, which would need further settings.
+    """
     tree = json.loads(dump.read_text())
     kept = {path: node for path, node in tree.items() if not path.startswith(("/kafka-acl", "/delegation_token"))}
     (directory / "dump.json").write_text(json.dumps(kept))

@@ -72,7 +72,7 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         ],
     ),
 }
-"""For each kind of rule: options that every sample has, and the samples. None takes an option away. No rule fires."""
+"""Sample fault rules by kind: the shared options, and each sample's own. None removes an option. No rule ever fires."""
 
 LINKS: Final = (
     "at=1",
@@ -111,7 +111,7 @@ def _events() -> Iterator[str]:
 
 
 def _emitted() -> Iterator[tuple[str, list[str | None]]]:
-    """Yield the events of f04b79b, which has no table, from its calls of `emit`."""
+    """Yield the events and their fields from the source's `emit` calls, for a checkout without an event table."""
     for path in Path(find("pykraft.server").__file__).parent.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             match node:

@@ -80,7 +80,7 @@ default.replication.factor=2
 
 def main() -> None:
     options = checkout_arguments("python -m tools.public_api.stored", __doc__, parts=False)
-    has_later_formats = "pykraft journal" in commands.listing()  # f04b79b has no journal, conformance or orchestrator.
+    has_later_formats = "pykraft journal" in commands.listing()  # If false, no conformance or orchestrator either.
     with chdir(options.directory), in_memory_zookeeper(TREE) as (server, zookeeper):
         if any(Path().iterdir()):
             raise SystemExit(f"{options.directory} is not empty")
@@ -180,7 +180,7 @@ def create_topic(address: str) -> None:
 
 
 def _lab() -> None:
-    """Write lab.json for one stand-in of a broker: this process, which has ended when anybody reads the file."""
+    """Write a sample lab.json. Its only broker has this process's pid, which is gone by the time the file is read."""
     process = SimpleNamespace(running=True, pid=os.getpid(), release=lambda: None)
     node = SimpleNamespace(name="broker-0", address="127.0.0.1:9092", process=process)
     find("pykraft.lab.state:leave_running")(SimpleNamespace(nodes={0: node}, folder=Path(), version="3.9.1"))
@@ -254,7 +254,9 @@ def _survey_and_pseudonyms() -> None:
 
 
 def _surveys_with_config() -> None:
-    """Store a survey for each degree of trust in the broker's properties file."""
+    """Store the output of `log survey` with a properties file that matches the broker fully, by id
+    only, or not at all.
+    """
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         disk, config = broker_disk(Path("data"), Path(name, "broker")), Path(name, "server.properties")
         for trust, text in {"own": f"node.id=7\nlog.dirs={disk}", "same-id": "node.id=7", "unconfirmed": ""}.items():
@@ -291,7 +293,9 @@ def _survey_of_a_damaged_disk() -> None:
 
 
 def _survey_of_a_short_segment() -> None:
-    """Store the survey of a disk where the flushed segment of orders-0 ends with a whole batch, before its index."""
+    """Store the `log survey` output for a cleanly stopped broker whose orders-0 index points beyond
+    the segment's end.
+    """
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         disk = broker_disk(Path("data"), Path(name, "broker"))
         (disk / ".kafka_cleanshutdown").touch()

@@ -29,7 +29,7 @@ def listing() -> Listing:
 
 
 def _abilities() -> list[str]:
-    """Return the names in a conformance report whose cases have all passed."""
+    """Return the names of the abilities that a conformance report lists when all cases pass."""
     if (abilities := find("pykraft.conformance.abilities:abilities")) is None:
         return []
     passed = find("pykraft.conformance.report:Verdict").PASS
@@ -57,7 +57,7 @@ def _accept_codes() -> list[str]:
     """Return the codes with which the ids in `accept` begin."""
     if (table := find("pykraft.migration_tools.codes:Code")) is not None:
         return list(table)
-    # A release before 0.6.0 has no table. Its codes are those of today's table that its source spells out.
+    # If the checkout has no table, its codes are those of the current table that occur in its source.
     table = runpy.run_path(str(Path(__file__).parents[2] / "pykraft" / "migration_tools" / "codes.py"))["Code"]
     packages = filter(None, map(find, ("pykraft.migration_tools", "pykraft.rehearsal")))
     source = "".join(path.read_text() for package in packages for path in Path(package.__file__).parent.rglob("*.py"))

@@ -25,7 +25,7 @@ RELEASES: Final = (
     Release("0.9.0", "f14c3a7a"),
     Release("0.10.0", "5dd43ac5"),
 )
-"""Oldest first."""
+"""All releases of pykraft, oldest first."""
 
 
 def since(name: str) -> tuple[Release, ...]:

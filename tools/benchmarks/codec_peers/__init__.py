@@ -1,1 +1,1 @@
-"""What `tools/bench codec` runs in processes of their own: the Python codecs and Kafka's Java classes."""
+"""The programs with which `tools/bench codec` measures each Python codec and Kafka's Java classes in a subprocess."""

@@ -105,7 +105,10 @@ CODECS: dict[str, Callable[[str, int, bytes, bool], Pair]] = {
 
 
 def reading(names: dict[str, Any], message: Any) -> Callable[[Any], None]:
-    """A function that reads these attributes of such a message; absent structs are None in some codecs."""
+    """Generate a function that reads the listed attributes of a decoded message.
+
+    Some codecs give None for absent structs.
+    """
     code = ["def read(m):", *_reading(names, "m", message, 1)]
     space: dict[str, Any] = {}
     exec("\n".join(code), space)
