@@ -261,47 +261,47 @@ class Consumers:
     def on_fetch(self, name: PartitionName, bounds: Bounds, fetched: Fetched) -> None:
         """Note one partition of a Fetch that has ended."""
         client, now_s, key = fetched.client, fetched.time_s, (bounds.topic_id, name[1])
-        known = self._positions[name].get(client)
-        if known is None or known.topic_id != bounds.topic_id:
-            known = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
+        position = self._positions[name].get(client)
+        if position is None or position.topic_id != bounds.topic_id:
+            position = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
         if fetched.sent:
             self._on_sent(name, bounds.topic_id, fetched)
-            known.has_records, self.latest_client = True, client
-        if known.first_offset is None:
-            known.first_offset = fetched.offset
-        if fetched.arrived_s < known.arrived_s:
+            position.has_records, self.latest_client = True, client
+        if position.first_offset is None:
+            position.first_offset = fetched.offset
+        if fetched.arrived_s < position.arrived_s:
             return  # A broker has held this request, and a fetch session would not state the later position again.
-        offset = known.offset if fetched.offset is None else fetched.offset
-        if known.out_of_range_s is not None and offset > known.offset and self._committed.get(key):
+        offset = position.offset if fetched.offset is None else fetched.offset
+        if position.out_of_range_s is not None and offset > position.offset and self._committed.get(key):
             what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
-            found = Evidence("skipped", what, remedies.EARLIEST, known.out_of_range_s, now_s, client)
-            self._pass(name, bounds, known.offset, offset, found, Harm.DELETES_RECORDS | Harm.DROPS_RECORDS)
-        if offset != known.offset or fetched.error == ErrorCode.NONE:
-            known.out_of_range_s = None
+            evidence = Evidence("skipped", what, remedies.EARLIEST, position.out_of_range_s, now_s, client)
+            self._pass(name, bounds, position.offset, offset, evidence, Harm.DELETES_RECORDS | Harm.DROPS_RECORDS)
+        if offset != position.offset or fetched.error == ErrorCode.NONE:
+            position.out_of_range_s = None
         if fetched.error == ErrorCode.OFFSET_OUT_OF_RANGE:
-            known.out_of_range_s = known.out_of_range_s or now_s
+            position.out_of_range_s = position.out_of_range_s or now_s
         offset = fetched.sent[-1].next_offset if fetched.sent else offset
-        if offset != known.offset:
-            known.offset, known.moved_s = offset, now_s
-        known.broker, known.is_read_committed = fetched.broker, fetched.is_read_committed
-        known.was_at_end = offset >= bounds.readable(is_read_committed=fetched.is_read_committed)
-        known.times_at_end += bool(fetched.sent) and known.was_at_end
-        known.arrived_s, known.fetched_s = fetched.arrived_s, now_s
+        if offset != position.offset:
+            position.offset, position.moved_s = offset, now_s
+        position.broker, position.is_read_committed = fetched.broker, fetched.is_read_committed
+        position.was_at_end = offset >= bounds.readable(is_read_committed=fetched.is_read_committed)
+        position.times_at_end += bool(fetched.sent) and position.was_at_end
+        position.arrived_s, position.fetched_s = fetched.arrived_s, now_s
 
     def _on_sent(self, name: PartitionName, topic_id: bytes, fetched: Fetched) -> None:
         start = fetched.sent[0].base_offset if fetched.offset is None else fetched.offset
-        own = self._sent_to[topic_id, name[1], self._group_of(fetched.client, name[0])]
-        for each in fetched.sent:
-            if each.is_control:
+        sent_to_group = self._sent_to[topic_id, name[1], self._group_of(fetched.client, name[0])]
+        for header in fetched.sent:
+            if header.is_control:
                 continue
-            offsets = max(start, each.base_offset), each.next_offset
-            self.records_sent += min(each.record_count, offsets[1] - offsets[0])
-            if again := own.within(*offsets):
-                self.records_redelivered += min(each.record_count, sum(b - a for a, b in again))
+            offsets = max(start, header.base_offset), header.next_offset
+            self.records_sent += min(header.record_count, offsets[1] - offsets[0])
+            if again := sent_to_group.within(*offsets):
+                self.records_redelivered += min(header.record_count, sum(b - a for a, b in again))
                 self.reread.add(name[0])
-            if not fetched.is_read_committed and transaction_of(each) is not None:
+            if not fetched.is_read_committed and transaction_of(header) is not None:
                 self._sent_uncommitted[fetched.client, name, topic_id].add(*offsets)
-        own.add(start, fetched.sent[-1].next_offset)
+        sent_to_group.add(start, fetched.sent[-1].next_offset)
         self._sent[topic_id, name[1]].add(start, fetched.sent[-1].next_offset)
 
     def sent_aborted(self, aborted: Callable[[bytes, int], Ranges]) -> Counter[str]:
@@ -365,11 +365,13 @@ class Consumers:
         `ends` has each partition's last high watermark.
         """
         changelogs = self.changelogs
-        for topic_id, found in self._passed:
-            if found.harm == NEW_ASSIGNMENT and (found.group not in self.commits or found.topic in changelogs):
+        for topic_id, evidence in self._passed:
+            if evidence.harm == NEW_ASSIGNMENT and (evidence.group not in self.commits or evidence.topic in changelogs):
                 continue  # A group that never commits the topic means to begin at the end.
-            if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
-                yield topic_id, found._replace(records=records)
+            if (
+                records := min(evidence.records, ends.get((topic_id, evidence.partition or 0), 0) - evidence.start)
+            ) > 0:
+                yield topic_id, evidence._replace(records=records)
 
     def behind(self, wanted: Mapping[PartitionName, Bounds], since_s: float) -> Iterator[Behind]:
         """Yield the groups and standalone consumers that have not fetched up to the `wanted` end offsets.

@@ -292,30 +292,30 @@ def _without_secrets(configs: dict[str, str]) -> dict[str, str]:
 
 def _merged(events: list[_Event]) -> list[_Event]:
     """Join the events that differ only in their partitions, and follow each other within a moment."""
-    found: list[_Event] = []
+    merged: list[_Event] = []
     recent: dict[tuple[object, ...], _Event] = {}
-    for each in events:
-        if "partitions" not in each.options or (found and found[-1].name != each.name):
+    for event in events:
+        if "partitions" not in event.options or (merged and merged[-1].name != event.name):
             recent.clear()
-        first = recent.get(kind := (each.options.get("broker"), each.options.get("unclean")))
-        if first is not None and each.time_ms - first.time_ms <= TOGETHER_MS:
-            for topic, numbers in each.options["partitions"].items():
+        first = recent.get(kind := (event.options.get("broker"), event.options.get("unclean")))
+        if first is not None and event.time_ms - first.time_ms <= TOGETHER_MS:
+            for topic, numbers in event.options["partitions"].items():
                 first.options["partitions"].setdefault(topic, []).extend(numbers)
         else:
-            found.append(each)
-            if "partitions" in each.options:
-                recent[kind] = each
-    return found
+            merged.append(event)
+            if "partitions" in event.options:
+                recent[kind] = event
+    return merged
 
 
 def _place(events: list[_Event], session_s: float, gap_s: float) -> float:
     """Give each event its time in the schedule, and return the schedule's duration."""
     at_s, before = 1.0, None
-    for each in events:
+    for event in events:
         if before is not None:
-            recorded_s = min(gap_s, (each.time_ms - before.time_ms) / 1000) if before.time_ms else 0.0
-            at_s += max(recorded_s, 0.0 if before.name == each.name in _IN_BULK else _settle_s(before, session_s))
-        each.at_s, before = round(at_s, 1), each
+            recorded_s = min(gap_s, (event.time_ms - before.time_ms) / 1000) if before.time_ms else 0.0
+            at_s += max(recorded_s, 0.0 if before.name == event.name in _IN_BULK else _settle_s(before, session_s))
+        event.at_s, before = round(at_s, 1), event
     return round(at_s + (0.0 if before is None else _settle_s(before, session_s)) + 1.0, 1)
 
 

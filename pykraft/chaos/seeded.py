@@ -57,7 +57,7 @@ def seeded_schedule(
     outage_s = session_timeout_s + 1.0, session_timeout_s + 3.0
     tracks = [
         (_outages(random, ids, log_dirs), _transaction_outages(), outage_s, (1.0, 2.5)),
-        (_annoyances(random, ids, controllers), list[_Draw | None]([None]), (1.0, 3.0), (0.5, 2.0)),
+        (_minor_faults(random, ids, controllers), list[_Draw | None]([None]), (1.0, 3.0), (0.5, 2.0)),
         (_lost_responses(random), _lost_transaction_responses(), (1.0, 2.5), (1.5, 4.0)),
     ]
     steps = [step for track in tracks for step in _track(random, duration_s, *track)]
@@ -166,7 +166,7 @@ def _transaction_outages() -> list[_Draw | None]:
     ]
 
 
-def _annoyances(random: Random, brokers: Sequence[int], controllers: int) -> list[_Draw]:
+def _minor_faults(random: Random, brokers: Sequence[int], controllers: int) -> list[_Draw]:
     draws: list[_Draw] = [
         lambda s: f.MoveLeader(),
         lambda s: f.MoveLeader(to=random.choice(brokers)),

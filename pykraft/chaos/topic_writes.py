@@ -159,20 +159,20 @@ class TopicWrites:
             what = f"{{records}} {{were}} {verb} by broker {attempt.broker} with acks={acks}, and then lost"
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
-    def _went_on(self, send: Send) -> bool:
+    def _has_later_success(self, send: Send) -> bool:
         """Return whether the application wrote to the partition successfully after a send, without a restart in
         between.
         """
         return self._success_s.get((send.writes, send.attempt.incarnation), 0) > send.attempt.ended_s
 
     def _had_time_to_retry(self, send: Send) -> bool:
-        return send.attempt.incarnation == self._restarts or self._went_on(send)
+        return send.attempt.incarnation == self._restarts or self._has_later_success(send)
 
     def _abandoned(self, sends: list[Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt
         content = sends[0].content
         if is_stored:
-            if self._went_on(sends[-1]) and not last.is_idempotent:
+            if self._has_later_success(sends[-1]) and not last.is_idempotent:
                 reason = f"producer {last.client!r} did not retry a failed request, and may have dropped records"
                 yield Doubt(("abandoned",), reason)
         elif self._stored[content] and content in self._reprocessed:

@@ -64,9 +64,9 @@ class Transactions:
         """
         if arrived_s < self._ended_s.get(transactional_id, -math.inf):
             return None
-        found = self._open.setdefault(transactional_id, _Open(client, arrived_s, arrived_s))
-        found.used_s, self.were_used = arrived_s, True
-        return found
+        transaction = self._open.setdefault(transactional_id, _Open(client, arrived_s, arrived_s))
+        transaction.used_s, self.were_used = arrived_s, True
+        return transaction
 
     def on_records(
         self, transactional_id: str, client: str, arrived_s: float, topic: str, key: TopicPartition, offset: int
@@ -101,18 +101,20 @@ class Transactions:
     def left_open(self, since_s: float, stable_offset: Callable[[TopicPartition], int]) -> Iterator[Evidence]:
         """Yield the transactions from before `since_s` that their producers have not ended. Those that the coordinator
         has aborted after their timeout are among them."""
-        for transactional_id, each in self._open.items():
-            is_blocking = each.first is not None and stable_offset(each.first[1]) <= each.first[2]
-            if each.began_s >= since_s or (each.was_told_to_end and not is_blocking):
+        for transactional_id, transaction in self._open.items():
+            is_blocking = transaction.first is not None and stable_offset(transaction.first[1]) <= transaction.first[2]
+            if transaction.began_s >= since_s or (transaction.was_told_to_end and not is_blocking):
                 continue
             what = f"transaction {transactional_id!r} was left open".replace("{", "{{").replace("}", "}}")
-            is_hung = each.has_group and not (each.offsets or each.was_told_to_end)
+            is_hung = transaction.has_group and not (transaction.offsets or transaction.was_told_to_end)
             advice = _OFFSETS_NEVER_SENT if is_hung else _ADVICE
-            found = Evidence("left_open", what, advice, each.used_s, each.used_s + 1, each.client, api="EndTxn")
-            if each.first is None:
+            evidence = Evidence(
+                "left_open", what, advice, transaction.used_s, transaction.used_s + 1, transaction.client, api="EndTxn"
+            )
+            if transaction.first is None:
                 what += ", and its group cannot fetch stable offsets until it times out"
             else:
-                topic, key, offset = each.first
+                topic, key, offset = transaction.first
                 what += f", and read_committed consumers of {{partition}} wait at offset {offset} until it times out"
-                found = found._replace(topic=topic, partition=key.partition)
-            yield found._replace(what=what)
+                evidence = evidence._replace(topic=topic, partition=key.partition)
+            yield evidence._replace(what=what)
