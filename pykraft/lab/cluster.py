@@ -89,14 +89,14 @@ class Lab:
     ) -> ZooKeeperNode:
         """Start the ZooKeeper server that ships with Kafka `version`. `extra` overrides settings in zoo.cfg."""
         name = "zookeeper"
-        folder, port = self._place(name)
+        directory, port = self._place(name)
         secure_port = free_port() if self.security is not None and self.security.protocol.has_tls else None
-        config = self._configs.zookeeper(folder / "data", port, secure_port)
-        (folder / "zoo.cfg").write_text(properties_text({**config, **(extra or {})}))
+        config = self._configs.zookeeper(directory / "data", port, secure_port)
+        (directory / "zoo.cfg").write_text(properties_text({**config, **(extra or {})}))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        process = self._jvm(version, main, folder / "zoo.cfg", heap_mb)
+        process = self._jvm(version, main, directory / "zoo.cfg", heap_mb)
         login = None if self.security is None else self.security.zookeeper_login
-        return self._start(ZooKeeperNode(process, port, folder, secure_port, login), wait)
+        return self._start(ZooKeeperNode(process, port, directory, secure_port, login), wait)
 
     def zk_broker(
         self,
@@ -115,7 +115,7 @@ class Lab:
         With `start=False` only server.properties is written.
         """
         name = f"broker-{node_id}"
-        folder, port = self._place(name)
+        directory, port = self._place(name)
         sasl_port = self._sasl_port(name)
         config: dict[str, object] = {
             **self._configs.broker(port, sasl_port, rack),
@@ -131,7 +131,7 @@ class Lab:
                 "controller.listener.names": "CONTROLLER",
             }
         process = self._kafka(name, version, {**config, **(extra or {})}, BROKER_HEAP_MB)
-        node = self.nodes[name] = Node(process, port, folder, sasl_port)
+        node = self.nodes[name] = Node(process, port, directory, sasl_port)
         return self._start(node, wait) if start else node
 
     def kraft_broker(
@@ -155,7 +155,7 @@ class Lab:
         controller.quorum.bootstrap.servers (HOST:PORT,…). `jvm_options` are as in `kraft_controller`.
         """
         name = f"broker-{node_id}"
-        folder, port = self._place(name)
+        directory, port = self._place(name)
         sasl_port = self._sasl_port(name)
         config: dict[str, object] = {
             **self._configs.broker(port, sasl_port, rack),
@@ -165,7 +165,7 @@ class Lab:
             "controller.listener.names": "CONTROLLER",
             **(extra or {}),
         }
-        node = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, folder, sasl_port)
+        node = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, directory, sasl_port)
         self._format_once(node, config, cluster_id, version, release)
         return self._start(node, wait)
 
@@ -191,7 +191,7 @@ class Lab:
         written: call `format` before starting the node.
         """
         name = f"controller-{node_id}"
-        folder, own_port = self._place(name)
+        directory, own_port = self._place(name)
         port = port or own_port
         config: dict[str, object] = {
             "process.roles": "controller",
@@ -204,7 +204,7 @@ class Lab:
         if zookeeper:
             config |= {"zookeeper.metadata.migration.enable": "true", **self._configs.zookeeper_client(zookeeper)}
         config |= extra or {}
-        node = self.nodes[name] = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, folder)
+        node = self.nodes[name] = Node(self._kafka(name, version, config, heap_mb, jvm_options), port, directory)
         if not start:
             return node
         self._format_once(node, config, cluster_id, version, release)
@@ -233,10 +233,10 @@ class Lab:
         `program` replaces `-m pykraft`, and `arguments` are appended to the command line.
         """
         name = f"controller-{node_id}"
-        folder, own_port = self._place(name)
+        directory, own_port = self._place(name)
         port = port or own_port
         command = [sys.executable, *program, "controller", "--node-id", str(node_id)]
-        command += ["--data", str(folder / "data"), "--listen", f"{HOST}:{port}"]
+        command += ["--data", str(directory / "data"), "--listen", f"{HOST}:{port}"]
         options = (("--zookeeper", zookeeper), ("--cluster-id", cluster_id), ("--release", release))
         for option, text in options:
             if text is not None:
@@ -252,7 +252,7 @@ class Lab:
         for key, value in config.items():
             if value is not None:
                 command += ["--override", f"{key}={value}"]
-        return self._start(PykraftNode(EventProcess(name, [*command, *arguments], folder), port, folder), wait)
+        return self._start(PykraftNode(EventProcess(name, [*command, *arguments], directory), port, directory), wait)
 
     @property
     def _configs(self) -> NodeConfigs:
@@ -260,14 +260,14 @@ class Lab:
 
     def _place(self, name: str) -> tuple[Path, int]:
         """Return the directory and the port of a node, after stopping an earlier process of that name."""
-        folder = self.folder / name
-        folder.mkdir(parents=True, exist_ok=True)
+        directory = self.folder / name
+        directory.mkdir(parents=True, exist_ok=True)
         old = self.nodes.get(name)
         if old is None:
-            return folder, free_port()
+            return directory, free_port()
         if old.process.running:
             old.stop()
-        return folder, old.port
+        return directory, old.port
 
     def _sasl_port(self, name: str) -> int | None:
         if not self.sasl:
@@ -297,12 +297,12 @@ class Lab:
         self, version: str | None, main: str, config: Path, heap_mb: int, options: tuple[str, ...] = ()
     ) -> Process:
         """Return an unstarted JVM process that runs `main` with the file `config`, in that file's directory."""
-        folder = config.parent
+        directory = config.parent
         options = (*(() if self.security is None else self.security.jvm_options), *options)
         command = jvm_command(
-            version or self.version, folder, main, [str(config)], heap_mb=heap_mb, jvm_options=options
+            version or self.version, directory, main, [str(config)], heap_mb=heap_mb, jvm_options=options
         )
-        return Process(folder.name, command, folder)
+        return Process(directory.name, command, directory)
 
     def _start(self, node: AnyNode, wait: bool) -> AnyNode:
         self.nodes[node.name] = node

@@ -219,13 +219,13 @@ class _Workload:
     def _waiting(self) -> list[dict[str, Any]]:
         """Describe the partitions whose acknowledged messages are overdue at the consumer, longest wait first."""
         now, statistics = real_time.monotonic(), self._statistics
-        found = []
+        overdue = []
         with self._lock:
             for number, account in enumerate(self._accounts):
                 waited_ms = int(1_000 * (now - next(iter(account.waiting.values()), now)))
                 if waited_ms > WAITING_MS:
                     known = statistics.get(str(number), {})
-                    found.append(
+                    overdue.append(
                         {
                             "partition": number,
                             "waited_ms": waited_ms,
@@ -234,7 +234,7 @@ class _Workload:
                             "librdkafka": {name: known.get(name) for name in STATISTICS},
                         }
                     )
-        return sorted(found, key=lambda each: -int(each["waited_ms"]))
+        return sorted(overdue, key=lambda each: -int(each["waited_ms"]))
 
     def _print(self, event: str, **more: object) -> None:
         with self._lock:
