@@ -94,7 +94,7 @@ class BackupSimulation(MigrationSimulation):
             newest = self._back_up()
             await self._run_from(backup, "restores a backup", may_pass=self._has_stored_offset_and_epoch(backup))
         if self._has_claimed():
-            self._tell("the older disks have passed")
+            self._note_action("the older disks have passed")
         elif self._random.random() < 0.5:
             await self._go_on_without(newest)
         else:
@@ -111,7 +111,7 @@ class BackupSimulation(MigrationSimulation):
 
     def _begin_another_attempt(self) -> None:
         """Roll back by hand, which leaves pykraft's own znodes, and start the voters with empty disks."""
-        self._tell("rolls back, and migrates again")
+        self._note_action("rolls back, and migrates again")
         elected = znodes.Controller(broker_id=BROKERS[0], timestamp_ms=self.wall_ms(), kraft_controller_epoch=-1)
         self._zookeeper.delete(paths.MIGRATION)
         self._zookeeper.set(paths.CONTROLLER, znodes.encode_controller(elected))
@@ -151,7 +151,7 @@ class BackupSimulation(MigrationSimulation):
 
     async def _run_from(self, backup: Backup, action: str, *, may_pass: bool = False) -> None:
         """Give the stopped voters these disks, let them run, and stop them. With `may_pass` they may lose topics."""
-        self._tell(action)
+        self._note_action(action)
         self._insert(backup)
         self._zk_epoch_at_restore, self._migration_at_restore = self._zk_epoch(), self._migration()
         self._may_lose_topics = may_pass
@@ -176,12 +176,12 @@ class BackupSimulation(MigrationSimulation):
         return _copied(Backup({node.id: node.disk for node in self._nodes.values()}, self._invariants))
 
     def _accept_the_loss(self) -> None:
-        self._tell("accepts the loss")
+        self._note_action("accepts the loss")
         self._may_lose_topics = True
         znode = self._zookeeper.tree.nodes[paths.MIGRATION]
         znode.data = msgspec.json.encode(msgspec.json.decode(znode.data or b"") | {"kraft_metadata_epoch": 0})
 
-    def _tell(self, text: str) -> None:
+    def _note_action(self, text: str) -> None:
         self.story.add(text)
         self.note(None, f"operator: {text}")
 
@@ -251,7 +251,7 @@ class BackupSimulation(MigrationSimulation):
             for disk in backup.disks.values()
         )
         if is_in_window:
-            self._tell("window: the backup has the stored epoch and offset")
+            self._note_action("window: the backup has the stored epoch and offset")
         return is_in_window
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:

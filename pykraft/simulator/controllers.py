@@ -118,7 +118,7 @@ class Controller(Process):
         pre_votes: bool,
     ) -> None:
         super().__init__(world, node_id, voters, disk, invariants, pre_votes=pre_votes)
-        self._around = world
+        self._migration_world = world
         self._written: dict[int, Sequence[Batch]] = {}
         self._progress = trio.Event()
         self._send, self._changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
@@ -160,9 +160,9 @@ class Controller(Process):
     def _emit(self, event: str, **fields: object) -> None:
         match event:
             case "migration_state":
-                self._around.note(self.node_id, f"migration: {fields['previous']} → {fields['state']}")
+                self._migration_world.note(self.node_id, f"migration: {fields['previous']} → {fields['state']}")
             case "migration_waiting":
-                self._around.note(self.node_id, f"migration waits: {fields['reason']}")
+                self._migration_world.note(self.node_id, f"migration waits: {fields['reason']}")
 
     # -- the quorum, as writer and standby see it ------------------------------------------------------------------
 
@@ -188,7 +188,7 @@ class Controller(Process):
     async def announce(self, request: Message) -> int:
         """Send a request to the quorum's leader and return the response's error code."""
         assert self.quorum.leader_id is not None
-        response = await self._around.ask(self.quorum.leader_id, request)
+        response = await self._migration_world.ask(self.quorum.leader_id, request)
         return int(response.error_code)
 
     async def append(self, batches: Sequence[bytes]) -> None:
@@ -196,10 +196,10 @@ class Controller(Process):
         decoded = [decode_batch(each) for each in batches]
         epoch, end_offset = decoded[0].header.leader_epoch, decoded[-1].header.next_offset
         require_leader(self.quorum, epoch)
-        value = self._around.new_value()
+        value = self._migration_world.new_value()
         self._written[value] = decoded
         self.take(ClientWrites(value))
-        self._around.act(self)
+        self._migration_world.act(self)
         await wait_committed(self.quorum, epoch, end_offset, self.wait_progress)
 
     def _write(self, value: int) -> Waits:
@@ -212,8 +212,8 @@ class Controller(Process):
         records = []
         for batch in batches:
             for offset in range(batch.header.base_offset, batch.header.next_offset):
-                record = Record(epoch, self._around.new_value())
-                self._around.batches[record.value] = batch if offset + 1 == batch.header.next_offset else None
+                record = Record(epoch, self._migration_world.new_value())
+                self._migration_world.batches[record.value] = batch if offset + 1 == batch.header.next_offset else None
                 records.append(record)
         return (yield from self._append(records))
 
@@ -223,16 +223,16 @@ class Controller(Process):
         A record without a known batch is this leader's control record, and gets a control batch.
         """
         for offset, record in enumerate(records, self.disk.end_offset):
-            if record.value not in self._around.batches:
-                now_ms = self._around.wall_ms()
+            if record.value not in self._migration_world.batches:
+                now_ms = self._migration_world.wall_ms()
                 control = encode_control_batch(
                     [(LEADER_CHANGE, b"\0")], base_offset=offset, leader_epoch=record.epoch, timestamp_ms=now_ms
                 )
-                self._around.batches[record.value] = decode_batch(control)
+                self._migration_world.batches[record.value] = decode_batch(control)
         return super()._append(records)
 
-    def _say(self, effect: Effect) -> None:
-        super()._say(effect)
+    def _apply_effect(self, effect: Effect) -> None:
+        super()._apply_effect(effect)
         if isinstance(effect, LeaderChanged):
             self._send.send_nowait(effect)
         if isinstance(effect, LeaderChanged | HighWatermarkAdvanced):

@@ -62,7 +62,7 @@ class MigrationSimulation(Simulation):
         self._zookeeper = small_zookeeper()
         self._zookeeper.now_ms = self.wall_ms
         self._zookeeper_delay_ms_max = self._random.choice((1, 10, 100))
-        self._stuck = self._random.choice((0, 0.1))
+        self._late_write_probability = self._random.choice((0, 0.1))
         """The probability that a ZooKeeper write is delayed, possibly until another controller has taken over."""
         self._zookeeper_fault_interval_ms = self._random.choice((0, 500, 3_000))
         self._silence_interval_ms = self._random.choice((0, 3_000))
@@ -79,7 +79,7 @@ class MigrationSimulation(Simulation):
         trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]  # Final to type checkers
         trio._core._run._r.seed(self.seed)
         try:
-            trio.run(self._migrate, clock=VirtualClock(self._due_s, self._happen))
+            trio.run(self._migrate, clock=VirtualClock(self._due_s, self._run_due))
         except BaseExceptionGroup as errors:
             raise root_causes(errors)[0] from errors
 
@@ -118,7 +118,7 @@ class MigrationSimulation(Simulation):
         """Return the time of the next scheduled callback, or infinity."""
         return self._due[0][0] / 1000 if self._due else math.inf
 
-    def _happen(self) -> None:
+    def _run_due(self) -> None:
         """Run the scheduled callbacks that are due, and pass any exception to the nursery."""
 
         async def fail(error: Exception) -> None:
@@ -215,23 +215,23 @@ class MigrationSimulation(Simulation):
 
         The request waits while its node is paused, and arrives even if the node crashes.
         """
-        answers: list[Any] = []
-        is_answered = trio.Event()
+        responses: list[Any] = []
+        has_response = trio.Event()
 
         async def travel() -> None:
             wait_ms = self._random.randint(0, self._zookeeper_delay_ms_max)
-            if is_write and self._has_faults and self._random.random() < self._stuck:
+            if is_write and self._has_faults and self._random.random() < self._late_write_probability:
                 wait_ms = self._random.randint(0, STUCK_MS_MAX)
             await trio.sleep(wait_ms / 1000)
             while self._nodes[node_id].is_paused:  # noqa: ASYNC110  it goes on when something happens to it
                 await trio.sleep(PAUSE_CHECK_S)
-            answers.append(await request())
-            is_answered.set()
+            responses.append(await request())
+            has_response.set()
 
         assert self._nursery is not None
         self._nursery.start_soon(travel)
-        await is_answered.wait()
-        return answers[0]
+        await has_response.wait()
+        return responses[0]
 
     def _disturb_zookeeper(self) -> None:
         kind = self._random.choice(ZOOKEEPER_FAULTS)
@@ -281,14 +281,14 @@ class MigrationSimulation(Simulation):
         """Check that after the faults the migration reaches dual write, and ZooKeeper and the
         brokers catch up in time.
         """
-        for limit_s, left in ((RECOVERY_S_MAX, self._what_is_under_way), (SETTLE_S_MAX, self._what_is_missing)):
+        for limit_s, left in ((RECOVERY_S_MAX, self._why_not_in_dual_write), (SETTLE_S_MAX, self._what_is_missing)):
             deadline_s = trio.current_time() + limit_s
             while (reason := await left()) is not None:
                 if trio.current_time() > deadline_s:
                     raise InvariantError(f"all has been well for {limit_s:.0f} s, and {reason}")
                 await trio.sleep(RECOVERY_CHECK_S)
 
-    async def _what_is_under_way(self) -> str | None:
+    async def _why_not_in_dual_write(self) -> str | None:
         await trio.lowlevel.checkpoint()
         reason = self._why_not_well()
         if reason is not None:
@@ -329,7 +329,7 @@ class VirtualClock(trio.abc.Clock):
     def __init__(self, due_s: Callable[[], float], happen: Callable[[], None]) -> None:
         self._now_s = 0.0
         self._due_s = due_s
-        self._happen = happen
+        self._run_due = happen
 
     def start_clock(self) -> None:
         """Do nothing: the virtual time starts at 0."""
@@ -349,7 +349,7 @@ class VirtualClock(trio.abc.Clock):
             return next_s  # Something else wakes trio.
         self._now_s = max(self._now_s, next_s)
         if due_s <= deadline:
-            self._happen()
+            self._run_due()
         return 0
 
 

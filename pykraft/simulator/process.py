@@ -140,7 +140,7 @@ class Process:
         self._world = world
         self._invariants = invariants
         self._events: deque[Event | ClientWrites | ChangesVoters] = deque([Started()])
-        self._asked: dict[int, tuple[RaftRequest, Callable[[RaftResponse], None]]] = {}
+        self._pending_requests: dict[int, tuple[RaftRequest, Callable[[RaftResponse], None]]] = {}
         self._unacknowledged: deque[tuple[int, Record]] = deque()
         self._tokens = 0
         self._received = b""
@@ -149,7 +149,7 @@ class Process:
     def ask(self, request: RaftRequest, reply: Callable[[RaftResponse], None]) -> None:
         """Queue an incoming Raft request. `reply` is called with its response."""
         self._tokens += 1
-        self._asked[self._tokens] = request, reply
+        self._pending_requests[self._tokens] = request, reply
         self.take(RequestReceived(self._tokens, request, api_version=API_VERSION))
 
     def take(self, event: Event | ClientWrites | ChangesVoters) -> None:
@@ -240,10 +240,10 @@ class Process:
                 del self.disk.records[end_offset:]
                 return LogFlushed(end_offset)
             case _:
-                self._say(effect)
+                self._apply_effect(effect)
         return None
 
-    def _say(self, effect: Effect) -> None:
+    def _apply_effect(self, effect: Effect) -> None:
         """Carry out an effect that changes nothing on the disk."""
         match effect:
             case LeaderChanged(leader_id):
@@ -266,7 +266,7 @@ class Process:
                 self._answer(token, response)
             case ReplyFetch():
                 # The read is asynchronous, so the node may have another role when it completes.
-                self._world.read(self, partial(self._answer_fetch, effect))
+                self._world.read(self, partial(self._respond_to_fetch, effect))
             case Ignored(reason):
                 raise InvariantError(f"node {self.node_id} was sent what cannot be true: {reason}")
 
@@ -278,7 +278,7 @@ class Process:
         self.disk.unflushed = []
         return LogFlushed(self.disk.end_offset, _voters_in(self._world, records, self.disk.end_offset - len(records)))
 
-    def _answer_fetch(self, effect: ReplyFetch) -> None:
+    def _respond_to_fetch(self, effect: ReplyFetch) -> None:
         records = self.disk.records[effect.offset : effect.offset + self._world.records_in_answer_max]
         self._answer(effect.token, effect.with_records(encode(effect.offset, records), self.quorum.epoch))
 
@@ -293,7 +293,7 @@ class Process:
             self.disk.start_offset = committed
 
     def _answer(self, token: int, response: RaftResponse) -> None:
-        request, reply = self._asked.pop(token)
+        request, reply = self._pending_requests.pop(token)
         if isinstance(response, VoteResponseData) and isinstance(request, VoteRequestData) and not is_pre_vote(request):
             vote = request.topics[0].partitions[0]
             if response.topics[0].partitions[0].vote_granted:

@@ -144,7 +144,7 @@ class Simulation:
         self._play(FAULTS_MS)
         self._heal()
         self._recover()
-        self._return()
+        self._check_rejoin()
 
     def _begin(self) -> None:
         """Start the nodes and the client, and schedule the recurring faults."""
@@ -183,15 +183,15 @@ class Simulation:
         """Carry a request to another node, and its response back."""
 
         def answered(response: RaftResponse) -> None:
-            self._carry(effect.voter_id, process, ResponseReceived(effect.request_id, response))
+            self._deliver_response(effect.voter_id, process, ResponseReceived(effect.request_id, response))
             self._maybe_crash(self._nodes[effect.voter_id])
 
         def arrive() -> None:
             to = self._nodes[effect.voter_id]
             if to.process is None or self._is_cut(process.node_id, to.id):
-                self._carry(to.id, process, RequestFailed(effect.request_id))
+                self._deliver_response(to.id, process, RequestFailed(effect.request_id))
             elif is_pre_vote(effect.request) and not to.pre_votes:
-                self._carry(to.id, process, RequestFailed(effect.request_id, is_unsupported=True))
+                self._deliver_response(to.id, process, RequestFailed(effect.request_id, is_unsupported=True))
             else:
                 to.process.ask(effect.request, answered)
                 self._work(to)
@@ -200,7 +200,7 @@ class Simulation:
             self._after(self._delay_ms(), arrive)
         self._maybe_crash(self._nodes[process.node_id])
 
-    def _carry(self, sender_id: int, process: Process, event: ResponseReceived | RequestFailed) -> None:
+    def _deliver_response(self, sender_id: int, process: Process, event: ResponseReceived | RequestFailed) -> None:
         """Deliver a response or a failure to the requesting process, unless it has crashed or is unreachable."""
 
         def arrive() -> None:
@@ -254,9 +254,9 @@ class Simulation:
     def _work(self, node: Node) -> None:
         """Let a node's process handle its queued events, unless it is paused or waits for its disk."""
         if node.process is not None and node.waiting is None and not node.is_paused:
-            self._go_on(node, node.process, node.process.run())
+            self._continue_process(node, node.process, node.process.run())
 
-    def _go_on(self, node: Node, process: Process, running: Generator[int]) -> None:
+    def _continue_process(self, node: Node, process: Process, running: Generator[int]) -> None:
         if node.process is not process:
             return
         node.waiting = running
@@ -264,7 +264,7 @@ class Simulation:
             return
         for wait_ms in running:
             if wait_ms:
-                self._after(wait_ms, lambda: self._go_on(node, process, running))
+                self._after(wait_ms, lambda: self._continue_process(node, process, running))
                 return
         node.waiting = None
         deadline_ms = process.quorum.deadline_ms
@@ -329,7 +329,7 @@ class Simulation:
         self.note(node.id, "goes on")
         node.is_paused = False
         if node.process is not None and node.waiting is not None:
-            self._go_on(node, node.process, node.waiting)
+            self._continue_process(node, node.process, node.waiting)
         else:
             self._work(node)
 
@@ -371,7 +371,7 @@ class Simulation:
                 return
         raise InvariantError(f"{RECOVERY_MS_MAX} ms after the last fault {reason}")
 
-    def _return(self) -> None:
+    def _check_rejoin(self) -> None:
         """Check that with pre-votes, a follower that returns from a network partition causes no election.
 
         No client writes meanwhile, so the follower's log is as long as the others'.

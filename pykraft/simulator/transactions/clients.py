@@ -68,7 +68,7 @@ class TransactionalProducer:
         timeout_ms, expected = self._random.choice(TIMEOUTS_MS), None
         while True:
             try:
-                self._producer = await self._ask(partial(_init, self._name, timeout_ms, expected))
+                self._producer = await self._send_to_coordinator(partial(_init, self._name, timeout_ms, expected))
             except ApiError as error:
                 self._note(f"ends with {error.code.name}")
                 self.is_running = False
@@ -87,7 +87,7 @@ class TransactionalProducer:
         try:
             for index in rng.choices(DATA_PARTITIONS, k=rng.randint(1, 3)):
                 if self._version < VERSION_2 and all(each[0] != index for each in attempt.acknowledged):
-                    await self._ask(partial(_add, name, producer, index))
+                    await self._send_to_coordinator(partial(_add, name, producer, index))
                 await self._produce(attempt, index)
         except ApiError:
             with suppress(ApiError):
@@ -104,7 +104,7 @@ class TransactionalProducer:
         name, producer, commits = self._name, self._producer, attempt.may_commit
         self._note(f"{'commits' if commits else 'aborts'} transaction {attempt.number}")
         # In version 1 a late EndTxn ends the next transaction, in Kafka too (KIP-890).
-        self._producer = await self._ask(
+        self._producer = await self._send_to_coordinator(
             lambda shard: shard.end(name, producer, self._version, commits=commits),
             may_be_late=self._version >= VERSION_2,
         )
@@ -133,7 +133,7 @@ class TransactionalProducer:
                 self._sequences[self._producer, index] += len(keys)
                 return
 
-    async def _ask(self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
+    async def _send_to_coordinator(self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
         """Send a request to the transaction coordinator and retry on retriable errors, never in an older coordinator
         epoch.
         """
