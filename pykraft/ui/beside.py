@@ -116,15 +116,15 @@ def _answer(pipe: Connection, ask: Ask) -> None:
     """
     try:
         while True:
-            look = pipe.recv()
+            query = pipe.recv()
             try:
-                found = ask(look)
+                state = ask(query)
             except (KilledError, trio.Cancelled, trio.RunFinishedError):
-                found = None  # It stops, or starts again.
+                state = None  # It stops, or starts again.
             except Exception as error:
                 log.debug("the UI cannot read the controller's state: %r", error)
-                found = None
-            pipe.send(found)
+                state = None
+            pipe.send(state)
     except (EOFError, OSError):
         return
 

@@ -79,13 +79,13 @@ class ChangeList:
         )
         items, listed = [], [*reversed(before[:AROUND]), *after[:AROUND]]
         for lines in listed:
-            own = lines[0].number
-            shown = lines[: CHANGES_MAX if own == number else MATCHES_MAX]
+            step_number = lines[0].number
+            shown = lines[: CHANGES_MAX if step_number == number else MATCHES_MAX]
             left = len(lines) - len(shown)
             if address.broker is not None:
-                shown += [line for line in self._index.lines(own, 1) if line.is_sum]
+                shown += [line for line in self._index.lines(step_number, 1) if line.is_sum]
             is_latest = bool(before) and lines is before[0]
-            items.append(self._item(own, shown, left, address, is_chosen=is_latest))
+            items.append(self._item(step_number, shown, left, address, is_chosen=is_latest))
         earlier = before[AROUND][0].number if len(before) > AROUND else -1
         later = after[AROUND][0].number if len(after) > AROUND else size
         numbers = [lines[0].number for lines in listed]

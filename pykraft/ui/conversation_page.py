@@ -183,10 +183,10 @@ class ConversationPage:
         matching, plain_row, side = parts or _Parts(
             partial(_matching, lines[:size]), partial(_row, first, lines, address), partial(self._side, first, lines)
         )
-        found = matching(address)
-        around = max(0, bisect_right(found, place) - 1)
-        chosen = found[around] if found else min(place, size - 1)
-        listed = [first + each for each in found[max(0, around - AROUND) : around + AROUND + 1]]
+        matches = matching(address)
+        around = max(0, bisect_right(matches, place) - 1)
+        chosen = matches[around] if matches else min(place, size - 1)
+        listed = [first + each for each in matches[max(0, around - AROUND) : around + AROUND + 1]]
         rows = [
             _row(first, lines, address, chosen, is_nested, is_chosen=True)
             if number - first == chosen
@@ -201,7 +201,7 @@ class ConversationPage:
         nodes: list[Node] = [
             self._reading.head(address, lines[chosen].request.time_ms, where),
             e("div", _filters(summary, address), e("section", shown), class_="main panel"),
-            side(chosen) if found else e("section", class_="side exchange"),
+            side(chosen) if matches else e("section", class_="side exchange"),
             time_line(summary.timeline, address, place, size),
         ]
         return View(self._reading.name, address.link(), version, nodes)
@@ -212,7 +212,7 @@ class ConversationPage:
         records: Node = record_offsets(request)
         if self._reading.others and request.records:
             records = e("a", records, href=ClusterAddress(at=request.records[-1][1]).link())
-        is_asked = request.sent.is_incoming and request.is_readable
+        is_valid_incoming = request.sent.is_incoming and request.is_readable
         parties = dict.fromkeys((line.who, request.sent.peer))  # Some have no other name than their address.
         facts: dict[str, Node] = {
             "Result": e("bdi", line.text, class_=TEXT_CLASSES[line.result]),
@@ -223,11 +223,11 @@ class ConversationPage:
             "Records": records,
             "Duration": took(request),
             "Fault rules": "; ".join(request.faults),
-            "As a rule": e("code", rule_text(line)) if is_asked else "",
+            "As a rule": e("code", rule_text(line)) if is_valid_incoming else "",
         }
         yield e("h2", line.api, f" v{request.version}" if request.is_readable else "")
         yield e("dl", *(part for name, fact in facts.items() if fact for part in (e("dt", name), e("dd", fact))))
-        if self._can_send and is_asked:
+        if self._can_send and is_valid_incoming:
             newest = ConversationAddress(page="requests", who=line.who, api=line.api)
             button = e("button", "Send again", title="Send the same bytes to the controller again")
             yield e("form", button, method="post", action=f"again?at={number}", data_then=newest.link())

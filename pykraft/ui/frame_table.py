@@ -29,21 +29,23 @@ RECORDS_MAX: Final = 10
 
 def frame_tables(request: Request) -> Iterator[Element]:
     """Yield a table of a request's fields, and one of its response's fields if it has a response."""
-    frame, answer, has_records = request.sent.frame, request.answer, is_at_broker(request)
+    frame, response, has_records = request.sent.frame, request.answer, is_at_broker(request)
     yield e("h2", "Request ", e("small", f"{len(frame):,} bytes"))
     try:
         yield from _table(request_fields(frame), frame, has_records)
-        if answer is not None:
-            yield e("h2", "Response ", e("small", f"{len(answer):,} bytes"))
+        if response is not None:
+            yield e("h2", "Response ", e("small", f"{len(response):,} bytes"))
             yield from _table(
-                response_fields(answer, request.header.request_api_key, _answer_version(request)), answer, has_records
+                response_fields(response, request.header.request_api_key, _response_version(request)),
+                response,
+                has_records,
             )
     except ProtocolError as error:
         yield e("p", str(error), class_="bad")
-        yield e("p", e("code", _hex(frame if answer is None else answer)))
+        yield e("p", e("code", _hex(frame if response is None else response)))
 
 
-def _answer_version(request: Request) -> int:
+def _response_version(request: Request) -> int:
     try:
         return decode_response_to_with_version(request.header, request.answer or b"")[1]
     except ProtocolError:

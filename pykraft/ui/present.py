@@ -122,18 +122,18 @@ class Watch:
         begun_s = real_time.monotonic()
         is_shown = begun_s - self._shown_s < IDLE_S
         reads_zookeeper = is_shown and begun_s >= self._zookeeper_due_s
-        found = self._ask(partial(look, is_shown=is_shown, reads_zookeeper=reads_zookeeper))
-        if found is None:
+        state = self._ask(partial(look, is_shown=is_shown, reads_zookeeper=reads_zookeeper))
+        if state is None:
             return
         if reads_zookeeper:
             ended_s = real_time.monotonic()
             self._zookeeper_due_s = ended_s + (ended_s - begun_s) / ZOOKEEPER_SHARE
-        self._lags += found.lags
+        self._lags += state.lags
         if not is_shown:
             self._present = None
             return
-        zookeeper = found.zookeeper or (self._present and self._present.zookeeper)
-        self._present = found._replace(lags=tuple(self._lags), zookeeper=zookeeper)
+        zookeeper = state.zookeeper or (self._present and self._present.zookeeper)
+        self._present = state._replace(lags=tuple(self._lags), zookeeper=zookeeper)
         self.version += 1
         on_more()
 
@@ -148,10 +148,10 @@ async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> Present:
 
 
 async def _quorum(node: Node) -> PartitionData | None:
-    answer = await node.services.quorum.ask(describe_quorum(), 1, node.services.endpoint.name)
-    assert isinstance(answer, DescribeQuorumResponseData)
-    found = answer.topics[0].partitions[0]
-    return found if found.error_code == ErrorCode.NONE else None
+    response = await node.services.quorum.ask(describe_quorum(), 1, node.services.endpoint.name)
+    assert isinstance(response, DescribeQuorumResponseData)
+    partition = response.topics[0].partitions[0]
+    return partition if partition.error_code == ErrorCode.NONE else None
 
 
 async def _zookeeper(node: Node, migration: Migration) -> ZooKeeperView:
@@ -173,15 +173,17 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
     facts = await survey.zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=ASK_TIMEOUT_S)
     if state is not ZkMigrationState.MIGRATION:
         return ZooKeeperView(facts)
-    found = await missing_operations(port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0)
-    wanted = _wanted(found)
+    operations = await missing_operations(
+        port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0
+    )
+    wanted = _wanted(operations)
     stored = await get_data_many(port, [*wanted])
     znodes = [
         Znode(path, _text(path, each.data) if isinstance(each, DataResult) else None, text)
         for (path, text), each in zip(wanted.items(), stored, strict=True)
     ]
-    explanations = [f"{each.subject}: {each.problem}" for each in found if each.problem]
-    return ZooKeeperView(facts, len(found), znodes, explanations=explanations[:COMPARED_MAX])
+    explanations = [f"{each.subject}: {each.problem}" for each in operations if each.problem]
+    return ZooKeeperView(facts, len(operations), znodes, explanations=explanations[:COMPARED_MAX])
 
 
 def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:

@@ -56,7 +56,7 @@ class Site:
     async def answer(self, request: HttpRequest) -> object:
         """Route an HTTP request and return the response's content. Raises HttpError."""
         if request.method == "POST" and request.path == ("again",) and self._send_again is not None:
-            await self._ask_again(self._send_again, request.query)
+            await self._resend(self._send_again, request.query)
             return None
         if request.method != "GET":
             raise MethodNotAllowedError("this page is read-only: use GET", ["GET"])
@@ -81,7 +81,7 @@ class Site:
         except (LogError, OSError) as error:
             raise HttpError(HTTPStatus.GONE, str(error)) from None  # the log has changed since it was read
 
-    async def _ask_again(self, send_again: SendAgain, query: Mapping[str, str]) -> None:
+    async def _resend(self, send_again: SendAgain, query: Mapping[str, str]) -> None:
         try:
             await trio.to_thread.run_sync(send_again, ConversationAddress.of(query).at or 0)
         except LinkError as error:
