@@ -221,14 +221,14 @@ class LabMigration:
     def _start_nodes(self) -> RealNodes:
         """Start the brokers, and write the files of the controllers."""
         settings, replication = self.settings, self.scenario.workload_replication
-        brokers, makes = range(settings.brokers), dict(enumerate(settings.controllers, FIRST_ID))
-        kafka = {node_id: version for node_id, version in makes.items() if version != PYKRAFT}
+        brokers, implementations = range(settings.brokers), dict(enumerate(settings.controllers, FIRST_ID))
+        kafka = {node_id: version for node_id, version in implementations.items() if version != PYKRAFT}
         nodes = RealNodes(
             self.lab,
             self._zookeeper.address,
             brokers,
-            makes,
-            pykraft=makes.keys() - kafka.keys(),
+            implementations,
+            pykraft=implementations.keys() - kafka.keys(),
             extra={
                 "offsets.topic.replication.factor": replication,
                 "transaction.state.log.replication.factor": replication,

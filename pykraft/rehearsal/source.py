@@ -73,25 +73,25 @@ def load_source(plan: Plan, directory: Path, survey: Survey) -> Source:
     """
     nodes, missing = _reports(plan, survey.tree) if plan.agents else _files(plan, directory)
     if missing:
-        found, facts = check_zookeeper(survey)
-        found.insert(0, _default_settings(missing, has_agents=plan.agents))
+        findings, facts = check_zookeeper(survey)
+        findings.insert(0, _default_settings(missing, has_agents=plan.agents))
         texts = default_files(plan.brokers.hosts, plan.controllers.hosts, facts)
     else:
         texts = {node_id: node.original() for node_id, node in nodes.items()}
         unchanged = {node_id: NodeProperties(node.kind, texts[node_id]) for node_id, node in nodes.items()}
-        found = _check(ClusterFiles(unchanged, plan, {}), plan, directory, survey)
-    found = [each for each in found if each.code not in _ABOUT_RUNNING_BROKERS]
+        findings = _check(ClusterFiles(unchanged, plan, {}), plan, directory, survey)
+    findings = [each for each in findings if each.code not in _ABOUT_RUNNING_BROKERS]
     copy = LocalCopy(texts, plan.controllers.hosts, are_real=not missing)
-    return Source(plan, survey.tree, Acceptances(plan.accept).apply(found), copy)
+    return Source(plan, survey.tree, Acceptances(plan.accept).apply(findings), copy)
 
 
 def _check(files: ClusterFiles, plan: Plan, directory: Path, survey: Survey) -> list[Finding]:
     controller = parse(files.text_for(min(plan.controllers.hosts), Mode.MIGRATION))
-    found, facts = check_zookeeper(survey, None if controller.known.get(SECRET) == HIDDEN else controller)
+    findings, facts = check_zookeeper(survey, None if controller.known.get(SECRET) == HIDDEN else controller)
     facts.certificates = stored_certificates(files.in_migration_mode())
     path = plan.command_config
     client = None if path is None else KafkaConfig.of_other_machine(Properties.read(directory / path))
-    return found + files.findings(facts, client)
+    return findings + files.findings(facts, client)
 
 
 def _files(plan: Plan, directory: Path) -> tuple[Mapping[int, NodeProperties], list[str]]:
