@@ -26,11 +26,11 @@ _PACKAGE_TEXTS: Final = {
 def load_all(root: Path) -> list[Message]:
     """Load all message schemas and then all record schemas, each sorted by name."""
     messages = []
-    for folder in FOLDERS:
-        for path in sorted((root / "schemas" / folder).glob("*.json")):
+    for directory in FOLDERS:
+        for path in sorted((root / "schemas" / directory).glob("*.json")):
             message = load(path)
-            if message.name != path.stem or message.is_record != (folder == "records"):
-                raise SchemaError(f"{folder}/{path.name}: holds the {message.type} {message.name}")
+            if message.name != path.stem or message.is_record != (directory == "records"):
+                raise SchemaError(f"{directory}/{path.name}: holds the {message.type} {message.name}")
             messages.append(message)
     return messages
 
@@ -40,10 +40,10 @@ def generate(root: Path) -> dict[Path, str]:
     messages = load_all(root)
     released = ReleasedClasses(root)
     released.require({name for message in messages for name in qualified_names(message).values()})
-    files = {PROTOCOL / folder / "__init__.py": text for folder, text in _PACKAGE_TEXTS.items()}
+    files = {PROTOCOL / directory / "__init__.py": text for directory, text in _PACKAGE_TEXTS.items()}
     for message in messages:
-        folder = "records" if message.is_record else "messages"
-        files[PROTOCOL / folder / f"{module_name(message)}.py"] = module_text(message, released)
+        directory = "records" if message.is_record else "messages"
+        files[PROTOCOL / directory / f"{module_name(message)}.py"] = module_text(message, released)
     files[PROTOCOL / "api_tables.py"] = api_text(messages)
     releases = load_releases(root / "schemas" / "releases.json")
     files[PROTOCOL / "release_tables.py"] = releases_module_text(releases)
@@ -60,8 +60,8 @@ def show(name: str, version: int) -> str:
 
     for message in load_all(ROOT):
         if name in (message.name, message.class_name):
-            folder = "records" if message.is_record else "messages"
-            module = importlib.import_module(f"pykraft.protocol.{folder}.{module_name(message)}")
+            directory = "records" if message.is_record else "messages"
+            module = importlib.import_module(f"pykraft.protocol.{directory}.{module_name(message)}")
             cls = getattr(module, message.class_name)
             if version not in message.versions:
                 raise SystemExit(f"{name} has versions {message.versions}, not {version}")
@@ -81,14 +81,14 @@ def main(arguments: list[str] | None = None) -> int:
     shown = commands.add_parser("show", help="print the straight-line code of one version")
     shown.add_argument("name")
     shown.add_argument("version", type=int)
-    words = sys.argv[1:] if arguments is None else arguments
-    if words in ([], ["write"]):
+    argv = sys.argv[1:] if arguments is None else arguments
+    if argv in ([], ["write"]):
         parser.error("to write the generated files, run `tools/generate`")
-    if words == ["check"]:
+    if argv == ["check"]:
         parser.error("to list the stale generated files, run `tools/generate --check`")
-    given = parser.parse_args(words)
+    options = parser.parse_args(argv)
     try:
-        print(show(given.name, given.version), end="")
+        print(show(options.name, options.version), end="")
     except SchemaError as error:
         print(error, file=sys.stderr)
         return 2

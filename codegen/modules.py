@@ -42,7 +42,7 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
     for struct in structs:
         if struct.name in _RESERVED or struct.name == message.class_name:
             raise ValueError(f"{message.name}: a struct cannot be called {struct.name!r}")
-    folder = "records" if message.is_record else "messages"
+    directory = "records" if message.is_record else "messages"
     frozen = _frozen(message)
     bases = {struct.name: "FrozenStruct" if struct.name in frozen else "Struct" for struct in structs}
     body = [_class_text(struct.name, bases[struct.name], struct.fields, message, released) for struct in structs]
@@ -50,7 +50,7 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
     code = "\n\n\n".join(body)
     return "\n".join(
         (
-            BANNER.format(source=f"schemas/{folder}/{message.name}.json") + f'"""{_summary(message)}"""',
+            BANNER.format(source=f"schemas/{directory}/{message.name}.json") + f'"""{_summary(message)}"""',
             "",
             "from __future__ import annotations",
             "",
@@ -160,8 +160,8 @@ def _class_lines(
 
 def _annotation(field: Field) -> str:
     element = field.element if field.struct is not None else _TYPES.get(field.element, "int")
-    found = f"list[{element}]" if field.is_array else element
-    return f"{found} | None" if field.nullable or field.default is None else found
+    annotation = f"list[{element}]" if field.is_array else element
+    return f"{annotation} | None" if field.nullable or field.default is None else annotation
 
 
 def _default(field: Field, frozen: set[str]) -> str:

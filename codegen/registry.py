@@ -106,8 +106,8 @@ def _lines(messages: list[Message]) -> Iterator[str]:
     yield "# class: module, of everything generated"
     yield "MODULES: Final[dict[str, str]] = {"
     for message in sorted(messages, key=lambda message: message.class_name):
-        folder = "records" if message.is_record else "messages"
-        yield f'    "{message.class_name}": "{folder}.{snake(message.name)}",'
+        directory = "records" if message.is_record else "messages"
+        yield f'    "{message.class_name}": "{directory}.{snake(message.name)}",'
     yield "}"
 
 
