@@ -256,18 +256,18 @@ class Cluster:
         """Delete topics, and wait until the cluster is idle again."""
         request = DeleteTopicsRequestData(topics=[DeleteTopicState(name) for name in names], timeout_ms=TIMEOUT_MS)
         self._quiet()
-        _check(self._ask(ApiKey.DELETE_TOPICS, DELETE_TOPICS, request)[1])
+        _check(self._send(ApiKey.DELETE_TOPICS, DELETE_TOPICS, request)[1])
         self._quiet()
 
     def check_zookeeper(self, topics: dict[str, int], leader: int) -> None:
         """Raise LabError if ZooKeeper still names `leader` as the leader of any partition of these topics."""
         assert self._zookeeper is not None
-        answers = [
+        responses = [
             self._zookeeper.get_async(paths.topic_partition_state(name, number))
             for name, count in topics.items()
             for number in range(count)
         ]
-        leaders = [json.loads(each.get(timeout=TIMEOUT_S)[0])["leader"] for each in answers]
+        leaders = [json.loads(each.get(timeout=TIMEOUT_S)[0])["leader"] for each in responses]
         if leader in leaders:
             raise LabError(f"{leaders.count(leader)} of {len(leaders)} partition states still have leader {leader}")
 
@@ -277,8 +277,8 @@ class Cluster:
         items.clear()
         offsets = None if self._zookeeper is None else ZooKeeperOffsets(self._zookeeper)
         progress = Progress(partitions, brokers, brokers if offsets is not None else ())
-        sent_s, answer, answered_s = self._ask(key, version, request)
-        _check(answer)
+        sent_s, response, responded_s = self._send(key, version, request)
+        _check(response)
         looked = 0
         waiting: list[tuple[int, float, ApiKey, bytes]] = []
         deadline_s = time.monotonic() + TIMEOUT_S
@@ -301,16 +301,16 @@ class Cluster:
                     break
             if time.monotonic() > deadline_s:
                 raise LabError(f"{self.node.name} has not informed all brokers within {TIMEOUT_S:.0f} s: {progress}")
-        ends = (answered_s, progress.records_s, progress.rpcs_s, float("nan") if znodes_s is None else znodes_s)
+        ends = (responded_s, progress.records_s, progress.rpcs_s, float("nan") if znodes_s is None else znodes_s)
         return Times(*((end - sent_s) * 1000 for end in ends))
 
-    def _ask(self, key: ApiKey, version: int, request: Message) -> tuple[float, Any, float]:
+    def _send(self, key: ApiKey, version: int, request: Message) -> tuple[float, Any, float]:
         """Send a request, and return the send time, the response, and the arrival time of its last byte."""
         sent_s = time.monotonic()
         self._connection.send(request, version)
-        answer = self._connection.receive()
-        answered_s = time.monotonic()
-        return sent_s, decode_response(answer, key, version)[2], answered_s
+        response = self._connection.receive()
+        responded_s = time.monotonic()
+        return sent_s, decode_response(response, key, version)[2], responded_s
 
     def _quiet(self) -> None:
         """Wait until nothing but the controller's NoOpRecords moves any more and ZooKeeper has caught up."""

@@ -311,15 +311,15 @@ def measure(impl: str, every: list[Case], kafka: str) -> None:
     if done.returncode:
         progress(f"{impl} ended with {done.returncode}:\n{done.stderr}")
         raise SystemExit(2)
-    answers = {answered["name"]: answered for answered in map(json.loads, done.stdout.splitlines())}
+    results = {result["name"]: result for result in map(json.loads, done.stdout.splitlines())}
     for case in every:
-        answered: dict[str, Any] = answers[case.name]
+        result: dict[str, Any] = results[case.name]
         for direction in DIRECTIONS:
-            if f"{direction}_us" in answered:
+            if f"{direction}_us" in result:
                 best = case.times_us.get((impl, direction), math.inf)
-                case.times_us[impl, direction] = min(best, answered[f"{direction}_us"])
-        if "wrong" in answered:
-            case.notes[impl] = answered["wrong"]
+                case.times_us[impl, direction] = min(best, result[f"{direction}_us"])
+        if "wrong" in result:
+            case.notes[impl] = result["wrong"]
 
 
 def turns(impls: list[str], rounds: int) -> list[str]:

@@ -36,10 +36,10 @@ def commits(port: int, value: int) -> bool:
     request = IncrementalAlterConfigsRequestData([AlterConfigsResource(BROKER, "", [config])])
     try:
         with BlockingConnection(HOST, port, "bench", ANSWER_TIMEOUT_S) as connection:
-            answer = connection.ask(request, 1, IncrementalAlterConfigsResponseData)
+            response = connection.ask(request, 1, IncrementalAlterConfigsResponseData)
     except (OSError, ProtocolError, FrameError):
         return False
-    return not answer.responses[0].error_code
+    return not response.responses[0].error_code
 
 
 def fail_over(quorum: Quorum, number: int) -> float:
@@ -73,11 +73,11 @@ def main() -> int:
     jars.ensure(args.kafka, progress)
     figure = Figure("without a controller", "s", ratio_max=1.0)
     for run, impl in alternating_runs(args):
-        makes = [PYKRAFT if impl == "pykraft" else args.kafka] * CONTROLLERS
+        implementations = [PYKRAFT if impl == "pykraft" else args.kafka] * CONTROLLERS
         if args.mixed:
-            makes[1:] = [args.kafka] * (CONTROLLERS - 1)
-        with work_folder() as folder, Lab(folder, args.kafka) as lab:
-            quorum = Quorum(lab, makes, release=jars.release(args.kafka)).start(new_cluster_id())
+            implementations[1:] = [args.kafka] * (CONTROLLERS - 1)
+        with work_folder() as directory, Lab(directory, args.kafka) as lab:
+            quorum = Quorum(lab, implementations, release=jars.release(args.kafka)).start(new_cluster_id())
             for number in range(args.kills):
                 seconds = fail_over(quorum, number)
                 progress(f"run {run + 1} {impl:<8} {seconds:6.3f} s")

@@ -214,8 +214,8 @@ def silent_connections(target: Target) -> None:
 def unread_answers(target: Target) -> None:
     """Send many Fetch requests for the whole metadata log, and never read the responses."""
     with target.connect() as connection:
-        answer = connection.ask(_fetch(target, 0, 0, 0), FETCH_VERSION, FetchResponseData)
-    epoch = answer.responses[0].partitions[0].current_leader.leader_epoch
+        response = connection.ask(_fetch(target, 0, 0, 0), FETCH_VERSION, FetchResponseData)
+    epoch = response.responses[0].partitions[0].current_leader.leader_epoch
     frame = encode_request(RequestHeaderData(1, FETCH_VERSION, 1, "bench"), _fetch(target, epoch, 0, 0))
     with ExitStack() as stack:
         for _ in range(READERS):
@@ -242,8 +242,8 @@ async def _read_log(target: Target, end_offset: int) -> None:
     async with connect(HOST, target.node.port, "bench") as connection:
         while offset < end_offset:
             request = _fetch(target, epoch, offset, last_epoch)
-            answer = await connection.ask(request, FETCH_VERSION, FetchResponseData)
-            partition = answer.responses[0].partitions[0]
+            response = await connection.ask(request, FETCH_VERSION, FetchResponseData)
+            partition = response.responses[0].partitions[0]
             epoch = partition.current_leader.leader_epoch
             for _, header in iter_headers(whole_batches(partition.records or b"")):
                 offset, last_epoch = header.next_offset, header.leader_epoch

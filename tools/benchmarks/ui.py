@@ -135,10 +135,10 @@ def _followed(link: str) -> Iterator[None]:
     def follow() -> None:
         version = None
         while is_open:
-            with urlopen(f"{link}/more?version={version}") as answer:
-                version = json.load(answer)["version"]
-            with urlopen(f"{link}/view?page=requests") as answer:
-                assert json.load(answer)["nodes"]
+            with urlopen(f"{link}/more?version={version}") as response:
+                version = json.load(response)["version"]
+            with urlopen(f"{link}/view?page=requests") as response:
+                assert json.load(response)["nodes"]
 
     with ThreadPoolExecutor(1) as thread:
         following = thread.submit(follow)
