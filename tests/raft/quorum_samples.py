@@ -1,4 +1,4 @@
-"""A log that exists only as facts, requests, and what is read in the answers, for the tests of the quorum node."""
+"""A fake log, request builders and response accessors for the tests of `RaftNode`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CONFIG = QuorumConfig(NODE, CLUSTER, (NODE,), {LISTENER: ("127.0.0.1", 9093)}, d
 
 
 class FactLog:
-    """A log of which only each record's leader epoch is kept; answers as `LogFacts` demands."""
+    """A fake `LogFacts` that stores only the leader epoch of each record."""
 
     def __init__(self, epochs: list[int] | None = None, start: int = 0) -> None:
         self.epochs = list(epochs or [])
@@ -98,7 +98,7 @@ def stored(
 
 
 def carry_out(quorum: RaftNode, log: FactLog, effects: list[Effect], now_ms: int) -> list[Effect]:
-    """Does the appends among the effects, and gives all effects, with those of the flush."""
+    """Apply the append effects to `log`. Return all effects, including those of the resulting flushes."""
     done = list(effects)
     for effect in effects:
         if isinstance(effect, AppendControlRecords):
@@ -125,7 +125,7 @@ def led(**changes: Any) -> RaftNode:
 
 
 def caught_up(log: FactLog, now_ms: int = 0) -> RaftNode:
-    """A leader whose observer 1 has everything and knows it."""
+    """Return a leader whose observer 1 has all records and the current high watermark."""
     quorum = leader(log, now_ms)
     assert of(Reply, quorum.step(received(fetch(1, 1, epoch=1)), now_ms))
     return quorum
@@ -157,7 +157,7 @@ def fetch(
 
 
 def received(request: Any, token: int = 1, version: int | None = None) -> RequestReceived:
-    """The request as it comes in, in its latest version unless another is asked for."""
+    """Wrap a request in a `RequestReceived` event, in its latest version by default."""
     return RequestReceived(token, request, type(request).MAX_VERSION if version is None else version, LISTENER)
 
 
@@ -206,7 +206,7 @@ def of(kind: type[T], effects: list[Effect]) -> list[T]:
 
 
 def ask(quorum: RaftNode, request: Any, now_ms: int = 0, version: int | None = None) -> Any:
-    """The response to a request that is answered at once."""
+    """Deliver a request to the node and return its immediate response."""
     (reply,) = of(Reply, quorum.step(received(request, version=version), now_ms))
     return reply.response
 

@@ -22,7 +22,7 @@ WHOLE = FactLog([1] * 3 + [3] * 4 + [5] * 3)
 
 
 def cut(*snapshots: tuple[int, int]) -> FactLog:
-    """The same log from offset 3 on."""
+    """Return the log `WHOLE` from offset 3 on, with the given snapshots."""
     log = FactLog([3] * 4 + [5] * 3, start=3)
     log.snapshots = list(snapshots)
     return log

@@ -17,7 +17,7 @@ ELECTED_MS = 60_000
 
 
 class Leader:
-    """The leader of two voters, whose log is committed if it `commits`."""
+    """The leader of a quorum of two voters. With `commits`, its whole log is committed."""
 
     def __init__(self, *, commits=True):
         self.log = samples.FactLog([1])
@@ -37,7 +37,7 @@ class Leader:
         self.node.step(events.LogFlushed(self.log.append(self.node.epoch), recorded), ELECTED_MS)
 
     def fetch_the_end(self, replica_id, now_ms=ELECTED_MS):
-        """Return the replicas that get a response now."""
+        """Send a Fetch at the log's end offset, and return the ids of the replicas that get a response."""
         request = samples.fetch(self.log.end_offset, self.node.epoch, epoch=self.node.epoch, replica_id=replica_id)
         return {
             reply.token for reply in of(events.Reply, self.node.step(samples.received(request, replica_id), now_ms))
@@ -86,7 +86,7 @@ SNAPSHOT = (1, 1)
 
 
 def fetch_snapshot(leader, replica_id, now_ms, snapshot=SNAPSHOT):
-    """Return the error code of the response."""
+    """Send a FetchSnapshot request to the leader and return the error code."""
     request = requests.fetch_snapshot(None, ReplicaKey(replica_id), leader.node.epoch, snapshot, 0)
     (reply,) = of(events.Reply, leader.node.step(samples.received(request, version=1), now_ms))
     return reply.response.topics[0].partitions[0].error_code

@@ -1,4 +1,4 @@
-"""What a leader knows of the replicas."""
+"""The leader's tracking of replicas and of the high watermark."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node answers to other candidates and leaders: Vote, BeginQuorumEpoch, EndQuorumEpoch."""
+"""A node's responses to Vote, BeginQuorumEpoch and EndQuorumEpoch."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_releases_before_3_9_do_not_hear_strangers() -> None:
 @pytest.mark.parametrize("node_id", [7, NODE])
 @pytest.mark.parametrize("epoch", [6, 2**31 - 2, 2**31 - 1])
 def test_a_sole_voter_does_not_step_down(request_of: Any, node_id: int, epoch: int) -> None:
-    """Whatever id the other node claims to have."""
+    """The sole voter stays the leader whichever node id the sender claims."""
     quorum = led(follows_others=False)
     (reply,) = quorum.step(received(request_of(epoch, node_id)), 0)
     assert isinstance(reply, Reply)
@@ -82,7 +82,7 @@ def test_a_sole_voter_does_not_step_down(request_of: Any, node_id: int, epoch: i
 
 
 def test_a_sole_voter_that_had_others_steps_down_for_them() -> None:
-    """One that does not know yet that it was removed would otherwise stand for election for ever."""
+    """Otherwise a voter that has not learned of its removal would keep starting elections."""
     other = ReplicaKey(7, b"another disk id!")
     own = ReplicaKey(NODE, b"our directory id")
     both, alone = (VoterSet(map(VoterNode, keys)) for keys in ((own, other), (own,)))

@@ -1,4 +1,4 @@
-"""What a leader answers to Fetch: refusals, what follows, where to cut. Fetches that wait are in `scenarios/`."""
+"""A leader's responses to Fetch: errors, records and divergence. Fetches that wait are tested in `scenarios/`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever happens to a quorum node and in whatever order, some things always hold."""
+"""A `RaftNode` keeps its invariants under any sequence of events and restarts."""
 
 from __future__ import annotations
 
@@ -86,7 +86,10 @@ class Histories(RuleBasedStateMachine):
                     self.check_fetch(response)
 
     def check_stored(self, state: QuorumStateData) -> None:
-        """Epochs only rise; in one epoch there is one vote, given up only for the leader it made, and one leader."""
+        """Assert that the stored epoch never falls, and that each epoch has at most one leader and one vote.
+
+        The vote may be cleared only once a leader is known.
+        """
         before = self.stored
         if before is None or state.leader_epoch > before.leader_epoch:
             return
@@ -95,7 +98,7 @@ class Histories(RuleBasedStateMachine):
         assert before.voted_id in (-1, state.voted_id) or state.leader_id >= 0
 
     def check_fetch(self, response: FetchResponseData) -> None:
-        """What an observer relies on: it dies of a high watermark that falls within an epoch."""
+        """Assert that the high watermark never falls within an epoch, since that would crash an observer."""
         answer = response.responses[0].partitions[0]
         epoch = answer.current_leader.leader_epoch
         assert epoch >= self.told_epoch

@@ -1,4 +1,4 @@
-"""Fetches that real brokers sent to a real controller: our leader, in the same place, gives the same answers."""
+"""pykraft's leader responds to recorded broker fetches exactly as Kafka's controller did."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_recorded_fetches_are_answered_as_kafka_did(name: str) -> None:
 def answer_of_ours(
     known: list[int], version: int, request: FetchRequestData, theirs: FetchResponseData
 ) -> Reply | ReplyFetch:
-    """What a node says that leads as the recorded controller did, with the records `known` so far."""
+    """Return pykraft's reply to `request`, from a leader in the recorded controller's state with the log `known`."""
     answer = theirs.responses[0].partitions[0]
     leader_id, epoch = answer.current_leader.leader_id, answer.current_leader.leader_epoch
     # The log of a single voter ends at its high watermark; an answer without one is an error that looks at no log.

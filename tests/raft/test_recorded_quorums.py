@@ -1,7 +1,8 @@
-"""Elections that real controllers held: each of ours, in the place of one of them, asks and answers the same.
+"""Replays recorded Kafka elections: pykraft's nodes must send the same requests and responses.
 
-A node's clock stands still, and jumps to its next time-out when the recorded node acts by itself. Its log is what that
-node said of it. Fetches are compared by error, leader and divergence: not all of them are in the recordings.
+A node's clock stands still, and jumps to its next timeout when the recorded node acts by itself. Its log is inferred
+from the recorded messages. Fetches are compared only by error, leader and divergence, because not all of them were
+recorded.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ NODES: Final = (3000, 3001, 3002)
 LISTENER: Final = "CONTROLLER"
 TIMEOUT_MS: Final = 1_000_000
 PRE_VOTES_SINCE: Final = "4.4"
-"""Among these releases."""
+"""The first of the recorded releases that uses pre-votes."""
 RELEASES: Final = {
     "3.9.1": ("3.9", "3.9", "3.9"),
     "4.4.0": ("4.4", "4.4", "4.4"),
@@ -68,12 +69,15 @@ DIFFERENCES: Final = {
     ("dynamic-4.4.0", 28): "ours begins the epoch at once when it has the votes, Kafka's a moment later",
     ("dynamic-4.4.0", 60): RESIGNATION,
 }
-"""By recording and row, where ours answers otherwise, and why."""
+"""The reason for each known difference from Kafka, by recording and row number."""
 
 
 class Row(NamedTuple):
-    """A message. Without one node `sender` restarts or, with `end_offset`, writes as the leader up to there; `voters`
-    are what its log says then."""
+    """One recorded event, usually a message.
+
+    A row without a request means that `sender` restarts or, if `end_offset` is set, appends up to that offset as the
+    leader. `voters` are the voter sets that it appends.
+    """
 
     sender: int
     to: int = -1
@@ -85,7 +89,7 @@ class Row(NamedTuple):
 
 
 def rows(name: str) -> Iterator[Row]:
-    """In the order in which the nodes acted: a request when it was sent, then its response when it was given."""
+    """Yield the events of a recording in order, with separate rows for a request and its response."""
     asked: dict[tuple[int, int, int], Message] = {}
     for line in (RECORDINGS / f"{name}.jsonl").read_text().splitlines():
         row = json.loads(line)
@@ -111,7 +115,7 @@ def rows(name: str) -> Iterator[Row]:
 
 
 class Replayed:
-    """A voter of ours in the place of a recorded one."""
+    """A pykraft `RaftNode` that takes the place of a recorded Kafka voter."""
 
     def __init__(self, node_id: int, releases: dict[int, str], facts: dict[str, Any]) -> None:
         release = releases[node_id]
@@ -138,18 +142,18 @@ class Replayed:
         self._step(Started())
 
     def log_ends(self, offset: int, epoch: int) -> None:
-        """The recorded node has said so."""
+        """Truncate or extend the log to the end offset that the recorded node has reported."""
         self.log.truncate(offset)
         self.log.append(epoch, offset - self.log.end_offset)
 
     def writes(self, end_offset: int, voters: tuple[RecordedVoters, ...]) -> None:
-        """The recorded node has these in its log."""
+        """Extend the log to `end_offset`, with the voter sets that the recorded node wrote."""
         self.log_ends(max(end_offset, self.log.end_offset), self.log.last_epoch)
         self._config["recorded"] += voters
         self._step(LogFlushed(self.log.end_offset, voters))
 
     def is_in_epoch(self, epoch: int) -> None:
-        """A leader that was removed begins another epoch by itself, to follow whoever leads then."""
+        """If this node is a removed leader and `epoch` is later than its own, fire the timeout that ends its epoch."""
         if self._node.role is Role.RESIGNED and not self._node.is_voter and epoch > self._node.epoch:
             self._end_time()
 
@@ -159,7 +163,7 @@ class Replayed:
         self._step(Tick())
 
     def sends(self, to: int, request: Message) -> Message | None:
-        """What ours sends to that node, when its time is over if need be."""
+        """Return this node's request of the same kind to node `to`, firing timeouts if needed, or None."""
         if isinstance(request, EndQuorumEpochRequestData) and self._node.role is Role.LEADER:
             self._step(ResignRequested(self._node.epoch))
         for _ in range(4):
@@ -170,7 +174,10 @@ class Replayed:
         return None
 
     def hears(self, sender: int, request: Message, response: Any) -> None:
-        """The answer to what the recorded node sent; whom it asked for the leader was chance."""
+        """Deliver a recorded response to the matching pending request.
+
+        A Fetch matches whatever its destination, because nodes look for the leader at random.
+        """
         for sent in reversed(self._sent):
             is_fetch = isinstance(request, FetchRequestData) and isinstance(sent.request, FetchRequestData)
             if (sent.voter_id == sender or is_fetch) and _kind(sent.request) == _kind(request):
@@ -203,14 +210,14 @@ class Replayed:
 
 
 def _kind(request: Message) -> object:
-    """A vote and a pre-vote are different questions, and each epoch asks anew."""
+    """Return a key for matching requests: the type, and for Vote also the epoch and whether it is a pre-vote."""
     if isinstance(request, VoteRequestData):
         return VoteRequestData, request.topics[0].partitions[0].candidate_epoch, is_pre_vote(request)
     return type(request)
 
 
 def facts_of(name: str) -> dict[int, dict[str, Any]]:
-    """What each node says of itself: its cluster, directory and address."""
+    """Return each node's config as inferred from a recording: cluster id, directory id and addresses."""
     found: dict[int, dict[str, Any]] = defaultdict(dict)
     addresses: dict[int, dict[str, tuple[str, int]]] = {}
     for _, _, _, request, response, _, _ in rows(name):
@@ -235,13 +242,13 @@ def facts_of(name: str) -> dict[int, dict[str, Any]]:
 
 
 def is_valid(response: FetchResponseData) -> bool:
-    """Whether a leader has all that the other one has."""
+    """Return whether a Fetch response has neither an error nor a diverging epoch."""
     partition = response.responses[0].partitions[0]
     return partition.error_code == 0 and partition.diverging_epoch.epoch < 0
 
 
 def comparable(message: Any, version: int) -> object:
-    """What has to be equal."""
+    """Return the parts of a message that must be equal in pykraft and Kafka."""
     if isinstance(message, FetchResponseData):
         partition = message.responses[0].partitions[0]
         return partition.error_code, partition.current_leader, partition.diverging_epoch, message.node_endpoints

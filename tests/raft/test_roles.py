@@ -36,7 +36,7 @@ def test_every_move_is_in_the_table_or_refused() -> None:
     ],
 )
 def test_what_would_break_an_epoch_is_not_in_the_table(current: Role, wanted: Role) -> None:
-    """Only a candidate becomes leader, nobody leads an epoch twice or votes in one that it stood or led in."""
+    """Only a candidate becomes leader. No node leads an epoch twice, or votes after being its candidate or leader."""
     with pytest.raises(IllegalTransitionError) as caught:
         check_transition(current, wanted, 1)
     assert (caught.value.current, caught.value.wanted, caught.value.epoch) == (current, wanted, 1)

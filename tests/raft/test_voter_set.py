@@ -1,4 +1,4 @@
-"""Who votes, as the log has it; and what a leader makes of a change."""
+"""Voter sets in the log, and how a leader's state follows their changes."""
 
 from __future__ import annotations
 
