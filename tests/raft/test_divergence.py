@@ -49,7 +49,7 @@ def cut(*snapshots: tuple[int, int]) -> FactLog:
         (1, 0, Diverging(0, 0)),
     ],
 )
-def test_a_log_without_snapshots(offset: int, epoch: int, verdict: Verdict) -> None:
+def test_a_fetch_from_a_log_without_snapshots_is_valid_or_diverging(offset: int, epoch: int, verdict: Verdict) -> None:
     assert validate_offset_and_epoch(WHOLE, offset, epoch) == verdict
     assert fetch_verdict(WHOLE, offset, epoch) == verdict
 
@@ -69,7 +69,7 @@ def test_a_log_without_snapshots(offset: int, epoch: int, verdict: Verdict) -> N
         (11, 5, Diverging(10, 5)),
     ],
 )
-def test_a_log_that_begins_with_a_snapshot(offset: int, epoch: int, verdict: Verdict) -> None:
+def test_a_fetch_from_before_the_log_start_needs_a_snapshot(offset: int, epoch: int, verdict: Verdict) -> None:
     assert validate_offset_and_epoch(cut((3, 1), (7, 3)), offset, epoch) == verdict
 
 
@@ -99,7 +99,7 @@ def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
 @pytest.mark.reaches("the follower has the diverging epoch", "the follower lacks the diverging epoch")
 @pytest.mark.integration
 @given(histories())
-def test_a_follower_that_does_as_told_ends_at_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
+def test_repeated_truncation_brings_a_follower_to_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
     """Kafka's follower truncates to the end of the diverging epoch in its own log, or to the told offset."""
     leader, follower = map(FactLog, logs)
     common = 0

@@ -86,7 +86,7 @@ def test_a_snapshot_that_arrives_damaged_commits_nothing_of_the_old_log(follower
         fetch_snapshot_response.FetchSnapshotResponseData(error_code=ErrorCode.SNAPSHOT_NOT_FOUND),
     ],
 )
-def test_after_a_wrong_chunk_or_an_error_the_follower_fetches_the_log_again(follower, response):
+def test_after_a_bad_snapshot_chunk_or_an_error_the_follower_fetches_the_log_again(follower, response):
     follower.respond(fetched(snapshot_id=fetch_response.SnapshotId(20, 5)))
     effects = follower.respond(response)
     assert not of(events.StoreSnapshot, effects)

@@ -73,7 +73,7 @@ def test_a_voter_is_updated_only_after_the_previous_change_is_committed():
     assert voter_changes.updated(leader.node, moved).get(FOLLOWER) == moved
 
 
-def test_a_flush_without_news_leaves_a_fetch_waiting():
+def test_a_flush_without_new_records_leaves_a_fetch_waiting():
     leader = Leader()
     leader.fetch_the_end(OBSERVER)
     assert leader.fetch_the_end(OBSERVER) == set()
@@ -103,7 +103,7 @@ def test_a_leader_serves_a_snapshot_before_its_first_commit():
     ("replica_id", "snapshot", "role"),
     [(FOLLOWER, SNAPSHOT, Role.LEADER), (OBSERVER, SNAPSHOT, Role.RESIGNED), (FOLLOWER, (9, 1), Role.RESIGNED)],
 )
-def test_only_the_download_of_a_voter_counts_for_check_quorum(replica_id, snapshot, role):
+def test_only_a_voters_valid_fetch_snapshot_counts_for_check_quorum(replica_id, snapshot, role):
     leader = Leader(commits=False)
     leader.log.snapshots = [SNAPSHOT]
     fetch_snapshot(leader, replica_id, ELECTED_MS + 2_900, snapshot)

@@ -66,7 +66,7 @@ def test_observers_are_told_apart_by_id_and_directory_and_voters_by_id() -> None
     assert known.voters[1].end_offset == 3
 
 
-def test_a_reader_without_a_name_leaves_no_trace() -> None:
+def test_a_fetch_without_a_replica_id_is_not_tracked_as_an_observer() -> None:
     alone = leads(1)
     assert not alone.fetched(ReplicaKey(-1), 5, 5, 0)
     assert alone.observers(0) == []
@@ -80,7 +80,7 @@ def test_an_observer_is_forgotten_after_its_session() -> None:
     assert alone.observers(1000 + OBSERVER_SESSION_TIMEOUT_MS) == []
 
 
-def test_too_many_observers_push_out_the_one_unseen_for_longest(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_least_recently_seen_observer_is_evicted_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(states, "OBSERVERS_MAX", 3)
     alone = leads(1)
     for now, replica_id in enumerate([1001, 1002, 1001, 1003, 1004]):

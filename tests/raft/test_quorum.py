@@ -57,7 +57,7 @@ def test_the_first_record_of_an_epoch_names_the_leader_and_who_voted() -> None:
         (QuorumStateData(leader_epoch=5, current_voters=None), 5, 6),
     ],
 )
-def test_every_start_begins_an_epoch_nobody_has_seen(state: QuorumStateData | None, log_epoch: int, epoch: int) -> None:
+def test_a_sole_voter_starts_in_a_new_epoch(state: QuorumStateData | None, log_epoch: int, epoch: int) -> None:
     log = FactLog([log_epoch] * 3 if log_epoch else [])
     quorum = node(log, state)
     effects = quorum.step(Started(), 0)
@@ -81,7 +81,7 @@ def test_the_state_of_another_voter_set_is_refused() -> None:
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-def test_every_version_of_the_description_can_be_encoded(version: int) -> None:
+def test_the_describe_quorum_response_encodes_in_every_version(version: int) -> None:
     quorum = led()
     quorum.step(received(fetch(6, 4, epoch=5, directory_id=b"d" * 16)), 1000)
     response = ask(quorum, describe(0), now_ms=1700, version=version)
@@ -91,13 +91,13 @@ def test_every_version_of_the_description_can_be_encoded(version: int) -> None:
 
 
 @pytest.mark.parametrize("request_", [describe(1), describe(0, 1), describe(0, topic="another")])
-def test_other_partitions_have_no_quorum(request_: Any) -> None:
+def test_describe_quorum_for_another_partition_gets_unknown_topic_or_partition(request_: Any) -> None:
     response = ask(led(), request_)
     errors = [found.error_code for found in response.topics[0].partitions]
     assert errors == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * len(request_.topics[0].partitions)
 
 
-def test_who_does_not_lead_describes_nothing() -> None:
+def test_describe_quorum_on_a_resigned_leader_gets_not_leader_or_follower() -> None:
     quorum = led()
     quorum.step(ResignRequested(5), 0)
     assert partition(ask(quorum, describe(0))).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER

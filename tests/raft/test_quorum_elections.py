@@ -57,7 +57,7 @@ def test_a_candidate_of_a_later_epoch_gets_the_vote_if_its_log_is_not_behind(
     assert partition(ask(led(), vote(8, last=last))).vote_granted is granted
 
 
-def test_releases_before_3_9_do_not_hear_strangers() -> None:
+def test_releases_before_3_9_reject_election_requests_from_non_voters() -> None:
     quorum = led(rejects_non_voters=True)
     assert partition(ask(quorum, vote(8))).error_code == ErrorCode.INCONSISTENT_VOTER_SET
     assert partition(ask(quorum, begin(8, 7))).error_code == ErrorCode.INCONSISTENT_VOTER_SET
@@ -81,7 +81,7 @@ def test_a_sole_voter_does_not_step_down(request_of: Any, node_id: int, epoch: i
     assert (quorum.role, quorum.epoch, quorum.high_watermark) == (Role.LEADER, 5, 10)
 
 
-def test_a_sole_voter_that_had_others_steps_down_for_them() -> None:
+def test_a_sole_voter_steps_down_for_a_later_epoch_of_a_former_voter() -> None:
     """Otherwise a voter that has not learned of its removal would keep starting elections."""
     other = ReplicaKey(7, b"another disk id!")
     own = ReplicaKey(NODE, b"our directory id")
@@ -94,7 +94,7 @@ def test_a_sole_voter_that_had_others_steps_down_for_them() -> None:
 
 @pytest.mark.parametrize("request_of", [vote, begin, end])
 @pytest.mark.parametrize("epoch", [2**30 + 1, 2**31 - 2, 2**31 - 1])
-def test_an_epoch_that_leaves_none_for_later_elections_is_refused_and_not_stored(request_of: Any, epoch: int) -> None:
+def test_an_epoch_close_to_overflow_is_rejected_and_not_stored(request_of: Any, epoch: int) -> None:
     quorum = led()
     (reply,) = quorum.step(received(request_of(epoch, 7)), 0)
     assert isinstance(reply, Reply)
@@ -116,7 +116,7 @@ def test_an_epoch_that_leaves_none_for_later_elections_is_refused_and_not_stored
         (6, NODE, ErrorCode.UNKNOWN_SERVER_ERROR),
     ],
 )
-def test_a_leader_stays_what_it_is_whoever_else_claims_its_epoch(
+def test_a_leader_stays_leader_if_another_node_claims_its_epoch(
     request_of: Any, epoch: int, leader_id: int, error: ErrorCode
 ) -> None:
     quorum = led()
@@ -129,7 +129,9 @@ def test_a_leader_stays_what_it_is_whoever_else_claims_its_epoch(
     ("successors", "wait_ms"),
     [([NODE], 0), ([NODE, 1], 0), ([1, NODE], 500), ([1, NODE, 2], 250), ([1, 2, NODE], 500), ([1, 2], 1000), ([], 0)],
 )
-def test_a_leader_that_ends_its_epoch_says_who_may_stand_first(successors: list[int], wait_ms: int) -> None:
+def test_the_preferred_candidates_of_end_quorum_epoch_set_the_election_backoff(
+    successors: list[int], wait_ms: int
+) -> None:
     quorum = led()
     ask(quorum, begin(8, 7), now_ms=100)
     assert partition(ask(quorum, end(8, 7, successors), now_ms=300)).error_code == ErrorCode.NONE

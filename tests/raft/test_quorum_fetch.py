@@ -41,7 +41,7 @@ from tests.raft.quorum_samples import (
         (fetch(10, 5, epoch=5, replica_id=NODE), ErrorCode.UNKNOWN_SERVER_ERROR),
     ],
 )
-def test_a_fetch_that_is_refused_is_told_who_leads(request_: Any, error: ErrorCode, version: int) -> None:
+def test_a_fetch_error_includes_the_current_leader(request_: Any, error: ErrorCode, version: int) -> None:
     response = ask(led(), copy.deepcopy(request_), version=version)
     answer = partition(response)
     assert (answer.error_code, answer.high_watermark, answer.log_start_offset) == (error, -1, 0)
@@ -92,7 +92,7 @@ def test_the_cluster_is_checked_before_the_topic_and_the_fields_before_the_epoch
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(0, 0), (3, 1), (5, 4), (9, 5)])
-def test_a_valid_fetch_gets_what_follows_up_to_the_end(offset: int, epoch: int) -> None:
+def test_a_valid_fetch_gets_the_records_from_its_offset(offset: int, epoch: int) -> None:
     (reply,) = led().step(received(fetch(offset, epoch, epoch=5)), 0)
     assert isinstance(reply, ReplyFetch)
     assert (reply.token, reply.offset, reply.max_bytes) == (1, offset, 8 * 1024 * 1024)
@@ -104,7 +104,9 @@ def test_a_valid_fetch_gets_what_follows_up_to_the_end(offset: int, epoch: int) 
 @pytest.mark.parametrize(
     ("offset", "epoch", "diverging"), [(4, 1, (3, 1)), (5, 2, (3, 1)), (7, 4, (6, 4)), (11, 5, (10, 5))]
 )
-def test_a_diverging_fetch_is_told_where_to_cut(offset: int, epoch: int, diverging: tuple[int, int]) -> None:
+def test_a_diverging_fetch_gets_the_diverging_epoch_and_its_end_offset(
+    offset: int, epoch: int, diverging: tuple[int, int]
+) -> None:
     answer = partition(ask(led(), fetch(offset, epoch, epoch=5)))
     assert (answer.diverging_epoch.end_offset, answer.diverging_epoch.epoch) == diverging
     assert (answer.error_code, answer.high_watermark, answer.records) == (0, 10, b"")

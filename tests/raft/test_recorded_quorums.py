@@ -261,7 +261,7 @@ def comparable(message: Any, version: int) -> object:
 
 
 @pytest.mark.parametrize("name", RELEASES)
-def test_recorded_quorums_are_replayed(name: str) -> None:
+def test_replayed_elections_match_kafkas_messages_except_for_known_differences(name: str) -> None:
     facts = facts_of(name)
     releases = dict(zip(NODES, RELEASES[name], strict=True))
     nodes = {each: Replayed(each, releases, facts[each]) for each in NODES}

@@ -7,7 +7,7 @@ import pytest
 from pykraft.raft.roles import TRANSITIONS, IllegalTransitionError, Role, check_transition
 
 
-def test_every_move_is_in_the_table_or_refused() -> None:
+def test_a_role_transition_is_allowed_only_if_it_is_in_the_table() -> None:
     assert TRANSITIONS.keys() == set(Role)
     for current in Role:
         for wanted in Role:
@@ -35,7 +35,7 @@ def test_every_move_is_in_the_table_or_refused() -> None:
         (Role.LEADER, Role.PROSPECTIVE),
     ],
 )
-def test_what_would_break_an_epoch_is_not_in_the_table(current: Role, wanted: Role) -> None:
+def test_unsafe_role_transitions_are_illegal(current: Role, wanted: Role) -> None:
     """Only a candidate becomes leader. No node leads an epoch twice, or votes after being its candidate or leader."""
     with pytest.raises(IllegalTransitionError) as caught:
         check_transition(current, wanted, 1)

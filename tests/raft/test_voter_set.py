@@ -21,7 +21,7 @@ def test_a_configured_voter_is_known_by_its_node_id_alone() -> None:
     assert not VoterSet([ONE]).has(ReplicaKey(1, b"another disk id!"))
 
 
-def test_the_latest_voters_count_until_they_are_cut_off() -> None:
+def test_the_latest_voter_set_applies_until_it_is_truncated() -> None:
     first, second = RecordedVoters(-1, VoterSet([ONE])), RecordedVoters(7, VoterSet([ONE, TWO]))
     history = VoterHistory([first])
     history.written(8, [second])
@@ -32,7 +32,7 @@ def test_the_latest_voters_count_until_they_are_cut_off() -> None:
     assert history.latest == first
 
 
-def test_a_leader_records_itself_only_if_the_log_says_something_else() -> None:
+def test_a_leader_writes_a_voters_record_only_if_it_is_missing_or_outdated() -> None:
     moved = VoterNode(ONE.key, {"C": ("another", 1)})
     begun, written = (
         VoterHistory([RecordedVoters(-1, VoterSet([ONE]))]),
@@ -51,7 +51,7 @@ def leads(*voters: VoterNode) -> LeaderState:
     return leadership
 
 
-def test_a_new_voter_has_to_have_the_record_that_adds_it() -> None:
+def test_the_record_that_adds_a_second_voter_commits_only_once_that_voter_has_it() -> None:
     alone = leads(ONE)
     alone.fetched(TWO.key, 20, 20, 0)
     alone.set_voters([ONE.key, TWO.key])
@@ -61,7 +61,7 @@ def test_a_new_voter_has_to_have_the_record_that_adds_it() -> None:
     assert alone.high_watermark == 21
 
 
-def test_a_leader_that_was_removed_does_not_count_itself() -> None:
+def test_a_removed_leader_does_not_count_towards_the_high_watermark() -> None:
     leadership = leads(ONE, TWO, THREE)
     leadership.fetched(TWO.key, 20, 20, 0)
     leadership.set_voters([TWO.key, THREE.key])
@@ -73,7 +73,7 @@ def test_a_leader_that_was_removed_does_not_count_itself() -> None:
     assert [each.id for each in leadership.successors()] == [2, 3]
 
 
-def test_a_voter_with_another_disk_is_another_one() -> None:
+def test_a_voter_with_a_new_directory_id_is_tracked_as_a_new_replica() -> None:
     leadership = leads(ONE, TWO)
     leadership.fetched(TWO.key, 20, 20, 0)
     other = ReplicaKey(2, b"another disk id!")

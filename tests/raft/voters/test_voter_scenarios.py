@@ -9,5 +9,5 @@ from tests.scenarios.runner import check, scenarios
 
 
 @scenarios(__file__)
-def test_story(path: Path, rewrite: bool) -> None:
+def test_one_of_three_voters_produces_the_trace_in_each_scenario_file(path: Path, rewrite: bool) -> None:
     check(path, VoterHarness(), rewrite=rewrite)
