@@ -1,4 +1,4 @@
-"""Record batches: Kafka's bytes, and no others."""
+"""Record batches are encoded byte for byte as Kafka does, and malformed ones are rejected."""
 
 from __future__ import annotations
 
@@ -193,7 +193,7 @@ def with_crc(data: bytearray) -> bytes:
 def test_records_with_the_same_lengths_are_checked_as_each_by_itself(
     wrong: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The offset deltas of the records take one byte, then two."""
+    """Corruption is injected both where the offset deltas take one byte and where they take two."""
     data, size = batch(0, [bytes([number]) * 9 for number in range(80)]), 9 + 7
 
     def outcome(raw: bytes, run_min: int) -> object:
@@ -213,7 +213,7 @@ def test_records_with_the_same_lengths_are_checked_as_each_by_itself(
 
 
 def described_record(**changes: object) -> bytes:
-    """A batch of one record whose body has the changes; its CRC is right."""
+    """Return a batch with a valid CRC and one record, whose fields are overridden by `changes`."""
     body: dict[str, object] = {
         "attributes": 0,
         "timestamp_delta": 0,

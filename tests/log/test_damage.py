@@ -1,6 +1,6 @@
-"""Every byte of a small log and of a checkpoint flipped, and the files cut at every byte, in turn.
+"""Flips each byte of a small log and a checkpoint, and truncates them at each byte.
 
-With PYKRAFT_PROFILE=nightly every position, otherwise a sample.
+The nightly profile (PYKRAFT_PROFILE=nightly) tests every position, and the others a sample.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def served(log: MetadataLog) -> bytes:
-    """Everything that a reader gets."""
+    """Return all bytes of the log, as read through `MetadataLog.read`."""
     parts, offset = [], log.start_offset
     while offset < log.end_offset:
         parts.append(log.read(offset, 1 << 20))
@@ -108,7 +108,7 @@ def test_damage_under_an_open_log_is_never_served(path: Path) -> None:
 
 @pytest.fixture
 def checkpoint(tmp_path: Path) -> Path:
-    """A checkpoint at offset 10 and one at 20, which a log from 5 to 30 does not need."""
+    """Create a log from offset 5 to 30 with checkpoints at 10 and 20. Return the path of the redundant one at 20."""
     directory = tmp_path / "__cluster_metadata-0"
     directory.mkdir()
     (directory / f"{5:020d}.log").write_bytes(b"".join(batch(n) for n in range(5, 30)))

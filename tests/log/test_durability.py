@@ -1,4 +1,4 @@
-"""Data reaches the disk before the name or the offset that promises it."""
+"""Data is fsynced before a rename or a returned offset makes it visible."""
 
 import os
 import stat

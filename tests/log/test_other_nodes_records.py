@@ -1,4 +1,4 @@
-"""What a voter does to its log when the leader has another one: it cuts it, or begins anew behind a snapshot."""
+"""A follower whose log differs from the leader's truncates it, or replaces it with the leader's snapshot."""
 
 from __future__ import annotations
 

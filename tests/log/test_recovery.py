@@ -32,7 +32,7 @@ def write(tmp_path: Path, content: bytes, base: int = 0) -> Path:
 
 
 def assert_torn(tmp_path: Path, content: bytes, kept: int = len(KEPT), end_offset: int = 3) -> str:
-    """Opens a log of `content`: everything after `kept` bytes is cut and reported, and the log can be used."""
+    """Assert that opening a log of `content` truncates it to `kept` bytes and leaves it usable. Return the reason."""
     path = write(tmp_path, content)
     with MetadataLog.open(tmp_path) as log:
         torn = log.recovery.torn_tail
@@ -48,7 +48,7 @@ def assert_torn(tmp_path: Path, content: bytes, kept: int = len(KEPT), end_offse
 
 
 def assert_corrupt(tmp_path: Path, content: bytes, position: int, offset: int) -> str:
-    """Opening a log of `content` is refused, with the place, and changes nothing."""
+    """Assert that opening a log of `content` fails at this position and offset, unchanged. Return the reason."""
     path = write(tmp_path, content)
     with pytest.raises(CorruptLogError) as caught:
         MetadataLog.open(tmp_path)
@@ -203,7 +203,7 @@ def test_damage_that_appears_while_the_log_is_open_is_found_on_replay(tmp_path: 
 
 
 def test_a_damaged_log_goes_on_before_the_damage_if_asked(tmp_path: Path) -> None:
-    """What follows is kept in other files, also when it is in later segments."""
+    """The removed data is kept in `.damaged` files, including that of later segments."""
     damaged = bytearray(KEPT)
     damaged[STARTS[1] + 64] ^= 1
     path = write(tmp_path, bytes(damaged), base=0)

@@ -1,4 +1,4 @@
-"""The fast checks of NoOp runs and of series of changes end exactly where the first batch differs."""
+"""The bulk readers for NoOp runs and for series of small batches stop exactly at the first batch that differs."""
 
 import pytest
 from crc32c import crc32c
