@@ -90,7 +90,7 @@ def test_every_batch_of_a_real_file_comes_back_byte_for_byte(path: Path) -> None
     assert b"".join(map(reencode, iter_batches(data))) == data
 
 
-def test_the_second_description_of_the_layout_agrees_on_a_real_log() -> None:
+def test_the_declarative_layout_and_the_decoder_agree_on_a_real_log() -> None:
     data = CONTROLLER_LOG.read_bytes()
     described = construct.FocusedSeq(
         "batches", "batches" / construct.GreedyRange(layout.batch), construct.Terminated
@@ -174,7 +174,7 @@ def test_control_batches_round_trip_and_are_built_as_described(
 
 @pytest.mark.parametrize("size", [1, 57, 58, 63, 64, 1015, 1024, 8191, 8192, 100_000])
 @pytest.mark.parametrize("count", [1, 65, 1025, 8193])
-def test_numbers_grow_by_a_byte_where_they_have_to(size: int, count: int) -> None:
+def test_batches_round_trip_at_varint_size_boundaries(size: int, count: int) -> None:
     if size * count > 2_000_000:
         count = 1
     values = [bytes([i % 251]) * size for i in range(count)]
@@ -190,7 +190,7 @@ def with_crc(data: bytearray) -> bytes:
 
 
 @pytest.mark.parametrize("wrong", [0, 1, 2, 64, 127, 128, 255])
-def test_records_with_the_same_lengths_are_checked_as_each_by_itself(
+def test_bulk_decoding_of_equal_sized_records_detects_the_same_corruption(
     wrong: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Corruption is injected both where the offset deltas take one byte and where they take two."""
@@ -232,7 +232,7 @@ def described_record(**changes: object) -> bytes:
     return with_crc(data)
 
 
-def test_the_described_record_without_changes_is_good() -> None:
+def test_the_unmodified_sample_record_decodes() -> None:
     assert decode_batch(described_record()).values == [b"abc"]
 
 
@@ -251,7 +251,7 @@ def test_the_described_record_without_changes_is_good() -> None:
         ({"header_count": 1}, "do not fit"),
     ],
 )
-def test_a_record_no_metadata_log_has_is_refused(changes: dict[str, object], reason: str) -> None:
+def test_a_record_that_is_invalid_in_a_metadata_log_is_rejected(changes: dict[str, object], reason: str) -> None:
     if changes.get("value_length") == 2:
         data = bytearray(described_record())
         data[-5] = 4  # the value's length, zigzag
@@ -278,7 +278,9 @@ def test_a_record_no_metadata_log_has_is_refused(changes: dict[str, object], rea
         (12, ">i", -1, "leader epoch -1"),
     ],
 )
-def test_a_header_no_metadata_log_has_is_refused(at: int, form: str, value: int, reason: str) -> None:
+def test_a_batch_header_that_is_invalid_in_a_metadata_log_is_rejected(
+    at: int, form: str, value: int, reason: str
+) -> None:
     data = bytearray(batch(0, [b"abc"]))
     struct.pack_into(form, data, at, value)
     with pytest.raises(CorruptBatchError, match=reason):
@@ -288,7 +290,7 @@ def test_a_header_no_metadata_log_has_is_refused(at: int, form: str, value: int,
 
 
 @pytest.mark.parametrize("more", [1, -1])
-def test_a_record_count_that_is_not_what_follows_is_refused(more: int) -> None:
+def test_a_wrong_record_count_is_rejected(more: int) -> None:
     data = bytearray(batch(0, [b"abc", b"def"]))
     struct.pack_into(">i", data, 23, 1 + more)
     struct.pack_into(">i", data, 57, 2 + more)
@@ -299,7 +301,7 @@ def test_a_record_count_that_is_not_what_follows_is_refused(more: int) -> None:
 @pytest.mark.reaches("the batch is rejected", "the batch is decoded")
 @pytest.mark.integration
 @given(st.data())
-def test_bytes_that_are_no_batch_give_a_typed_error_or_a_batch(data: st.DataObject) -> None:
+def test_a_randomly_corrupted_batch_decodes_or_raises_corrupt_batch_error(data: st.DataObject) -> None:
     good = bytearray(batch(0, [b"abc", b"defgh", b"x" * 200]))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(21, len(good) - 1))
@@ -333,7 +335,7 @@ def test_a_control_record_needs_a_key_of_version_0() -> None:
         decode_batch(with_crc(data))
 
 
-def test_a_batch_holds_what_a_reader_accepts_and_no_more() -> None:
+def test_encoding_rejects_an_oversized_batch_an_empty_batch_and_an_empty_value() -> None:
     overhead = len(batch(0, [b"x" * 4_000_000])) - 4_000_000
     largest = b"x" * (BATCH_BYTES_MAX - overhead)
     assert len(batch(0, [largest])) == BATCH_BYTES_MAX
@@ -368,7 +370,7 @@ def test_many_records_are_split_at_the_limits() -> None:
     assert encode_many([]) == []
 
 
-def test_atomic_records_are_one_batch_or_none() -> None:
+def test_atomic_records_that_exceed_one_batch_are_rejected() -> None:
     assert len(encode_many([b"x"] * BATCH_RECORDS_MAX, atomic=True)) == 1
     with pytest.raises(BatchTooLargeError, match="10001 records"):
         encode_many([b"x"] * (BATCH_RECORDS_MAX + 1), atomic=True)
@@ -410,7 +412,7 @@ def test_a_header_of_a_later_format_or_without_a_record_for_each_offset_is_refus
         ([190], [1]),
     ],
 )
-def test_a_batch_is_filled_as_if_each_record_had_the_largest_frame(monkeypatch, sizes, counts):
+def test_batch_splitting_assumes_the_maximum_overhead_per_record(monkeypatch, sizes, counts):
     monkeypatch.setattr(log_batch, "BATCH_BYTES_MAX", 61 + 2 * (81 + 19))
     batches = [decode_batch(each) for each in encode_many([bytes(size) for size in sizes])]
     assert [each.header.record_count for each in batches] == counts
@@ -440,7 +442,7 @@ def test_a_change_of_any_byte_around_the_values_is_refused(is_control):
                 decode_batch(with_crc(changed))
 
 
-def test_the_bytes_behind_the_last_control_record_are_counted():
+def test_trailing_bytes_in_a_control_batch_are_rejected_with_their_count():
     data = bytearray(LEADER_CHANGE + bytes(3))
     struct.pack_into(">i", data, 8, len(data) - 12)
     with pytest.raises(CorruptBatchError) as caught:
@@ -449,7 +451,7 @@ def test_the_bytes_behind_the_last_control_record_are_counted():
 
 
 @pytest.mark.parametrize("size", [9, 200])
-def test_most_records_of_one_size_are_read_in_runs(monkeypatch, size):
+def test_most_equal_sized_records_are_decoded_in_bulk(monkeypatch, size):
     count_alike, counted = log_batch._count_alike, []
     monkeypatch.setattr(log_batch, "_count_alike", lambda *each: counted.append(count_alike(*each)) or counted[-1])
     assert decode_batch(batch(0, values := [bytes(size)] * 192)).values == values
@@ -477,7 +479,7 @@ def test_each_batch_of_many_values_continues_the_offsets_of_the_one_before(monke
 
 
 @pytest.mark.parametrize("size", [63, 64, 8191, 8192, 16_383, 16_384])
-def test_a_control_record_has_lengths_of_any_size(size):
+def test_control_records_round_trip_at_varint_size_boundaries(size):
     data = encode_control_batch([(2, bytes(size))], base_offset=0, leader_epoch=1, timestamp_ms=0)
     assert (data, decode_batch(data).values) == (described_batch([bytes(size)], 0, 1, 0, control_type=2), [bytes(size)])
 

@@ -26,7 +26,7 @@ def image_of(log: MetadataLog) -> MetadataImage:
     return image
 
 
-def test_a_checkpoint_of_a_real_controllers_log(tmp_path: Path) -> None:
+def test_kafka_dump_log_reads_a_checkpoint_written_from_a_real_controllers_log(tmp_path: Path) -> None:
     with MetadataLog.open(copy_of_controller_data(tmp_path)) as log:
         image = image_of(log)
         records = list(snapshot_records(image))

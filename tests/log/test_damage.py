@@ -60,7 +60,7 @@ def served(log: MetadataLog) -> bytes:
 
 
 @pytest.mark.integration
-def test_a_flipped_byte_is_placed_and_nothing_is_cut(path: Path) -> None:
+def test_a_flipped_byte_is_reported_with_its_batch_position_and_nothing_is_truncated(path: Path) -> None:
     for position in places(len(CONTENT)):
         for mask in flips(position):
             damaged = flipped(CONTENT, position, mask)

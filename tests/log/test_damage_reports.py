@@ -45,7 +45,7 @@ def framed(body, count=1, attributes=0):
 
 @before_it
 @pytest.mark.parametrize("left", [1, 45, 60, 61, 333, len(LARGE) - 1])
-def test_a_batch_that_is_cut_off(tmp_path, before, left):
+def test_a_truncated_batch_is_reported_with_its_position_and_sizes(tmp_path, before, left):
     data, place = before + LARGE[:left], (len(before), 8 if left >= 61 else None)
     for read in (iter_batches, iter_headers):
         assert failure(read, data) == (*place, [len(LARGE), left] if left >= 61 else [left])
@@ -55,14 +55,16 @@ def test_a_batch_that_is_cut_off(tmp_path, before, left):
 
 @before_it
 @pytest.mark.parametrize("chunk_bytes", [140, 10_000])
-def test_an_impossible_header_in_any_chunk_of_a_file(tmp_path, monkeypatch, before, chunk_bytes):
+def test_an_invalid_header_is_reported_at_its_file_position_for_any_chunk_size(
+    tmp_path, monkeypatch, before, chunk_bytes
+):
     monkeypatch.setattr(segment, "READ_CHUNK_BYTES", chunk_bytes)
     good = before + batch(0) * 3
     (tmp_path / "log").write_bytes(good + LARGE[:16] + b"\7" + LARGE[17:])
     assert failure(segment.iter_file, tmp_path / "log") == (len(good), 8, [7, 2])
 
 
-def test_a_file_that_has_become_shorter(tmp_path):
+def test_reading_past_the_end_of_a_shrunken_file_is_reported_as_corruption(tmp_path):
     (tmp_path / "log").write_bytes(LARGE)
     with (tmp_path / "log").open("rb") as file:
         assert failure(segment.read_chunks, file.fileno(), 0, len(LARGE) + 1) == (0, None, [])
@@ -71,7 +73,7 @@ def test_a_file_that_has_become_shorter(tmp_path):
 @before_it
 @pytest.mark.parametrize("is_control", [False, True])
 @pytest.mark.parametrize("extra", [1, 7, 333])
-def test_bytes_behind_the_last_record(before, is_control, extra):
+def test_trailing_bytes_after_the_last_record_are_reported_with_their_count(before, is_control, extra):
     data = framed(record(0, b"value", KEY if is_control else None) + bytes(extra), 1, CONTROL * is_control)
     assert failure(iter_batches, before + data) == (len(before), 8, [extra])
 
@@ -79,7 +81,7 @@ def test_bytes_behind_the_last_record(before, is_control, extra):
 @before_it
 @pytest.mark.parametrize("is_control", [False, True])
 @pytest.mark.parametrize(("claimed", "left"), [(-3, 21), (0, 21), (22, 21), (334, 333), (9000, 333)])
-def test_a_record_with_an_impossible_length(before, is_control, claimed, left):
+def test_an_impossible_record_length_is_reported_with_the_bytes_left(before, is_control, claimed, left):
     first = record(0, b"value", KEY if is_control else None)
     data = framed(first + varint(claimed) + b"\5" * left, 2, CONTROL * is_control)
     assert failure(iter_batches, before + data + LARGE) == (len(before), 8, [1, claimed, left])
@@ -104,18 +106,18 @@ def test_a_record_with_an_impossible_length(before, is_control, claimed, left):
     ],
     ids=lambda value: str(value) if isinstance(value, list) else "",
 )
-def test_the_wrong_field_of_a_record(before, body, numbers):
+def test_an_invalid_record_field_is_reported_with_the_record_index_and_value(before, body, numbers):
     for first in (b"a", b"ab"):
         assert failure(iter_batches, before + framed(record(0, first) + body, 2)) == (len(before), 8, numbers)
 
 
-def test_the_wrong_field_of_a_record_after_many():
+def test_an_invalid_record_after_300_valid_ones_is_reported_with_its_index():
     good = b"".join(record(each, b"v") for each in range(300))
     assert failure(iter_batches, framed(good + record(300, b"v", b"key"), 301)) == (0, 8, [300, 3])
 
 
 @pytest.mark.parametrize(("value", "size"), [(b"", 0), (None, -1)])
-def test_a_control_record_without_a_value(value, size):
+def test_a_control_record_without_a_value_is_reported_as_corrupt(value, size):
     assert failure(iter_batches, framed(record(0, value, KEY), 1, CONTROL)) == (0, 8, [0, size])
 
 
@@ -140,7 +142,7 @@ def test_only_the_control_flag_makes_a_control_batch(attributes):
 
 
 @pytest.mark.parametrize("change", [-1, 1])
-def test_an_append_of_another_size_or_offset_than_announced(tmp_path, change):
+def test_an_append_with_a_wrong_size_offset_or_epoch_reports_the_expected_value(tmp_path, change):
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0, [b"v"] * 300, epoch=500)])
         good = batch(300, [bytes(300)], epoch=500)
@@ -174,12 +176,12 @@ BEGUN = control(HEADER, 0) + batch(1, [b"v"] * 299, epoch=500)
     ],
     ids=lambda _: "",
 )
-def test_a_checkpoint_whose_batches_do_not_follow_each_other(tmp_path, read, good, bad, offset, numbers):
+def test_a_checkpoint_with_batches_out_of_sequence_is_reported_as_corrupt(tmp_path, read, good, bad, offset, numbers):
     (path := tmp_path / "checkpoint").write_bytes(good + bad)
     assert failure(read, path, kind=CorruptLogError) == (len(good), offset, numbers)
 
 
-def test_an_empty_checkpoint_and_a_whole_one_with_a_header_that_cannot_be_read(tmp_path):
+def test_reading_the_timestamp_fails_for_an_empty_checkpoint_or_invalid_header(tmp_path):
     (path := tmp_path / "checkpoint").write_bytes(b"")
     assert failure(last_contained_timestamp_ms, path, kind=CorruptLogError) == (0, 0, [])
     path.write_bytes(BEGUN + control(FOOTER, 300))
@@ -215,7 +217,7 @@ DAMAGED = LARGE[:99] + b"!" + LARGE[100:]
     ],
     ids=lambda value: "" if isinstance(value, bytes) else str(value),
 )
-def test_why_a_tail_is_not_torn(tmp_path, before, tail, numbers):
+def test_recovery_explains_why_a_damaged_tail_is_not_a_torn_write(tmp_path, before, tail, numbers):
     assert why_not_torn(tmp_path, before, tail) == numbers
 
 
@@ -234,7 +236,7 @@ def test_a_batch_that_is_cut_off_inside_a_torn_batch_is_no_whole_batch(tmp_path,
 
 
 @pytest.mark.parametrize("first", range(3))
-def test_damage_that_appears_while_the_log_is_open(tmp_path, first):
+def test_corruption_in_an_open_log_is_reported_with_its_position_and_offset(tmp_path, first):
     batches = [batch(each, [bytes(55 + each)]) for each in range(4)]
     with MetadataLog.open(tmp_path) as log:
         log.append(batches)

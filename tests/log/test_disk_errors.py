@@ -80,7 +80,7 @@ def test_a_directory_is_not_locked_after_a_failed_open(tmp_path, owner, function
         assert log.end_offset == 0
 
 
-def test_a_second_release_leaves_the_next_holder_its_lock(tmp_path):
+def test_releasing_a_lock_twice_does_not_release_the_next_holders_lock(tmp_path):
     first = files.DirectoryLock(tmp_path)
     first.release()
     second = files.DirectoryLock(tmp_path)

@@ -28,7 +28,7 @@ def leader_change(base_offset: int, node_id: int, epoch: int) -> bytes:
     return encode_control_batch(records, base_offset=base_offset, leader_epoch=epoch, timestamp_ms=TIMESTAMP_MS)
 
 
-def test_a_log_of_ours(tmp_path: Path) -> None:
+def test_kafka_dump_log_reads_a_log_written_by_pykraft(tmp_path: Path) -> None:
     rng = random.Random(7)
     topics = [TopicRecord(name=f"topic-{i}", topic_id=random_uuid(rng)) for i in range(12_000)]
     with MetadataLog.open(tmp_path) as log:
@@ -65,7 +65,7 @@ def test_a_log_of_ours(tmp_path: Path) -> None:
     assert payloads[12_003] == {"type": "NO_OP_RECORD", "version": 0, "data": {}}
 
 
-def test_a_log_of_kafkas_that_we_went_on_with(tmp_path: Path) -> None:
+def test_kafka_dump_log_reads_a_kafka_log_that_pykraft_appended_to(tmp_path: Path) -> None:
     data = copy_of_controller_data(tmp_path)
     with MetadataLog.open(data) as log:
         log.append([leader_change(155, 3000, 2)])

@@ -51,7 +51,7 @@ def test_a_torn_tail_is_cut_but_never_an_intact_batch_behind_damage(tmp_path, mo
 
 
 @pytest.mark.parametrize("exists", [False, True])
-def test_a_new_log_that_fails_leaves_only_what_was_there(tmp_path, exists):
+def test_a_failed_log_creation_leaves_no_new_files(tmp_path, exists):
     target = tmp_path / "above/new"
     if exists:
         target.mkdir(mode=0o700, parents=True)
@@ -62,7 +62,7 @@ def test_a_new_log_that_fails_leaves_only_what_was_there(tmp_path, exists):
     assert list(target.parent.rglob("*")) == [target] * exists
 
 
-def test_a_write_goes_on_where_a_short_one_has_ended(tmp_path, monkeypatch):
+def test_a_short_write_is_continued_until_complete(tmp_path, monkeypatch):
     pwrite = os.pwrite
     monkeypatch.setattr(os, "pwrite", lambda fd, data, position: pwrite(fd, data[:3], position))
     (tmp_path / "state.tmp").write_text("the longer rest of an earlier attempt")
@@ -70,7 +70,7 @@ def test_a_write_goes_on_where_a_short_one_has_ended(tmp_path, monkeypatch):
     assert (tmp_path / "state").read_text() == "0123456789"
 
 
-def test_each_new_or_removed_name_of_a_log_is_synced_before_the_call_returns(tmp_path, monkeypatch):
+def test_file_creations_and_deletions_are_fsynced_before_the_call_returns(tmp_path, monkeypatch):
     synced_names = {}
 
     def fsync(fd):

@@ -79,7 +79,7 @@ def test_a_failed_open_unlocks_the_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("epoch", [2**31 - 1, 2**31])
-def test_a_stored_epoch_without_successor_is_explained(tmp_path: Path, epoch: int) -> None:
+def test_a_quorum_state_with_the_maximum_epoch_is_rejected_with_advice(tmp_path: Path, epoch: int) -> None:
     write_quorum_state(tmp_path, QuorumStateData(leader_epoch=2**31 - 2))
     path = tmp_path / "quorum-state"
     path.write_text(path.read_text().replace(str(2**31 - 2), str(epoch)))
@@ -152,7 +152,7 @@ def test_a_checkpoint_may_hold_several_batches_and_control_records(tmp_path: Pat
         (control(0, HEADER) + control(1, FOOTER)[:-1], "the file ends after 74"),
     ],
 )
-def test_what_is_no_checkpoint_is_refused(tmp_path: Path, content: bytes, reason: str) -> None:
+def test_a_malformed_checkpoint_is_rejected(tmp_path: Path, content: bytes, reason: str) -> None:
     path = tmp_path / "bootstrap.checkpoint"
     path.write_bytes(content)
     with pytest.raises(CorruptLogError, match=reason):
@@ -170,7 +170,7 @@ def test_a_real_quorum_state_is_read_and_written_back_byte_for_byte(tmp_path: Pa
     assert (tmp_path / "quorum-state").read_bytes() == (real / "quorum-state").read_bytes()
 
 
-def test_both_data_versions_of_quorum_state(tmp_path: Path) -> None:
+def test_quorum_state_is_read_in_data_versions_0_and_1(tmp_path: Path) -> None:
     assert read_quorum_state(tmp_path) is None
     state = QuorumStateData(leader_id=-1, leader_epoch=7, voted_id=2, voted_directory_id=DIRECTORY_ID)
     write_quorum_state(tmp_path, state, 1)
@@ -198,7 +198,7 @@ def test_both_data_versions_of_quorum_state(tmp_path: Path) -> None:
         '{"leaderId":1,"data_version":1}',
     ],
 )
-def test_what_is_no_quorum_state_is_refused(tmp_path: Path, text: str) -> None:
+def test_a_malformed_quorum_state_is_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / "quorum-state").write_text(text)
     with pytest.raises(LogStateError, match="quorum-state: is not a quorum state"):
         read_quorum_state(tmp_path)
@@ -207,7 +207,7 @@ def test_what_is_no_quorum_state_is_refused(tmp_path: Path, text: str) -> None:
 # meta.properties
 
 
-def test_a_real_meta_properties_is_read_and_comes_back(tmp_path: Path) -> None:
+def test_a_real_meta_properties_file_round_trips(tmp_path: Path) -> None:
     real = read_meta_properties(CONTROLLER_DATA)
     assert real == MetaProperties("X-9PC9aZTaKjyjLnbX3gmA", 3000, DIRECTORY_ID)
     write_meta_properties(tmp_path, real)
@@ -217,7 +217,7 @@ def test_a_real_meta_properties_is_read_and_comes_back(tmp_path: Path) -> None:
     )
 
 
-def test_meta_properties_of_zookeeper_mode_and_of_any_spelling(tmp_path: Path) -> None:
+def test_meta_properties_are_read_in_version_0_and_in_any_java_properties_syntax(tmp_path: Path) -> None:
     assert read_meta_properties(tmp_path) is None
     path = tmp_path / "meta.properties"
     path.write_text("version=0\nbroker.id=3\ncluster.id=abc\nother=ignored\n")
@@ -241,7 +241,7 @@ def test_meta_properties_of_zookeeper_mode_and_of_any_spelling(tmp_path: Path) -
         ("version=1\ncluster.id=\\u12", "not a properties file"),
     ],
 )
-def test_what_is_no_meta_properties_is_refused(tmp_path: Path, text: str, reason: str) -> None:
+def test_malformed_meta_properties_are_rejected(tmp_path: Path, text: str, reason: str) -> None:
     (tmp_path / "meta.properties").write_text(text)
     with pytest.raises(LogStateError, match=reason):
         read_meta_properties(tmp_path)

@@ -128,7 +128,7 @@ def test_an_offset_the_log_does_not_have_is_refused(log: MetadataLog, offset: in
         (batch(2, epoch=2)[:-1], "bytes for a batch of"),
     ],
 )
-def test_batches_that_do_not_come_next_are_refused(log: MetadataLog, bad: bytes, reason: str) -> None:
+def test_an_append_that_does_not_continue_the_log_is_rejected(log: MetadataLog, bad: bytes, reason: str) -> None:
     fill(log, 2, epoch=2)
     size = log.size
     with pytest.raises(CorruptBatchError, match=reason):
@@ -177,7 +177,7 @@ def test_a_segment_size_that_cannot_work_is_refused(field: str, value: int) -> N
         LogConfig(**{field: value})
 
 
-def test_where_epochs_end(log: MetadataLog) -> None:
+def test_end_offset_for_epoch_returns_the_end_of_the_closest_epoch_at_or_below(log: MetadataLog) -> None:
     assert log.end_offset_for_epoch(0) == (0, 0)
     fill(log, 3, epoch=2)
     fill(log, 4, epoch=5)
@@ -334,7 +334,9 @@ def test_an_append_that_cannot_be_undone_makes_the_log_unusable(
             fill(log, 1)
 
 
-def test_an_epoch_that_cannot_be_stored_is_not_begun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_append_fails_cleanly_if_its_new_epoch_cannot_be_checkpointed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with MetadataLog.open(tmp_path, SMALL) as log:
         fill(log, 2)
         with monkeypatch.context() as patched:
@@ -367,7 +369,7 @@ def test_progress_is_reported_while_opening_and_replaying(tmp_path: Path) -> Non
         assert heard == [(size // 3, size * 2 // 3), (size * 2 // 3, size * 2 // 3)]
 
 
-def test_a_segment_is_filled_to_its_last_byte_and_by_default_for_a_week(log):
+def test_a_segment_fills_to_its_exact_size_and_the_defaults_are_1_gib_and_a_week(log):
     half = bytes(BATCH_BYTES_MAX // 2 - (len(batch(0, [MIB * 2])) - 2 * len(MIB)))
     log.append([batch(0, [half]), batch(1, [half]), batch(2)])
     assert [(each.base_offset, each.size) for each in log._segments] == [(0, BATCH_BYTES_MAX), (2, len(batch(2)))]
@@ -385,7 +387,7 @@ def test_a_replay_that_skips_no_ops_counts_their_bytes_and_control_batches_are_f
         assert (log.control_offsets, log.recovery.batches, len(list(log.iter_batches()))) == ([40], 41, 41)
 
 
-def test_the_progress_of_opening_counts_the_segments_before(tmp_path):
+def test_progress_while_opening_accumulates_across_segments(tmp_path):
     with MetadataLog.open(tmp_path, LogConfig(segment_ms=1)) as log:
         log.append([batch(each, at_ms=2 * each) for each in range(3)])
     heard = []
@@ -393,7 +395,7 @@ def test_the_progress_of_opening_counts_the_segments_before(tmp_path):
         assert (heard, log.recovery.segments) == ([72, 144, 216], 3)
 
 
-def test_the_file_has_a_new_epoch_before_its_batch_is_written(log):
+def test_a_new_epoch_is_checkpointed_before_its_batch_is_written(log):
     def disk(operation, step):
         seen.append((operation.step.value, read_epochs(log.directory)))
         step()
@@ -428,7 +430,7 @@ def test_the_file_of_epochs_is_written_once_for_each_new_epoch(log):
     assert steps == ["REPLACE", "REPLACE", "APPEND", "FSYNC", "APPEND", "FSYNC"]
 
 
-def test_the_end_of_a_long_log_is_an_empty_range(log):
+def test_reading_at_the_end_offset_of_a_long_log_returns_nothing(log):
     log.append([batch(0, [b"v"] * 300)])
     assert (log.read(int("300"), 99), list(log.iter_batches(int("300"))), log.truncate(int("300"))) == (b"", [], 300)
 
@@ -445,7 +447,7 @@ def test_a_segment_that_begins_inside_an_append_is_filled_to_its_last_byte_too(t
     assert steps == sorted(bases[1:] * 2), "one write and one fsync for each new segment"
 
 
-def test_a_late_epoch_has_one_entry_and_an_unreadable_file_of_epochs_is_replaced(log, monkeypatch):
+def test_a_large_epoch_gets_one_entry_and_an_unreadable_epoch_checkpoint_is_replaced(log, monkeypatch):
     def refuse(path):
         raise LogStateError(path, "is too large")
 

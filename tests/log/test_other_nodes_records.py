@@ -24,7 +24,7 @@ def fill(log: MetadataLog) -> None:
 
 
 @pytest.mark.parametrize("end_offset", range(13))
-def test_a_log_is_cut_and_goes_on(tmp_path: Path, end_offset: int) -> None:
+def test_a_truncated_log_accepts_appends_and_reopens_intact(tmp_path: Path, end_offset: int) -> None:
     with MetadataLog.open(tmp_path, OLD_AND_NEW) as log:
         fill(log)
         cut = log.truncate(end_offset)
@@ -39,7 +39,7 @@ def test_a_log_is_cut_and_goes_on(tmp_path: Path, end_offset: int) -> None:
         assert log.epochs == epochs == [(each, at) for each, at in ((1, 0), (2, 4), (3, 8)) if at < cut] + [(4, cut)]
 
 
-def test_a_log_is_not_cut_where_it_has_no_records(tmp_path: Path) -> None:
+def test_truncating_beyond_the_end_offset_is_rejected(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path) as log:
         fill(log)
         with pytest.raises(OffsetOutOfRangeError):
@@ -52,7 +52,7 @@ def snapshot_of_another_node(folder: Path) -> tuple[OffsetAndEpoch, bytes]:
     return snapshot, write_checkpoint(folder, *snapshot).read_bytes()
 
 
-def test_a_log_begins_anew_behind_the_leaders_snapshot(tmp_path: Path) -> None:
+def test_receiving_the_leaders_snapshot_restarts_the_log_at_its_offset(tmp_path: Path) -> None:
     snapshot, content = snapshot_of_another_node(tmp_path / "other")
     with MetadataLog.open(tmp_path / "own") as log:
         fill(log)

@@ -100,7 +100,7 @@ def test_a_bad_crc_before_a_whole_batch_is_never_cut(tmp_path: Path) -> None:
     assert f"not a torn tail: a whole batch follows at byte {len(KEPT)}" in reason
 
 
-def test_a_bad_crc_before_what_is_no_batch_is_never_cut(tmp_path: Path) -> None:
+def test_a_bad_crc_followed_by_garbage_is_never_truncated(tmp_path: Path) -> None:
     content = bytearray(KEPT + LAST)
     content[-10] ^= 1
     reason = assert_corrupt(tmp_path, bytes(content) + b"garbage", len(KEPT), 3)
@@ -143,7 +143,7 @@ def test_a_flipped_bit_is_never_overlooked(tmp_path: Path, at: int, bit: int) ->
         (60, b"\x05", "5 records"),
     ],
 )
-def test_a_last_header_that_no_torn_write_leaves_is_never_cut(
+def test_an_invalid_last_header_is_corruption_and_not_a_torn_tail(
     tmp_path: Path, at: int, value: bytes, reason: str
 ) -> None:
     content = bytearray(KEPT + LAST)
@@ -159,7 +159,7 @@ def test_a_last_header_that_no_torn_write_leaves_is_never_cut(
         (LAST[:8] + b"\x7f" + LAST[9:30], "a size of"),
     ],
 )
-def test_a_partial_header_that_no_append_writes_is_never_cut(tmp_path: Path, tail: bytes, reason: str) -> None:
+def test_an_invalid_partial_header_is_corruption_and_not_a_torn_tail(tmp_path: Path, tail: bytes, reason: str) -> None:
     assert reason in assert_corrupt(tmp_path, KEPT + tail, len(KEPT), 3)
 
 
@@ -171,7 +171,7 @@ def test_damage_in_a_segment_before_the_last_is_never_cut(tmp_path: Path) -> Non
     assert_corrupt(tmp_path, KEPT[:-3], STARTS[1], 2)
 
 
-def test_an_empty_last_segment_is_what_a_crash_after_rolling_leaves(tmp_path: Path) -> None:
+def test_an_empty_last_segment_left_by_a_crash_is_reused(tmp_path: Path) -> None:
     write(tmp_path, KEPT, base=0)
     write(tmp_path, b"", base=3)
     with MetadataLog.open(tmp_path) as log:
@@ -202,7 +202,7 @@ def test_damage_that_appears_while_the_log_is_open_is_found_on_replay(tmp_path: 
             list(log.iter_batches())
 
 
-def test_a_damaged_log_goes_on_before_the_damage_if_asked(tmp_path: Path) -> None:
+def test_truncate_damaged_cuts_the_log_before_the_damage(tmp_path: Path) -> None:
     """The removed data is kept in `.damaged` files, including that of later segments."""
     damaged = bytearray(KEPT)
     damaged[STARTS[1] + 64] ^= 1
@@ -223,7 +223,7 @@ def test_a_damaged_log_goes_on_before_the_damage_if_asked(tmp_path: Path) -> Non
         assert (log.end_offset, log.recovery.left_out) == (3, None)
 
 
-def test_a_log_with_a_gap_goes_on_before_it_if_asked(tmp_path: Path) -> None:
+def test_truncate_damaged_cuts_the_log_before_an_offset_gap(tmp_path: Path) -> None:
     write(tmp_path, KEPT, base=0)
     last = write(tmp_path, LAST, base=4)
     with MetadataLog.open(tmp_path, truncate_damaged=True) as log:
@@ -231,7 +231,7 @@ def test_a_log_with_a_gap_goes_on_before_it_if_asked(tmp_path: Path) -> None:
     assert last.with_name(last.name + ".damaged").read_bytes() == LAST
 
 
-def test_an_epoch_without_successor_ends_the_log(tmp_path: Path) -> None:
+def test_a_batch_with_the_maximum_epoch_counts_as_corrupt(tmp_path: Path) -> None:
     path = write(tmp_path, KEPT + batch(3, [b"x"], epoch=2**31 - 1))
     checkpoint = write_checkpoint(path.parent, 4, 2**31 - 1)
     with pytest.raises(CorruptLogError, match="leader epoch 2147483647 is the last one"):
@@ -264,7 +264,7 @@ def test_a_whole_batch_is_torn_only_with_64_zeros_from_the_start_of_a_sector(tmp
         (LAST[:16] + b"\1", False),
     ],
 )
-def test_each_field_of_a_partial_header_counts_once_it_is_whole(tmp_path, monkeypatch, tail, is_torn):
+def test_each_complete_field_of_a_partial_header_is_validated(tmp_path, monkeypatch, tail, is_torn):
     monkeypatch.setattr(recovery, "_PAGE_BYTES", 5)
     content = KEPT + tail + bytes(99)
     assert_torn(tmp_path, content) if is_torn else assert_corrupt(tmp_path, content, len(KEPT), 3)
@@ -275,7 +275,7 @@ def test_a_torn_batch_may_contain_what_only_looks_like_a_batch(tmp_path):
     assert_torn(tmp_path, KEPT + batch(3, [b"".join([*wrong_crcs, b"\xff" * 99, LAST])])[:-9])
 
 
-def test_damage_at_the_start_of_the_only_segment_leaves_an_empty_log_if_asked(tmp_path):
+def test_truncate_damaged_leaves_an_empty_log_if_the_first_batch_is_corrupt(tmp_path):
     path = write(tmp_path, content := KEPT[:16] + b"\7" + KEPT[17:])
     with MetadataLog.open(tmp_path, truncate_damaged=True) as log:
         assert (log.end_offset, path.read_bytes(), path.with_suffix(".log.damaged").read_bytes()) == (0, b"", content)
@@ -315,7 +315,7 @@ def test_the_report_counts_segments_batches_and_the_bytes_that_are_left(tmp_path
         assert log.appended_bytes == 3 * 72
 
 
-def test_a_log_may_begin_in_epoch_0_and_end_in_the_last_but_one(tmp_path):
+def test_epochs_from_0_to_one_below_the_maximum_are_valid(tmp_path):
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0, epoch=0), batch(1, epoch=2**31 - 2)])
     write_checkpoint(log.directory, 2, 2**31 - 2)
@@ -324,7 +324,7 @@ def test_a_log_may_begin_in_epoch_0_and_end_in_the_last_but_one(tmp_path):
 
 
 @pytest.mark.parametrize("epoch", [2**31 - 1, 2**31])
-def test_a_checkpoint_of_an_epoch_without_successor_is_damaged(tmp_path, epoch):
+def test_a_checkpoint_with_the_maximum_epoch_counts_as_corrupt(tmp_path, epoch):
     path = write_checkpoint(write(tmp_path, KEPT).parent, 4, 1)
     path.rename(path.with_name(f"{4:020d}-{epoch}.checkpoint"))
     with pytest.raises(CorruptLogError) as caught:

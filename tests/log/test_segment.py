@@ -34,7 +34,7 @@ def test_batches_of_another_size_are_found_after_a_truncation(tmp_path, monkeypa
             assert opened.read(offset, len(three))[1] == opened.read(offset, len(three) + 1)[1] == three
 
 
-def test_a_read_walks_through_several_blocks(tmp_path, monkeypatch):
+def test_a_read_finds_its_batch_for_any_scan_block_size(tmp_path, monkeypatch):
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
         batches = append(opened, range(5), 10)
         for walk_bytes in range(30, 130):
@@ -43,7 +43,7 @@ def test_a_read_walks_through_several_blocks(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("kept", "named"), [(60, "unreadable offset"), (61, "offset 8"), (-1, "offset 8")])
-def test_a_batch_that_is_cut_off_is_named_by_its_position_and_by_its_offset_if_that_is_left(tmp_path, kept, named):
+def test_a_truncated_batch_is_reported_with_its_position_and_its_offset_if_readable(tmp_path, kept, named):
     (tmp_path / "log").write_bytes(data := batch(7) + batch(8)[:kept])
     for reader in (iter_headers(data), segment.iter_file(tmp_path / "log")):
         with pytest.raises(CorruptBatchError, match=named) as raised:
@@ -63,7 +63,7 @@ def test_only_the_ends_of_an_intact_run_of_no_ops_are_read(tmp_path):
 
 
 @pytest.mark.parametrize(("count", "step"), [(9, 4), (16, 4), (17, 8), (32, 8), (33, 16)])
-def test_a_lookup_begins_at_the_entry_of_its_4_kib_which_double_when_the_index_is_full(
+def test_a_lookup_starts_at_an_index_entry_and_the_interval_doubles_when_the_index_is_full(
     tmp_path, monkeypatch, count, step
 ):
     monkeypatch.setattr(segment, "INDEX_ENTRIES_MAX", 5)
@@ -86,7 +86,7 @@ def test_a_segment_is_created_only_once_and_opened_only_if_it_exists(tmp_path):
         segment.Segment.open(tmp_path, 0, create=True)
 
 
-def test_batches_of_any_size_get_an_entry_once_4_kib_have_passed(tmp_path, monkeypatch):
+def test_an_index_entry_is_added_after_every_4_kib_of_batches(tmp_path, monkeypatch):
     pread, positions = os.pread, []
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
         [size] = {len(each) for each in append(opened, range(30), 700)}

@@ -19,7 +19,7 @@ def series(values, times_ms=None, first=7):
     return [batch(first + at, [each], at_ms=times_ms[at] if times_ms else 10 + at) for at, each in enumerate(values)]
 
 
-def test_a_series_is_presented_as_one_batch_with_the_place_of_each_part():
+def test_consecutive_small_batches_are_joined_into_one_that_keeps_their_positions():
     values, before = [change(4), NO_OP, change(127), change(60)], batch(6)
     batches = series(values)
     data = before + b"".join(batches) + batch(11, [change(128)])
@@ -52,14 +52,14 @@ def test_a_series_is_presented_as_one_batch_with_the_place_of_each_part():
     ],
     ids=lambda _: "",
 )
-def test_a_series_ends_before_any_other_batch_and_has_at_least_three(other):
+def test_joining_stops_at_a_different_batch_and_needs_at_least_three(other):
     batches = series([change()] * 3)
     assert joined.join(b"".join(batches) + other, 0).record_count == 3
     assert joined.join(b"".join(batches) + other, len(batches[0])) is None
 
 
 @pytest.mark.parametrize(("no_ops", "count"), [(23, 26), (24, 3)])
-def test_a_series_leaves_24_no_ops_to_the_check_of_runs(no_ops, count):
+def test_joining_stops_before_a_run_of_24_no_op_batches(no_ops, count):
     batches = series([change()] * 3 + [NO_OP] * no_ops, [5] * 27)
     assert joined.join(b"".join(batches), 0).record_count == count
     assert (joined.join(b"".join(batches[3:]), 0) is None) == (no_ops == 24)
@@ -78,13 +78,13 @@ def test_a_series_leaves_24_no_ops_to_the_check_of_runs(no_ops, count):
         (range(600), 512),
     ],
 )
-def test_a_run_has_3_to_512_batches_with_ascending_times_in_one_hour(times_ms, count):
+def test_a_no_op_run_has_3_to_512_batches_with_ascending_timestamps_in_one_hour(times_ms, count):
     before, run = batch(6, [bytes(5000)]), b"".join(series([NO_OP] * len(times_ms), times_ms))
     assert run_length(before + run, len(before)) == count
     assert [(offset, time_ms) for offset, _, time_ms in run_rows(run)] == list(enumerate(times_ms, 7))
 
 
-def test_a_run_ends_before_a_batch_with_any_other_byte_or_that_is_cut_off():
+def test_a_no_op_run_ends_before_a_corrupt_or_truncated_batch():
     run = b"".join(series([NO_OP] * 7))
     for at in range(4 * 72, 5 * 72):
         for bit in (0x01, 0x80):
@@ -106,23 +106,23 @@ def test_a_file_gives_each_offset_once_wherever_its_chunks_end(tmp_path, monkeyp
     assert len(found) == 5 or chunk_bytes < len(data)
 
 
-def test_a_run_whose_crcs_are_all_wrong_in_the_same_bit_is_none():
+def test_no_op_batches_with_the_same_wrong_crc_bit_do_not_form_a_run():
     for bit in (1 << each for each in range(8)):
         run = b"".join(each[:20] + bytes([each[20] ^ bit]) + each[21:] for each in series([NO_OP] * 4))
         assert run_length(run, 0) == 0
 
 
 @pytest.mark.parametrize(("left", "count"), [(5, 5), (4, 4), (3, 3)])
-def test_a_run_ends_where_no_offset_follows(left, count):
+def test_a_no_op_run_ends_before_the_offset_overflows(left, count):
     assert run_length(b"".join(series([NO_OP] * min(5, left + 1), first=2**63 - 1 - left)), 0) == count
 
 
-def test_a_series_has_at_most_1024_batches_at_any_offset_and_time():
+def test_at_most_1024_batches_are_joined():
     data = b"".join(series([change()] * 1030, range(10**12, 10**12 + 1030), first=10**10 + 999))
     assert joined.join(data, 0).record_count == 1024
 
 
-def test_a_series_ends_before_a_batch_with_any_other_byte():
+def test_joining_stops_before_a_batch_with_any_changed_framing_byte():
     batches = series([change()] * 4, [10**12] * 4)
     for at in set(range(len(batches[3]))) - {69, 70, 71}:  # The fields of the change may have any value.
         for value in {(batches[3][at] + each) % 256 for each in (-1, 1)}:
@@ -134,7 +134,7 @@ def test_a_series_ends_before_a_batch_with_any_other_byte():
 
 
 @pytest.mark.parametrize("position", [0, 1, 12, 16, 28, 77, 255, 1000])
-def test_series_and_runs_are_found_at_any_position(position):
+def test_joinable_batches_and_no_op_runs_are_found_at_any_position(position):
     changes, run = (b"".join(series([each] * 5)) for each in (change(), NO_OP))
     found = joined.join(bytes(position) + changes + run[:71], position)
     assert (found.record_count, found.size, len(list(found.parts(0)))) == (5, len(changes), 5)

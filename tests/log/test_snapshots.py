@@ -68,7 +68,7 @@ def test_a_snapshot_is_written_under_its_name_with_header_and_footer(tmp_path: P
         assert log.snapshots == [(2, 1)]
 
 
-def test_a_snapshot_is_of_a_point_in_the_log(tmp_path: Path) -> None:
+def test_a_snapshot_at_an_offset_and_epoch_outside_the_log_is_rejected(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0, epoch=1), batch(1, epoch=3)])
         for offset, epoch in ((3, 3), (2, 1), (1, 2), (2, 4)):
@@ -120,7 +120,7 @@ def test_a_log_that_begins_after_0_needs_a_snapshot(tmp_path: Path) -> None:
     assert not any(path.exists() for path in [old, *left])
 
 
-def test_a_directory_with_only_a_snapshot_goes_on_behind_it(tmp_path: Path) -> None:
+def test_a_directory_with_only_a_snapshot_starts_the_log_at_its_offset(tmp_path: Path) -> None:
     directory = directory_of(tmp_path)
     path = write_checkpoint(directory, 40, 3, at_ms=77)
     with MetadataLog.open(tmp_path) as log:
@@ -135,7 +135,9 @@ def test_a_directory_with_only_a_snapshot_goes_on_behind_it(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(103, 5), (102, 6), (60, 7)])
-def test_a_log_that_ends_before_a_snapshot_starts_over_behind_it(tmp_path: Path, offset: int, epoch: int) -> None:
+def test_a_log_that_ends_before_a_snapshot_restarts_at_the_snapshots_offset(
+    tmp_path: Path, offset: int, epoch: int
+) -> None:
     directory = log_from_offset_100(tmp_path)
     (directory / f"{100:020d}.index").write_bytes(b"Kafka's")
     write_checkpoint(directory, 100, 3)
@@ -197,7 +199,7 @@ def three_segments(data: Path) -> MetadataLog:
     return log
 
 
-def test_old_snapshots_go_with_the_segments_before_them(tmp_path: Path) -> None:
+def test_retention_deletes_old_snapshots_and_the_segments_before_them(tmp_path: Path) -> None:
     with three_segments(tmp_path) as log:
         assert log.clean(retention_bytes=-1, retention_ms=-1, now_ms=10**12) == []
         assert log.clean(retention_bytes=100 * MIB, retention_ms=100, now_ms=104) == []
@@ -230,7 +232,7 @@ def test_the_log_and_its_snapshots_are_kept_within_the_retention(tmp_path: Path)
         log.append([batch(21, epoch=2)])
 
 
-def test_a_reader_that_began_before_the_cleaning_reads_on(tmp_path: Path) -> None:
+def test_a_reader_keeps_reading_a_segment_that_retention_has_deleted(tmp_path: Path) -> None:
     with three_segments(tmp_path) as log:
         batches = log.iter_batches(0)
         assert next(batches).header.base_offset == 0
@@ -296,7 +298,7 @@ def test_control_batches_are_found_only_in_the_part_of_the_log_that_is_kept(tmp_
         assert (log.control_offsets, log.recovery.started_over_at) == ([], (5, 1))
 
 
-def test_a_directory_with_only_snapshots_goes_on_behind_the_latest(tmp_path):
+def test_a_directory_with_only_snapshots_starts_the_log_at_the_latest(tmp_path):
     for offset, epoch in (5, 1), (7, 2), (9, 3):
         write_checkpoint(directory_of(tmp_path), offset, epoch)
     with MetadataLog.open(tmp_path) as log:
