@@ -11,7 +11,7 @@ INDEXES = ("leader_counts", "isr_counts", "leaderless", "not_preferred", "reassi
 
 
 def contents(image: MetadataImage) -> dict[str, Any]:
-    """Everything but offsets; topics by id, counts without zeros."""
+    """Return the image's contents for comparison, without its offset and without counts of zero."""
     return {
         "features": dict(image.features),
         "zk_migration_state": image.zk_migration_state,

@@ -17,7 +17,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 
 
 def sundry_records() -> st.SearchStrategy[ApiMessageAndVersion]:
-    """Records that can follow any other."""
+    """Return a strategy for records that apply to any image."""
     few = st.integers(0, 2)
     name = st.sampled_from(["a", "b"])
     blob = st.sampled_from([b"1", b"2"])

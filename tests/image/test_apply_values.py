@@ -1,4 +1,4 @@
-"""The short cuts of the replay: whatever records hold, they end where the long way ends."""
+"""The fast paths of replay give the same result as decoding and applying each record."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def all_at_once(values: list[bytes]) -> MetadataImage:
 def assert_same(
     values: list[bytes], shorter: Callable[[list[bytes]], MetadataImage] = short_cut, *, preset: int = 1
 ) -> None:
-    """Both ways give the same image and delta, or fail with the same error after the same records.
+    """Assert that the fast path `shorter` and plain replay give the same image and delta, or the same error.
 
     The first `preset` values are the same in every example.
     """
@@ -140,7 +140,7 @@ def changes() -> st.SearchStrategy[PartitionChangeRecord]:
 @settings(max_examples=300)
 @given(st.lists(changes(), max_size=8))
 def test_many_changes_of_partitions(records: list[PartitionChangeRecord]) -> None:
-    """Among them several of one partition, and some that do not fit."""
+    """The examples include repeated changes of one partition, and changes that do not apply."""
     other = msgspec.structs.replace(PLAIN, topic_id=bytes(15) + b"u", partition_id=0)
     before = [
         TopicRecord(name="u", topic_id=other.topic_id),
@@ -166,7 +166,7 @@ def test_any_wrong_byte(version: int) -> None:
 
 @pytest.mark.parametrize("version", range(PartitionRecord.MAX_VERSION + 1))
 def test_the_short_cut_is_taken_and_shares_what_is_equal(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fails when a new version has a field that `replay.READ` lacks: read it there, too."""
+    """If this fails for a new record version, add its new field to `replay.READ`."""
     values = [TOPIC]
     for number in range(4):
         record = msgspec.structs.replace(PLAIN, partition_id=number)

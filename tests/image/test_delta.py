@@ -11,7 +11,7 @@ KEPT, GROWN, GONE = (bytes(15) + bytes([number]) for number in (1, 2, 3))
 
 
 def change() -> MetadataDelta:
-    """Seven partitions of one topic, four of another, and one deleted with five."""
+    """Return a delta that changes seven partitions, creates a topic with four, and deletes a topic with five."""
     state = PartitionRegistration((1,), (1,), leader=1, leader_epoch=0, partition_epoch=0)
     gone = TopicImage("gone", GONE, dict.fromkeys(range(5), state))
     return MetadataDelta(

@@ -108,7 +108,7 @@ RECORDS_IN_ORDER: list[Message] = [
     UnregisterBrokerRecord(broker_id=1, broker_epoch=5),
     UnregisterControllerRecord(controller_id=3000),
 ]
-"""One of each kind, in an order in which they can follow each other; PRIVATE stands for every name of a user's."""
+"""A sample of every record type, in an order that replays. `PRIVATE` stands for every user-supplied name."""
 
 CHANGE_NOTHING = (NoOpRecord, BeginTransactionRecord, EndTransactionRecord, AbortTransactionRecord)
 

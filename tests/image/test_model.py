@@ -1,4 +1,4 @@
-"""What brokers, topics and partitions say about themselves, as in the message of a failed assertion."""
+"""The reprs and derived properties of brokers, topics and partitions."""
 
 import pytest
 

@@ -347,7 +347,7 @@ def test_every_type_of_record_can_be_undone(
 
 
 def test_the_log_of_a_real_migration_replays() -> None:
-    """A 3.9.1 controller's: three brokers in ZooKeeper mode, a copy in one transaction, then dual writes."""
+    """The log is from a Kafka 3.9.1 controller: three ZooKeeper-mode brokers, one copy transaction, dual writes."""
     image = MetadataImage()
     deltas = []
     for batch in iter_batches(REAL_LOG.read_bytes()):

@@ -65,7 +65,7 @@ def through_bytes(records: list[ApiMessageAndVersion]) -> MetadataImage:
 
 
 def snapshot_contents(image: MetadataImage) -> dict[str, Any]:
-    """The contents that a snapshot has: not which broker got the last producer ids, nor registration offsets."""
+    """Return the image's contents without what a snapshot omits: registration offsets and the producer id owner."""
     found = contents(image)
     found["producer_ids"] = image.producer_ids.next_producer_id
     found["brokers"] = {
@@ -143,7 +143,7 @@ def anything() -> st.SearchStrategy[Any]:
 
 
 def topic_changes() -> st.SearchStrategy[Any]:
-    """Changes of the topics with which every example begins. `anything` draws too few that fit."""
+    """Return a strategy for changes of the two initial topics, since `anything` yields too few valid ones."""
     return st.integers(0, 1).flatmap(
         lambda topic: st.sampled_from(
             [
