@@ -106,7 +106,9 @@ def partitions() -> st.SearchStrategy[PartitionRecord]:
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.lists(st.tuples(partitions(), st.integers(0, 2)), max_size=6), st.booleans())
-def test_any_partition_record(records: list[tuple[PartitionRecord, int]], all_fit: bool) -> None:
+def test_fast_replay_equals_plain_replay_for_any_partition_record(
+    records: list[tuple[PartitionRecord, int]], all_fit: bool
+) -> None:
     values = [TOPIC]
     for record, version in records:
         if all_fit:  # By chance, hardly any example has only records that apply.
@@ -139,7 +141,7 @@ def changes() -> st.SearchStrategy[PartitionChangeRecord]:
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.lists(changes(), max_size=8))
-def test_many_changes_of_partitions(records: list[PartitionChangeRecord]) -> None:
+def test_bulk_replay_equals_plain_replay_for_partition_changes(records: list[PartitionChangeRecord]) -> None:
     """The examples include repeated changes of one partition, and changes that do not apply."""
     other = msgspec.structs.replace(PLAIN, topic_id=bytes(15) + b"u", partition_id=0)
     before = [
@@ -152,7 +154,7 @@ def test_many_changes_of_partitions(records: list[PartitionChangeRecord]) -> Non
 
 
 @pytest.mark.parametrize("version", [0, 1])
-def test_any_wrong_byte(version: int) -> None:
+def test_fast_replay_equals_plain_replay_for_corrupt_records(version: int) -> None:
     if version == 0:
         PLAIN.directories, kept = [], PLAIN.directories
     value = encode_record(PLAIN, version)
@@ -165,7 +167,9 @@ def test_any_wrong_byte(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(PartitionRecord.MAX_VERSION + 1))
-def test_the_short_cut_is_taken_and_shares_what_is_equal(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_partition_record_version_takes_the_fast_path_and_shares_equal_lists(
+    version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """If this fails for a new record version, add its new field to `replay.READ`."""
     values = [TOPIC]
     for number in range(4):
@@ -196,7 +200,7 @@ def test_partitions_that_are_made_and_changed_by_messages_share_their_lists_too(
     assert first.directories is second.directories
 
 
-def test_what_is_shared_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_caches_of_shared_lists_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replay, "SHARED_MAX", 8)
     monkeypatch.setattr(partition_merge, "SHARED_MAX", 8)
     values = [TOPIC]
@@ -217,7 +221,7 @@ def test_what_is_shared_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(partition_merge._lists) <= 8
 
 
-def test_a_change_after_it_and_a_record_again() -> None:
+def test_fast_replay_handles_a_partition_that_is_changed_and_then_replaced() -> None:
     change = encode_record(PartitionChangeRecord(partition_id=3, topic_id=TOPIC_ID, isr=[2], leader=2), 0)
     assert_same([TOPIC, encode_record(PLAIN, 1), change, encode_record(PLAIN, 1)])
 

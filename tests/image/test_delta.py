@@ -25,7 +25,7 @@ def change() -> MetadataDelta:
 
 
 @pytest.mark.parametrize("partitions_max", [1, 2, 3, 4, 7, 16, 100])
-def test_the_parts_of_a_change_are_the_change(partitions_max: int) -> None:
+def test_the_parts_of_a_split_delta_merge_back_into_the_original(partitions_max: int) -> None:
     parts = list(change().parts(partitions_max))
     whole = MetadataDelta()
     for part in parts:

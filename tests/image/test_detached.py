@@ -30,7 +30,7 @@ INNER = attrgetter("inner")
         (msgspec.defstruct("Struct", ["inner"]), INNER),
     ],
 )
-def test_a_later_change_does_not_show(wrap, unwrap):
+def test_a_detached_copy_is_not_affected_by_later_changes(wrap, unwrap):
     original = {1: 1}
     copied = detached(wrap(original))
     original[2] = 2

@@ -136,18 +136,18 @@ def shown(image: MetadataImage) -> dict[str, Any]:
     return json
 
 
-def test_this_list_has_every_record() -> None:
+def test_every_record_type_has_a_sample() -> None:
     listed = {type(record).__name__ for record in RECORDS_IN_ORDER}
     assert listed == set(RECORDS.values()), "add a sample of the new record to RECORDS_IN_ORDER"
 
 
-def test_every_record_is_of_a_release() -> None:
+def test_every_record_type_belongs_to_a_release() -> None:
     released = {name for release in releases() for name in record_versions(release)}
     assert {name for name in RECORDS.values() if name not in released} == set(), "schemas/releases.json"
 
 
 @each_change
-def test_a_record_changes_what_is_shown_and_is_in_the_delta(position: int) -> None:
+def test_each_record_changes_the_image_json_and_appears_in_the_delta(position: int) -> None:
     record, image = RECORDS_IN_ORDER[position], image_before(position)
     before = shown(image)
     image.apply(record, position, 1)
@@ -158,7 +158,7 @@ def test_a_record_changes_what_is_shown_and_is_in_the_delta(position: int) -> No
 
 
 @each_change
-def test_an_aborted_transaction_takes_a_record_back(position: int) -> None:
+def test_an_aborted_transaction_reverts_each_record_type(position: int) -> None:
     image = image_before(position)
     before = copy.deepcopy(shown(image))
     image.apply(BeginTransactionRecord(name="copy"), position, 1)
@@ -168,7 +168,7 @@ def test_an_aborted_transaction_takes_a_record_back(position: int) -> None:
 
 
 @each_change
-def test_a_snapshot_keeps_what_a_record_says(position: int) -> None:
+def test_a_snapshot_preserves_the_effect_of_each_record_type(position: int) -> None:
     image = image_before(position + 1)
     loaded = MetadataImage()
     for offset, (message, _) in enumerate(snapshot_records(image)):
@@ -177,7 +177,7 @@ def test_a_snapshot_keeps_what_a_record_says(position: int) -> None:
 
 
 @pytest.mark.parametrize("record", RECORDS_IN_ORDER, ids=lambda record: type(record).__name__)
-def test_an_anonymised_record_names_nobody(record: Message) -> None:
+def test_an_anonymised_record_contains_no_user_supplied_names(record: Message) -> None:
     version = record_versions(releases()[-1]).get(type(record).__name__, (0, 0))[1]
     copied = message_class(type(record).__name__).decode(record.encode(version), version)
     Names().rewrite(copied)

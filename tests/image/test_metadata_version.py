@@ -15,7 +15,7 @@ V = MetadataVersion
 
 
 @pytest.mark.parametrize("version", MetadataVersion)
-def test_every_name_reads_back(version: MetadataVersion) -> None:
+def test_every_metadata_version_is_parsed_from_its_name(version: MetadataVersion) -> None:
     assert metadata_version_from_text(f" {version.text} ") is version
 
 
@@ -28,7 +28,7 @@ def test_a_release_means_its_highest_level(text: str, level: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "3", "3.", "3.9-IV1", "2.8", "4", "3.10", "3.9-", "three"])
-def test_what_is_no_release_is_refused(text: str) -> None:
+def test_an_unknown_version_name_is_rejected(text: str) -> None:
     with pytest.raises(UnknownMetadataVersionError, match="use one of"):
         metadata_version_from_text(text)
 
@@ -37,7 +37,9 @@ def test_what_is_no_release_is_refused(text: str) -> None:
     ("versions", "register_broker", "partition"),
     [(range(1, 7), 0, 0), (range(7, 8), 1, 0), (range(8, 17), 2, 0), (range(17, 22), 3, 1)],
 )
-def test_record_versions(versions: range, register_broker: int, partition: int) -> None:
+def test_the_metadata_version_determines_the_record_versions(
+    versions: range, register_broker: int, partition: int
+) -> None:
     for level in versions:
         version = V(level)
         assert version.register_broker_record_version == register_broker
@@ -59,7 +61,7 @@ def test_record_versions(versions: range, register_broker: int, partition: int) 
         ("is_directory_assignment_supported", 17),
     ],
 )
-def test_what_a_level_switches_on(name: str, since: int) -> None:
+def test_each_capability_is_enabled_from_its_level_on(name: str, since: int) -> None:
     assert [version.value for version in V if getattr(version, name)] == list(range(since, max(V) + 1))
 
 
@@ -67,12 +69,12 @@ def test_leader_epochs_are_bumped_on_isr_shrink_before_3_6() -> None:
     assert [v.value for v in V if v.is_leader_epoch_bump_required_on_isr_shrink] == list(range(1, 12))
 
 
-def test_levels_that_a_downgrade_would_lose_metadata_across() -> None:
+def test_the_levels_that_change_metadata_are_flagged() -> None:
     changed = [version.value for version in V if version.did_metadata_change and version <= LATEST_PRODUCTION]
     assert changed == [1, 3, 5, 6, 7, 8, 11, 13, 14, 15, 17]
 
 
-def test_the_levels_of_4() -> None:
+def test_the_4_x_levels_have_the_expected_numbers_and_record_versions() -> None:
     assert [metadata_version_from_text(text).value for text in ("4.0", "4.0-IV1", "4.1-IV0", "4.1")] == [25, 23, 26, 27]
     assert [metadata_version_from_text(text).value for text in ("4.2", "4.3", "4.4-IV1", "4.4.0")] == [29, 30, 32, 33]
     assert (V.IBP_4_0_IV0.partition_record_version, V.IBP_4_0_IV1.partition_record_version) == (1, 2)
@@ -82,7 +84,7 @@ def test_the_levels_of_4() -> None:
     assert [version.release for version in (V.IBP_3_4_IV0, V.IBP_4_1_IV0)] == ["3.4", "4.1"]
 
 
-def test_the_features_of_new_clusters() -> None:
+def test_the_default_features_of_a_new_cluster_depend_on_the_metadata_version() -> None:
     """Source: Feature.java of 4.4.0."""
     elr = {"eligible.leader.replicas.version": 1}
     since_4 = {"group.version": 1, "transaction.version": 2}

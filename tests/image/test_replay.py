@@ -164,7 +164,7 @@ def test_replicas_keep_their_directories(
     assert image.topics_by_name["a"].partitions[0].directories == expected
 
 
-def test_the_sets_of_partitions_are_kept_current() -> None:
+def test_the_leaderless_not_preferred_and_reassigning_indexes_follow_changes() -> None:
     image = with_topic()
     key = TopicPartition(T1, 0)
     apply(image, PartitionChangeRecord(0, T1, leader=-1, isr=[2]))
@@ -195,7 +195,7 @@ def delta_of(image: MetadataImage, *records: Any) -> MetadataDelta:
     return delta
 
 
-def test_a_delta_holds_what_was_before() -> None:
+def test_a_delta_holds_the_previous_values() -> None:
     image = with_topic(ConfigRecord(2, "a", "k", "1"))
     was = image.topics_by_name["a"].partitions[0]
     delta = delta_of(
@@ -388,13 +388,15 @@ def test_the_log_of_a_real_migration_replays() -> None:
         (DIRECTORY_LOST, False, False),
     ],
 )
-def test_which_directories_are_online(directory: bytes, of_a_broker_with_some: bool, of_one_with_none: bool) -> None:
+def test_whether_a_directory_is_online_depends_on_the_brokers_registered_directories(
+    directory: bytes, of_a_broker_with_some: bool, of_one_with_none: bool
+) -> None:
     image = image_with(broker(1, log_dirs=[D1]), broker(2))
     assert image.brokers[1].has_online_directory(directory) is of_a_broker_with_some
     assert image.brokers[2].has_online_directory(directory) is of_one_with_none
 
 
-def test_directories_of_a_partition() -> None:
+def test_a_partition_without_directories_reports_them_as_migrating() -> None:
     placed = PartitionRegistration((1, 2), (1,), 1, 0, 0, directories=(D1, D2))
     bare = PartitionRegistration((1, 2), (1,), 1, 0, 0)
     assert (placed.directory(2), bare.directory(2)) == (D2, DIRECTORY_MIGRATING)

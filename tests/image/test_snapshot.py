@@ -170,7 +170,9 @@ def apply_what_fits(image: MetadataImage, records: list[Any]) -> None:
     before=st.lists(anything(), max_size=40),
     meanwhile=st.lists(st.tuples(st.integers(1, 4), st.lists(anything(), max_size=4), topic_changes()), max_size=20),
 )
-def test_a_snapshot_has_the_image_at_its_start(before: list[Any], meanwhile: list[tuple[int, list[Any], Any]]) -> None:
+def test_a_snapshot_has_the_image_as_of_its_start_despite_concurrent_changes(
+    before: list[Any], meanwhile: list[tuple[int, list[Any], Any]]
+) -> None:
     image = image_of([level(MetadataVersion.IBP_4_0_IV1)])
     for topic in (0, 1):
         created = [TopicRecord(name=f"t{topic}", topic_id=topic_id(topic)), partition(topic, 0), partition(topic, 1)]
@@ -265,7 +267,7 @@ def test_records_have_the_versions_of_the_metadata_version(version: MetadataVers
     assert records[0].message == level(version)
 
 
-def test_what_the_version_has_no_records_for_is_an_error() -> None:
+def test_metadata_unsupported_by_the_metadata_version_cannot_be_snapshotted() -> None:
     scram = UserScramCredentialRecord(name="alice", mechanism=1)
     with pytest.raises(UnwritableMetadataError, match=r"3\.4-IV0 has no records for the SCRAM credential of user"):
         list(snapshot_records(image_of([level(MetadataVersion.IBP_3_4_IV0), scram])))
