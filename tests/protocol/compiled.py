@@ -1,4 +1,4 @@
-"""The codec's compiled code, with runs or without."""
+"""Switches the codec's optimization for runs (consecutive array elements of equal shape) on or off."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _compiled: Final[dict[bool, list[dict[Any, Any]]]] = {}
 
 @contextmanager
 def compiled(*, runs: bool) -> Iterator[None]:
-    """Inside, messages are read and written by code that was compiled with `compiler.RUNS` as told."""
+    """Within the block, use codec functions compiled with `compiler.RUNS` set to `runs`."""
     before = _exchange(_compiled.get(runs, [{} for _ in _KEPT]))
     try:
         with mock.patch.object(compiler, "RUNS", runs):
@@ -32,7 +32,7 @@ def compiled(*, runs: bool) -> Iterator[None]:
 
 
 def _exchange(contents: list[dict[Any, Any]]) -> list[dict[Any, Any]]:
-    """Put other code into the codec's places; gives what was there."""
+    """Replace the contents of the codec's caches, and return their previous contents."""
     before = [dict(kept) for kept in _KEPT]
     for kept, content in zip(_KEPT, contents, strict=True):
         kept.clear()

@@ -11,6 +11,6 @@ from tests.protocol.compiled import compiled
 
 @pytest.fixture(scope="module", params=[True, False], ids=["runs", "no runs"])
 def codec(request: pytest.FixtureRequest) -> Iterator[None]:
-    """The codec with runs, then without: the tests of a module are run with both."""
+    """Run a module's tests twice: with and without the codec's bulk handling of equal-shaped array elements."""
     with compiled(runs=request.param):
         yield

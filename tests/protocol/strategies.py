@@ -78,7 +78,7 @@ def _unknown() -> st.SearchStrategy[tuple[tuple[int, bytes], ...]]:
 
 
 def values(field: Field, version: int, unknown_tags: bool, top: bool) -> st.SearchStrategy[Any]:
-    """Values of a field; long ones only at the top, so that a message stays below some hundred kilobytes."""
+    """Return a strategy for a field. Only top-level fields get long values, to keep messages to a few hundred KB."""
     if version in field.nullable:
         return st.none() | values(field._replace(nullable=NONE), version, unknown_tags, top)
     if field.is_array:
@@ -120,7 +120,7 @@ def _rarely(strategy: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
 
 
 def drawn(strategy: st.SearchStrategy[Any], count: int, rng: random.Random) -> list[Any]:
-    """That many values; always the same for the same state of the generator."""
+    """Draw up to `count` values from `strategy`, deterministically for the state of `rng`."""
     found: list[Any] = []
     if not count:
         return found

@@ -1,4 +1,4 @@
-"""What `tools/bench codec` measures and holds its goals on, without the peers."""
+"""The measurements and goal checks of `tools/bench codec`, without running the other libraries."""
 
 from __future__ import annotations
 

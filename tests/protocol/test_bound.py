@@ -1,4 +1,4 @@
-"""What `decoder` and `encoder` give: the same as `decode` and `encode`, looked up once."""
+"""The functions that `decoder` and `encoder` return behave like `decode` and `encode` for one version."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ def test_records_of_a_known_kind_are_read_as_the_first_one() -> None:
 
 @pytest.mark.parametrize("version", range(BrokerHeartbeatRequestData.MAX_VERSION + 1))
 def test_a_message_of_numbers_is_written_by_one_call(version: int) -> None:
-    """In versions that lack some of its fields, too: every broker sends a heartbeat every two seconds."""
+    """This must hold in every version, because each broker sends a heartbeat every two seconds."""
     encode, called = BrokerHeartbeatRequestData.encoder(version), list[str]()
     sys.setprofile(lambda _, event, function: called.append(function.__name__) if event == "c_call" else None)
     try:

@@ -1,4 +1,4 @@
-"""`pykraft protocol`: any line whatever gets one line back."""
+"""`pykraft protocol` prints one result line for each input line, however malformed."""
 
 from __future__ import annotations
 

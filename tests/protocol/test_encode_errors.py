@@ -1,4 +1,4 @@
-"""Values that a version cannot say: one typed error that names the field."""
+"""A value that a version cannot encode raises an `EncodeError` that names the field."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each field is found with its bytes, in the frames that real brokers sent."""
+"""The byte range of each field is located in frames that real brokers sent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.protocol.fields import request_fields, response_fields
 from tests.log_tools.samples import DATA
 
 GAP_MAX: Final = 5
-"""Bytes between two fields: how many tagged ones follow, the tag and the size of the next."""
+"""The most bytes between two fields: the tagged field count, and the next field's tag and size."""
 
 
 @pytest.mark.parametrize("release", ["3.4.1", "4.4.0"])

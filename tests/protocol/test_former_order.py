@@ -1,4 +1,4 @@
-"""Nine classes had another field order in f04b79b. Calls in that order work where the types tell the two apart."""
+"""Nine classes also accept positional arguments in their former field order, where the types show which is meant."""
 
 from importlib import import_module
 

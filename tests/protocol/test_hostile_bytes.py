@@ -1,4 +1,4 @@
-"""Bytes from an attacker: a typed error with path and offset, nothing else, and no more memory than bytes allow."""
+"""Malformed bytes raise only a `DecodeError` with path and offset, and use memory in proportion to their size."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ MEMORY_AT_ONCE: Final = 256 * 1024
 
 
 def same_verdict(cls: type[Message], raw: bytes, version: int) -> bool:
-    """Whether the bytes are refused; the compiled and the careful code must agree, and on the value too."""
+    """Assert that the compiled and the field-by-field decoder agree on `raw`. Return whether they reject it."""
     refused = None
     try:
         value = cls.decode(raw, version)

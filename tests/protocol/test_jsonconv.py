@@ -1,4 +1,4 @@
-"""The JSON of Kafka's converters, and what is refused on the way back."""
+"""Conversion to and from the JSON of Kafka's converters, and rejection of invalid JSON."""
 
 from __future__ import annotations
 

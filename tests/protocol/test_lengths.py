@@ -1,4 +1,4 @@
-"""Lengths where they begin to take another byte, and tagged fields in their order: as the careful code has them."""
+"""The compiled codec agrees with the field-by-field one at varint size boundaries and on the order of tags."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_texts(length: int) -> None:
 
 @pytest.mark.integration
 def test_a_long_array_takes_no_more_than_its_bytes_and_a_copy() -> None:
-    """Its parts, a small object for each struct, would take three times as much again."""
+    """Keeping a small bytes object for each struct would add three times the encoded size."""
     results = [PartitionResult(number, 3, "No such partition") for number in range(100_000)]
     response = ElectLeadersResponseData(replica_election_results=[ReplicaElectionResult("t", results)])
     size = len(response.encode(2))

@@ -1,4 +1,4 @@
-"""Many records encoded at once are the bytes of each encoded by itself."""
+"""Encoding many records in bulk gives the same bytes as encoding each one."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def one_by_one(records: list[ApiMessageAndVersion]) -> list[bytes]:
 
 
 def numbered(message: PartitionRecord | PartitionChangeRecord, count: int) -> list[ApiMessageAndVersion]:
-    """Records of `count` partitions that differ in nothing else, each with lists of its own."""
+    """Return `count` deep copies of `message` that differ only in partition id and topic id."""
     records = []
     for number in range(count):
         twin = deepcopy(message)

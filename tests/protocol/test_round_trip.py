@@ -1,4 +1,4 @@
-"""Every message and record in every version: written and read again, by the compiled and by the careful code."""
+"""Every message and record round-trips in every version, in both the compiled and the field-by-field codec."""
 
 from __future__ import annotations
 
@@ -69,7 +69,10 @@ def test_a_message_of_defaults_can_be_written_in_every_version() -> None:
 
 
 def test_every_struct_in_an_array_takes_a_byte() -> None:
-    """Compiled code does not compare counts with the data that is left: it relies on coming to the end of it."""
+    """The compiled decoder does not check array counts against the remaining bytes.
+
+    It relies on running out of data.
+    """
 
     def check(cls: type[AnyStruct], version: int, flexible: bool) -> None:
         for field in layout(cls):

@@ -1,4 +1,7 @@
-"""Arrays long enough to be read and written a run at a time: the same bytes, values and errors as one by one."""
+"""The codec handles runs, which are consecutive array elements with equal field lengths, in bulk.
+
+That must give the same bytes, values and errors as handling one element at a time.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ METADATA: Final = 12
 
 @pytest.fixture(autouse=True)
 def _careful_reads_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is what runs are compared with here, also for arrays of more fields than it reads for a server."""
+    """Raise the field limit of the field-by-field decoder, so that it can be the reference for long arrays."""
     monkeypatch.setattr(careful, "FIELDS_MAX", 1_000_000)
 
 
@@ -53,7 +56,7 @@ def with_runs() -> Iterator[None]:
 
 
 def run_arrays(cls: type[AnyStruct], version: int) -> Iterator[tuple[tuple[str, ...], type[AnyStruct]]]:
-    """The attributes that lead to each array whose elements come in runs, and the class of the elements."""
+    """Yield the attribute path and element class of each array that the codec can handle in bulk."""
     for field in layout(cls):
         if field.struct is not None and version in field.versions and version not in field.tagged:
             if field.is_array and run_source.suits(field.struct, version):
@@ -64,7 +67,7 @@ def run_arrays(cls: type[AnyStruct], version: int) -> Iterator[tuple[tuple[str, 
 
 
 def alike(cls: type[AnyStruct], version: int, rng: random.Random, lengths: dict[str, Any]) -> AnyStruct:
-    """An element with the lengths that the first one got, other values."""
+    """Return a random struct whose field lengths match `lengths`, which the first call fills in."""
 
     def value(field: Field) -> Any:
         if field.is_array or field.kind in ("string", "bytes", "records"):
@@ -94,7 +97,7 @@ def alike(cls: type[AnyStruct], version: int, rng: random.Random, lengths: dict[
 
 
 def drawn(cls: type[AnyStruct], version: int, rng: random.Random, flexible: bool) -> list[AnyStruct]:
-    """Elements in runs of many lengths, with some that fit no run between them."""
+    """Return at least 50 structs in equal-shaped runs of varying length, with random structs in between."""
     found: list[AnyStruct] = []
     shapes: list[dict[str, Any]] = [{}, {}]
     while len(found) < 50:
@@ -228,7 +231,7 @@ def test_a_run_of_leader_and_isr_keeps_the_uuid_and_the_flags() -> None:
 
 
 class Counted:
-    """What reads and writes arrays of partitions one by one; counts how many it was left."""
+    """The per-element codec for partition arrays, with a count of the elements that it has handled."""
 
     def __init__(self) -> None:
         with mock.patch.object(compiler, "RUNS", False):
@@ -265,7 +268,7 @@ def content(partitions: list[MetadataResponsePartition]) -> bytes:
 
 
 def same(reads: codec_runs.ReadRuns, writes: codec_runs.WriteRuns, partitions: list[MetadataResponsePartition]) -> bool:
-    """Whether both do what they should."""
+    """Return whether the bulk writer and reader encode and decode `partitions` correctly."""
     raw, parts = content(partitions), list[bytes]()
     writes.write(partitions, parts)
     return b"".join(parts) == raw and reads.read(raw, 0, len(partitions)) == (partitions, len(raw))

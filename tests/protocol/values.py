@@ -63,7 +63,7 @@ def struct_value(cls: type[AnyStruct], version: int, rng: random.Random, unknown
 
 
 def field_value(field: Field, version: int, rng: random.Random, unknown_tags: bool) -> Any:
-    """A value of a field: null when it may be, now and then."""
+    """Return a random value for a field. A nullable field is None a quarter of the time."""
     if version in field.nullable and rng.random() < 0.25:
         return None
     if field.is_array:
@@ -77,7 +77,7 @@ def field_value(field: Field, version: int, rng: random.Random, unknown_tags: bo
 
 
 def scalar_value(kind: str, rng: random.Random) -> Any:
-    """A value of a type that is neither array nor struct; limits come often."""
+    """Return a random scalar of type `kind`, favoring boundary values."""
     if kind in RANGES:
         low, high = RANGES[kind]
         return rng.choice((low, high, 0, 1, rng.randint(low, high)))
