@@ -18,7 +18,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, random_uuid, uuid_from_text, uuid_to_text
 
 
-def test_spec_is_that_of_the_base_release() -> None:
+def test_an_api_spec_defaults_to_the_base_release() -> None:
     fetch = api.spec(ApiKey.FETCH)
     assert (fetch.name, fetch.min_version, fetch.max_version, fetch.flexible_from) == ("Fetch", 0, 17, 12)
     assert fetch.listeners == {"zkBroker", "broker", "controller"}
@@ -43,13 +43,13 @@ def test_spec_is_that_of_the_base_release() -> None:
         ("4.4.0", 42),
     ],
 )
-def test_apis_of_the_controller_listener(release: str, count: int) -> None:
+def test_each_release_has_the_expected_number_of_controller_apis(release: str, count: int) -> None:
     found = [spec for spec in api.release_apis(release).values() if "controller" in spec.listeners]
     assert len(found) == count
     assert [spec.key for spec in found] == sorted(spec.key for spec in found)
 
 
-def test_what_a_release_lacks() -> None:
+def test_an_unknown_release_or_an_api_that_it_lacks_raises_unsupported_version() -> None:
     assert api.releases()[0] == "3.4.1"
     with pytest.raises(UnsupportedVersionError, match="no API key 7"):
         api.spec(ApiKey.CONTROLLED_SHUTDOWN, "4.0.2")
@@ -62,7 +62,7 @@ def test_what_a_release_lacks() -> None:
     assert api.record_versions("3.9.1")["RegisterBrokerRecord"] == (0, 3)
 
 
-def test_classes() -> None:
+def test_message_classes_are_looked_up_by_key_and_unknown_keys_raise() -> None:
     assert api.request_class(1) is FetchRequestData
     assert api.response_class(ApiKey.FETCH) is FetchResponseData
     assert api.record_class(2) is TopicRecord
@@ -89,12 +89,14 @@ def test_classes() -> None:
         (ApiKey.VOTE, 0, 2, 1),
     ],
 )
-def test_header_versions(key: int, version: int, request_header: int, response_header: int) -> None:
+def test_header_versions_follow_the_api_key_and_version(
+    key: int, version: int, request_header: int, response_header: int
+) -> None:
     assert api.request_header_version(key, version) == request_header
     assert api.response_header_version(key, version) == response_header
 
 
-def test_uuids() -> None:
+def test_uuids_round_trip_through_text_and_never_start_with_a_dash() -> None:
     assert uuid_to_text(METADATA_TOPIC_ID) == "AAAAAAAAAAAAAAAAAAAAAQ"
     assert uuid_from_text("wyLSqpgsK8zTF6uk9hnOdQ").hex() == "c322d2aa982c2bccd317aba4f619ce75"
     rng = random.Random(7)
@@ -107,7 +109,7 @@ def test_uuids() -> None:
     assert len(ZERO_UUID) == 16
 
 
-def test_record_frame() -> None:
+def test_a_record_frame_round_trips_and_invalid_frames_are_rejected() -> None:
     record = TopicRecord("foo", METADATA_TOPIC_ID)
     raw = encode_record(record, 0)
     assert raw == bytes.fromhex("01020004666f6f") + METADATA_TOPIC_ID + b"\x00"

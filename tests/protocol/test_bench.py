@@ -14,7 +14,7 @@ def case(name: str) -> codec.Case:
 
 
 @pytest.mark.integration
-def test_pykraft_is_measured_in_every_way() -> None:
+def test_pykraft_gets_a_timing_for_each_direction_of_a_case() -> None:
     every = [
         case("BrokerHeartbeat v1"),
         case("BrokerHeartbeat v1, looked up once"),
@@ -29,7 +29,7 @@ def test_pykraft_is_measured_in_every_way() -> None:
 
 
 @pytest.mark.parametrize("one", codec.cases(), ids=lambda one: one.name)
-def test_every_field_is_read(one: codec.Case) -> None:
+def test_the_read_benchmark_accesses_the_fields_of_the_message(one: codec.Case) -> None:
     names = codec.names_of(type(one.value), one.version)
     read = reading(names, one.value)
     read(one.value)
@@ -41,7 +41,7 @@ def test_every_field_is_read(one: codec.Case) -> None:
         read(Nothing())
 
 
-def test_a_goal_is_missed_by_one_message() -> None:
+def test_one_slower_message_fails_the_goal() -> None:
     one = codec.Case("one", case("BrokerHeartbeat v1").value, 1)
     one.times_us |= {("pykraft", "decode"): 2.0, ("kio", "decode"): 1.9}
     assert not one.good("kio", "decode")
@@ -50,7 +50,7 @@ def test_a_goal_is_missed_by_one_message() -> None:
     assert codec.goal_met([case("PartitionRecord v2"), one], "kio", "decode")
 
 
-def test_a_make_that_leaves_things_out_is_beaten_with_and_without_reading_them() -> None:
+def test_the_goal_against_a_lazy_library_applies_with_and_without_reading_the_fields() -> None:
     one = codec.Case("one", case("BrokerHeartbeat v1").value, 1, lazy={"kafka-python": "something"})
     one.times_us |= {("pykraft", "decode"): 1.0, ("kafka-python", "decode"): 6.0}
     one.times_us |= {("pykraft", "read"): 1.0, ("kafka-python", "read"): 6.0}
@@ -61,7 +61,7 @@ def test_a_make_that_leaves_things_out_is_beaten_with_and_without_reading_them()
     assert not codec.goal_met([one], "kafka-python", "decode")
 
 
-def test_mixed_messages_are_mixed_and_have_no_goal() -> None:
+def test_mixed_cases_vary_their_isr_sizes_and_have_no_goal() -> None:
     one = case("mixed: MetadataResponse v12, 1 x 1000, 1 in 5 lagging")
     assert isinstance(one.value, MetadataResponseData)
     in_sync = [len(partition.isr_nodes) for partition in one.value.topics[0].partitions]
@@ -71,7 +71,7 @@ def test_mixed_messages_are_mixed_and_have_no_goal() -> None:
     assert codec.goal_met([one], "kio", "decode")
 
 
-def test_java_has_one_turn() -> None:
+def test_java_is_measured_in_only_one_round() -> None:
     makes = ["pykraft", "kio", "java"]
     assert codec.turns(makes, 2) == ["pykraft", "kio", "java", "pykraft", "kio"]
     assert all(not one.bound for one in codec.asked("java", codec.cases()))

@@ -32,7 +32,7 @@ BEFORE: Final = b"before"
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_the_same_value_bytes_and_error(cls: type[Message]) -> None:
+def test_bound_codecs_give_the_same_values_bytes_and_errors_as_decode_and_encode(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
     for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
         value = message_value(cls, version, rng)
@@ -58,20 +58,20 @@ def test_the_same_value_bytes_and_error(cls: type[Message]) -> None:
                 assert str(prefix.value) == str(behind.value)
 
 
-def test_it_is_made_once() -> None:
+def test_decoders_and_encoders_are_cached_per_version() -> None:
     decode, encode = MetadataResponseData.decoder(12), MetadataResponseData.encoder(12)
     assert decode is MetadataResponseData.decoder(12)
     assert encode is MetadataResponseData.encoder(12)
     assert decode is not MetadataResponseData.decoder(11)
 
 
-def test_a_version_that_is_not_there() -> None:
+def test_looking_up_an_unknown_version_raises_unsupported_version() -> None:
     for look_up in (MetadataResponseData.decoder, MetadataResponseData.encoder):
         with pytest.raises(UnsupportedVersionError, match="MetadataResponseData has versions 0 to 13, not 14"):
             look_up(14)
 
 
-def test_a_message_of_fixed_width_does_not_take_less_or_more() -> None:
+def test_a_fixed_width_message_rejects_missing_or_extra_bytes() -> None:
     decode = BrokerHeartbeatRequestData.decoder(1)
     raw = HEARTBEAT.encode(1)
     assert decode(raw) == HEARTBEAT
@@ -92,7 +92,7 @@ def test_a_message_of_fixed_width_does_not_take_less_or_more() -> None:
     assert decode(unknown.encode(1)) == unknown
 
 
-def test_buffers_of_other_items_than_bytes() -> None:
+def test_memoryviews_with_wider_items_are_decoded_as_bytes() -> None:
     raw = RequestHeaderData(request_api_key=1, request_api_version=2, correlation_id=3).encode(0)
     words = memoryview(array.array("H", raw))
     assert RequestHeaderData.decode(words, 0) == RequestHeaderData.decode(raw, 0)
@@ -105,7 +105,7 @@ def test_buffers_of_other_items_than_bytes() -> None:
         BrokerHeartbeatRequestData.decode(memoryview(array.array("I", bytes(4 * 23))), 1)
 
 
-def test_no_default_that_can_be_changed_is_shared_by_two_messages() -> None:
+def test_decoded_messages_share_no_mutable_defaults() -> None:
     raw = HEARTBEAT.encode(1)
     one, other = (BrokerHeartbeatRequestData.decode(raw, 1) for _ in range(2))
     one.offline_log_dirs.append(bytes(16))
@@ -132,7 +132,7 @@ def test_an_encoder_refuses_messages_of_another_class() -> None:
         encode(HEARTBEAT)
 
 
-def test_records_of_a_known_kind_are_read_as_the_first_one() -> None:
+def test_decode_record_behaves_the_same_once_its_decoder_is_cached() -> None:
     record = TopicRecord(name="topic", topic_id=bytes(range(16)))
     raw = encode_record(record, 0)
     for _ in range(2):
@@ -147,7 +147,7 @@ def test_records_of_a_known_kind_are_read_as_the_first_one() -> None:
 
 
 @pytest.mark.parametrize("version", range(BrokerHeartbeatRequestData.MAX_VERSION + 1))
-def test_a_message_of_numbers_is_written_by_one_call(version: int) -> None:
+def test_a_message_of_only_numbers_is_encoded_by_struct_pack_alone(version: int) -> None:
     """This must hold in every version, because each broker sends a heartbeat every two seconds."""
     encode, called = BrokerHeartbeatRequestData.encoder(version), list[str]()
     sys.setprofile(lambda _, event, function: called.append(function.__name__) if event == "c_call" else None)

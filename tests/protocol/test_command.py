@@ -39,7 +39,9 @@ def ask(
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 
 
-def test_frames_as_recorded(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_recorded_frames_decode_to_the_recorded_json(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     recorded = [json.loads(line) for line in WIRE.read_text("utf-8").splitlines()]
     questions = [
         {
@@ -54,14 +56,18 @@ def test_frames_as_recorded(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     assert answers == [{"api": line["api"], "header": line["header"], "body": line["body"]} for line in recorded]
 
 
-def test_decode_and_encode(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_encode_and_decode_round_trip_and_report_trailing_bytes(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     told = {"name": "größe", "topicId": "AAAAAAAAAAAAAAAAAAAAAQ"}
     [encoded] = ask(monkeypatch, capsys, "encode", {"name": "TopicRecord", "version": 0, "json": told})
     question = {"name": "TopicRecord", "version": 0, "hex": encoded["hex"] + "ffff"}
     assert ask(monkeypatch, capsys, "decode", question) == [{"json": told, "rest": 2}]
 
 
-def test_records_on_demand(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_record_bytes_are_printed_only_with_the_records_flag(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     partition = {"index": 0, "records": "AQI="}
     topics = [{"name": "t", "partitionData": [partition]}]
     told = {"transactionalId": None, "acks": -1, "timeoutMs": 1, "topicData": topics}
@@ -118,7 +124,9 @@ def test_a_bad_line_gets_an_error_and_the_next_is_read(
     assert error in answers[0]["error"]
 
 
-def test_a_line_above_the_limit(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_oversized_line_gets_an_error_and_the_next_is_read(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr(protocol, "LINE_BYTES_MAX", 100)
     short = {"name": "NoOpRecord", "version": 0, "hex": "00"}
     answers = ask(monkeypatch, capsys, "decode", b"x" * 1000, short, b"y" * 101, short)
@@ -126,7 +134,7 @@ def test_a_line_above_the_limit(monkeypatch: pytest.MonkeyPatch, capsys: pytest.
 
 
 @pytest.mark.parametrize("action", ["decode", "encode", "frame"])
-def test_the_example_of_the_help_is_answered(
+def test_the_example_in_the_help_text_works(
     action: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit, match="0"):
@@ -183,14 +191,14 @@ QUESTIONS: Final = st.fixed_dictionaries(
     st.binary() | (QUESTIONS | VALUES).map(lambda found: json.dumps(found).encode()),
 )
 @settings(max_examples=100_000 if NIGHTLY else 300)
-def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
+def test_arbitrary_input_gets_a_json_result_without_a_traceback(action: str, line: bytes) -> None:
     answer = protocol.answered(protocol._ANSWERS[action], line, True)
     assert isinstance(json.loads(json.dumps(answer, allow_nan=False)), dict)
     assert "Traceback" not in str(answer.get("error", ""))
 
 
 @pytest.mark.integration
-def test_a_closed_output_ends_it_quietly() -> None:
+def test_the_command_exits_quietly_when_stdout_is_closed() -> None:
     process = subprocess.Popen(
         [*PYKRAFT, "protocol", "decode"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )

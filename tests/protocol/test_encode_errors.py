@@ -113,7 +113,7 @@ def test_tagged_fields_at_their_default_are_not_written() -> None:
     assert FetchRequestData.decode(written.encode(17), 17) == written
 
 
-def test_null_and_empty_of_a_tagged_field_are_two_things() -> None:
+def test_a_tagged_field_distinguishes_null_from_empty() -> None:
     for isr in (None, [], [1, 2]):
         raw = PartitionChangeRecord(isr=isr).encode(0)
         assert PartitionChangeRecord.decode(raw, 0).isr == isr
@@ -121,7 +121,7 @@ def test_null_and_empty_of_a_tagged_field_are_two_things() -> None:
 
 
 @pytest.mark.parametrize("version", [-1, 5, 2**40])
-def test_unknown_versions(version: int) -> None:
+def test_an_unknown_version_raises_unsupported_version(version: int) -> None:
     with pytest.raises(UnsupportedVersionError, match=f"RequestData has versions 0 to 4, not {version}"):
         REGISTRATION().encode(version)
     with pytest.raises(UnsupportedVersionError):
@@ -129,7 +129,7 @@ def test_unknown_versions(version: int) -> None:
 
 
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-def test_reads_whatever_holds_bytes(kind: Any) -> None:
+def test_decode_accepts_bytes_bytearray_and_memoryview(kind: Any) -> None:
     raw = RegisterBrokerRecord(broker_id=3, rack="r").encode(3)
     assert RegisterBrokerRecord.decode(kind(raw), 3).rack == "r"
 

@@ -32,7 +32,7 @@ def test_the_fields_of_a_frame_cover_its_bytes(release: str) -> None:
         assert len(frame) - seen <= GAP_MAX, row["api"]
 
 
-def test_what_is_wrong_ends_the_list() -> None:
+def test_a_truncated_frame_lists_the_fields_up_to_the_problem() -> None:
     frame = bytes.fromhex("003f000100000007000131000000000100000000000000090000000000000008010000")
     whole = [field.path for field in request_fields(frame).body]
     assert whole == ["brokerId", "brokerEpoch", "currentMetadataOffset", "wantFence", "wantShutDown"]

@@ -62,7 +62,7 @@ def class_named(name):
 
 
 @pytest.mark.parametrize("name", FORMER_CALLS)
-def test_the_former_order_works(name):
+def test_positional_arguments_in_the_former_field_order_are_accepted(name):
     cls, fields = class_named(name), FORMER_CALLS[name]
     assert cls(*fields.values()) == cls(**fields)
 

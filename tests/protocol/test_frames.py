@@ -78,7 +78,7 @@ def with_length(raw: bytes) -> bytes:
     return len(raw).to_bytes(4, "big") + raw
 
 
-def test_decode_frame_of_what_is_not_one_frame() -> None:
+def test_decode_frame_rejects_a_partial_frame_or_two_frames() -> None:
     header = RequestHeaderData(request_api_key=18, request_api_version=3, correlation_id=7, client_id="c")
     raw = frame.encode_request(header, ApiVersionsRequestData(client_software_name="n", client_software_version="v"))
     for data in (with_length(raw)[:-1], with_length(raw) * 2):
@@ -92,7 +92,7 @@ def test_decode_frame_of_what_is_not_one_frame() -> None:
         frame.decode_frame(b"")
 
 
-def test_all_frames_are_there(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_recordings_contain_the_expected_number_of_frames(capsys: pytest.CaptureFixture[str]) -> None:
     found = sum(len(lines(path)) for path in FILES)
     with capsys.disabled():
         sys.stdout.write(f"\n{found} recorded frames of {len(FILES)} brokers\n")
@@ -108,7 +108,7 @@ def test_header_can_be_read_when_the_version_is_not_known() -> None:
         frame.decode_request(raw)
 
 
-def test_unknown_api_key() -> None:
+def test_an_unknown_api_key_raises_unsupported_version() -> None:
     with pytest.raises(UnsupportedVersionError, match="no API key 999"):
         frame.decode_request(bytes.fromhex("03e7000000000001ffff"))
 
@@ -137,7 +137,7 @@ def test_trailing_bytes_are_ignored_and_counted() -> None:
     assert (response.header.correlation_id, response.trailing_bytes) == (7, 2)
 
 
-def test_a_reading_without_trailing_bytes_is_preferred() -> None:
+def test_an_ambiguous_size_prefix_is_resolved_so_that_no_bytes_trail() -> None:
     """The correlation id of this response equals the number of bytes after it."""
     body = ApiVersionsResponseData(api_keys=[ApiVersion(0, 0, 0)] * 2)
     raw = frame.encode_response(18, 0, 18, body)
@@ -146,6 +146,6 @@ def test_a_reading_without_trailing_bytes_is_preferred() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\x00\x12\x00", b"\x00\x12\x00\x03\x00\x00\x00"])
-def test_too_short_for_a_header(raw: bytes) -> None:
+def test_a_frame_too_short_for_a_header_is_a_decode_error(raw: bytes) -> None:
     with pytest.raises(DecodeError):
         frame.decode_request(raw)

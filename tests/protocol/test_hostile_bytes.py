@@ -69,7 +69,7 @@ def same_verdict(cls: type[Message], raw: bytes, version: int) -> bool:
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_truncated_at_every_length(cls: type[Message]) -> None:
+def test_a_message_truncated_at_any_length_is_a_decode_error(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
     for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
         raw = message_value(cls, version, rng).encode(version)
@@ -81,7 +81,7 @@ def test_truncated_at_every_length(cls: type[Message]) -> None:
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_mutated(cls: type[Message]) -> None:
+def test_both_decoders_agree_on_mutated_messages(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
     for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
         raw = message_value(cls, version, rng).encode(version)
@@ -178,7 +178,7 @@ def test_error_names_path_and_offset(
 
 
 @pytest.mark.integration
-def test_records() -> None:
+def test_a_truncated_metadata_record_is_a_decode_error() -> None:
     rng = random.Random(1)
     whole = b"\x01\x03\x02" + message_value(PartitionRecord, 2, rng).encode(2)
     assert decode_record(whole).version == 2

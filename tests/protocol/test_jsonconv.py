@@ -55,7 +55,9 @@ QUOTA: dict[str, Any] = {
         ),
     ],
 )
-def test_prints_and_reads_back(message: Message, version: int, expected: dict[str, Any]) -> None:
+def test_a_message_converts_to_the_expected_json_and_back(
+    message: Message, version: int, expected: dict[str, Any]
+) -> None:
     assert jsonconv.to_json(message, version) == expected
     assert jsonconv.from_json(type(message), expected, version).encode(version) == message.encode(version)
 
@@ -73,7 +75,7 @@ def test_records_print_empty_unless_asked_for() -> None:
     assert records_of(jsonconv.to_json(message, 17)) is None
 
 
-def test_fields_the_version_lacks() -> None:
+def test_a_field_that_the_version_lacks_is_omitted_if_ignorable_and_else_an_error() -> None:
     registration = BrokerRegistrationRequestData(log_dirs=[bytes(16)])
     assert jsonconv.to_json(registration, 2)["logDirs"] == ["A" * 22]
     assert "logDirs" not in jsonconv.to_json(registration, 1)
@@ -100,7 +102,7 @@ def test_fields_the_version_lacks() -> None:
         ({"entity": [{"entityType": "u", "entityName": "n", "extra": 1}]}, "entity[0].extra", "there is no such field"),
     ],
 )
-def test_refuses(change: dict[str, Any], path: str, reason: str) -> None:
+def test_an_invalid_json_value_is_rejected_with_its_path(change: dict[str, Any], path: str, reason: str) -> None:
     with pytest.raises(JsonError) as caught:
         jsonconv.from_json(ClientQuotaRecord, {**QUOTA, **change}, 0)
     assert (caught.value.path, caught.value.reason) == (path, reason)
@@ -119,19 +121,19 @@ def test_refuses(change: dict[str, Any], path: str, reason: str) -> None:
         (None, "TopicRecord"),
     ],
 )
-def test_refuses_what_is_no_topic_record(obj: object, path: str) -> None:
+def test_json_that_is_not_a_topic_record_is_rejected(obj: object, path: str) -> None:
     with pytest.raises(JsonError) as caught:
         jsonconv.from_json(TopicRecord, obj, 0)
     assert caught.value.path == path
 
 
 @pytest.mark.parametrize("text", ["A", "A===", "AB C", "AQI", "*", "ü"])
-def test_refuses_what_is_no_base64(text: str) -> None:
+def test_invalid_base64_is_rejected(text: str) -> None:
     with pytest.raises(JsonError, match="authBytes"):
         jsonconv.from_json(SaslAuthenticateRequestData, {"authBytes": text}, 2)
 
 
-def test_field_of_another_version() -> None:
+def test_a_json_field_of_another_version_is_rejected() -> None:
     obj = {"requestApiKey": 1, "requestApiVersion": 2, "correlationId": 3, "clientId": "c"}
     with pytest.raises(JsonError, match="clientId: version 0 has no such field"):
         jsonconv.from_json(RequestHeaderData, obj, 0)
@@ -142,7 +144,7 @@ def test_field_of_another_version() -> None:
 
 
 @pytest.mark.parametrize("number", [2**15, -(2**15) - 1, 1.0, "1", True, None, 10**400])
-def test_integers_must_fit(number: object) -> None:
+def test_an_integer_field_rejects_out_of_range_values_and_other_types(number: object) -> None:
     obj = {"requestApiKey": number, "requestApiVersion": 2, "correlationId": 3}
     with pytest.raises(JsonError, match="requestApiKey: expected int16"):
         jsonconv.from_json(RequestHeaderData, obj, 0)

@@ -44,18 +44,18 @@ def fetched(partition: PartitionData) -> FetchResponseData:
 
 
 @pytest.mark.parametrize("length", LENGTHS)
-def test_content(length: int) -> None:
+def test_record_bytes_round_trip_at_varint_size_boundaries(length: int) -> None:
     same(fetched(PartitionData(records=b"r" * length)), 17)
     same(fetched(PartitionData(records=b"r" * length)), 11)
 
 
 @pytest.mark.parametrize("length", [length for length in LENGTHS if length < 32768])
-def test_texts(length: int) -> None:
+def test_strings_round_trip_at_varint_size_boundaries(length: int) -> None:
     same(MetadataRequestData(topics=[MetadataRequestTopic(name="t" * length)]), 12)
 
 
 @pytest.mark.integration
-def test_a_long_array_takes_no_more_than_its_bytes_and_a_copy() -> None:
+def test_encoding_a_long_array_needs_less_than_three_times_its_size_in_memory() -> None:
     """Keeping a small bytes object for each struct would add three times the encoded size."""
     results = [PartitionResult(number, 3, "No such partition") for number in range(100_000)]
     response = ElectLeadersResponseData(replica_election_results=[ReplicaElectionResult("t", results)])
@@ -68,7 +68,7 @@ def test_a_long_array_takes_no_more_than_its_bytes_and_a_copy() -> None:
 
 
 @pytest.mark.parametrize("count", LENGTHS[:-3])
-def test_arrays(count: int) -> None:
+def test_arrays_round_trip_at_varint_size_boundaries(count: int) -> None:
     numbers = [-1] * count
     same(PartitionRecord(replicas=numbers, isr=numbers, directories=[bytes(16)] * count), 1)
     same(PartitionChangeRecord(isr=numbers, directories=[bytes(16)] * count), 1)
@@ -78,7 +78,7 @@ def test_arrays(count: int) -> None:
 
 
 @pytest.mark.parametrize(("char", "size"), [("b", 1), ("h", 2), ("i", 4), ("q", 8)])
-def test_tagged_numbers(char: str, size: int) -> None:
+def test_a_tagged_number_array_is_framed_with_its_tag_and_size(char: str, size: int) -> None:
     for count in range(300):
         content = varint(count + 1) + bytes(range(1, size + 1)) * count
         number = int.from_bytes(bytes(range(1, size + 1)))
@@ -86,7 +86,7 @@ def test_tagged_numbers(char: str, size: int) -> None:
         assert wire.framed_numbers(5, [number] * count, char) == expected
 
 
-def test_varints() -> None:
+def test_varints_encode_to_the_expected_bytes() -> None:
     assert [varint(value).hex() for value in (0, 127, 128, 300, 16383, 16384, 2**31 - 1)] == [
         "00",
         "7f",
@@ -98,7 +98,7 @@ def test_varints() -> None:
     ]
 
 
-def test_unknown_tags_stand_between_known_ones() -> None:
+def test_unknown_tags_are_written_in_order_between_known_ones() -> None:
     unknown = ((6, b"six"), (7, b""), (9, b"n" * 200), (300, b"x"))
     record = PartitionChangeRecord(isr=[1], directories=[bytes(16)], unknown_tagged_fields=unknown)
     same(record, 1)

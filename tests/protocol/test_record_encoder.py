@@ -68,7 +68,7 @@ def numbered(message: PartitionRecord | PartitionChangeRecord, count: int) -> li
 
 
 @pytest.mark.parametrize("model", [partition(), change()], ids=["PartitionRecord", "PartitionChangeRecord"])
-def test_whatever_else_differs_between_two_partitions_is_encoded(model: PartitionRecord) -> None:
+def test_bulk_encoding_preserves_every_field_that_differs_between_partitions(model: PartitionRecord) -> None:
     records = numbered(model, 3)
     for name in [name for name in OTHER_VALUES if hasattr(model, name)]:
         other = deepcopy(model)
@@ -79,7 +79,7 @@ def test_whatever_else_differs_between_two_partitions_is_encoded(model: Partitio
     assert records == before, "what is given is not changed"
 
 
-def test_other_records_and_versions_stay_in_their_places() -> None:
+def test_bulk_encoding_keeps_the_order_of_mixed_record_types_and_versions() -> None:
     plain = partition()
     plain.directories = []
     records = [
@@ -93,7 +93,7 @@ def test_other_records_and_versions_stay_in_their_places() -> None:
     assert encode_records(records) == one_by_one(records)
 
 
-def test_more_kinds_than_are_told_apart() -> None:
+def test_bulk_encoding_is_correct_beyond_the_limit_of_cached_templates() -> None:
     records = []
     for leader in range(MODELS_MAX + 5):
         one = change()
@@ -105,7 +105,7 @@ def test_more_kinds_than_are_told_apart() -> None:
 @pytest.mark.parametrize(
     ("field", "value", "path"), [("partition_id", 1 << 31, "partitionId"), ("topic_id", b"short", "topicId")]
 )
-def test_a_partition_that_cannot_be_written_is_refused_as_by_itself(field: str, value: Any, path: str) -> None:
+def test_bulk_encoding_names_the_invalid_field_of_a_partition(field: str, value: Any, path: str) -> None:
     records = numbered(change(), 3)
     setattr(records[2].message, field, value)
     with pytest.raises(EncodeError, match=path):

@@ -68,7 +68,7 @@ def test_a_message_of_defaults_can_be_written_in_every_version() -> None:
         assert cls.decode(cls().encode(version), version) == cls()
 
 
-def test_every_struct_in_an_array_takes_a_byte() -> None:
+def test_every_struct_in_an_array_takes_at_least_one_byte() -> None:
     """The compiled decoder does not check array counts against the remaining bytes.
 
     It relies on running out of data.
@@ -84,7 +84,7 @@ def test_every_struct_in_an_array_takes_a_byte() -> None:
         check(cls, version, is_flexible(cls, version))
 
 
-def test_the_number_of_versions_is_what_the_schemas_say() -> None:
+def test_more_than_700_message_versions_are_covered() -> None:
     assert len(EVERY_VERSION) > 700
 
 

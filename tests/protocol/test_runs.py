@@ -135,7 +135,7 @@ def every_array() -> list[Any]:
 
 
 @pytest.mark.parametrize(("cls", "path", "version", "struct"), every_array())
-def test_as_one_by_one(
+def test_bulk_and_per_element_codecs_agree_on_every_array(
     cls: type[Message], path: tuple[str, ...], version: int, struct: type[AnyStruct], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(codec_runs, "MET_MIN", codec_runs.RUN_MIN)
@@ -204,7 +204,7 @@ def test_a_short_uuid_in_a_run_is_named() -> None:
         FetchRequestData(forgotten_topics_data=topics).encode(17)
 
 
-def test_what_is_no_partition_is_named() -> None:
+def test_an_element_of_the_wrong_type_is_named_in_the_error() -> None:
     partitions: list[Any] = [partition(number) for number in range(1000)]
     metadata(partitions).encode(METADATA)
     partitions[500] = 7
@@ -213,7 +213,7 @@ def test_what_is_no_partition_is_named() -> None:
 
 
 @pytest.mark.integration
-def test_truncated_in_a_run() -> None:
+def test_truncation_inside_a_run_is_a_decode_error() -> None:
     raw = metadata([partition(number) for number in range(300)]).encode(METADATA)
     MetadataResponseData.decode(raw, METADATA)
     for length in range(len(raw) - 90, len(raw), 4):
@@ -275,7 +275,7 @@ def same(reads: codec_runs.ReadRuns, writes: codec_runs.WriteRuns, partitions: l
 
 
 @pytest.mark.integration
-def test_the_number_of_shapes_with_code_is_limited() -> None:
+def test_the_number_of_compiled_struct_shapes_is_limited() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
     total = 0
@@ -306,7 +306,7 @@ def test_the_number_of_counted_shapes_is_limited() -> None:
 
 
 @pytest.mark.integration
-def test_where_nothing_repeats_runs_are_looked_for_less_and_less_often() -> None:
+def test_run_detection_backs_off_if_no_shapes_repeat() -> None:
     lengths = itertools.product(range(22), repeat=3)
     partitions = [MetadataResponsePartition(0, 0, 0, 0, [1] * a, [2] * b, [3] * c) for a, b, c in lengths]
     raw, parts = content(partitions), list[bytes]()
@@ -323,7 +323,7 @@ def test_where_nothing_repeats_runs_are_looked_for_less_and_less_often() -> None
         assert shapes.next_pause == codec_runs.MET_MIN
 
 
-def test_an_array_ends_where_it_ends() -> None:
+def test_a_run_does_not_read_past_the_end_of_its_array() -> None:
     partitions = [partition(number) for number in range(200)]
     raw, one_by_one = content(partitions), Counted()
     reads = reader(one_by_one)
@@ -346,7 +346,7 @@ def test_an_array_ends_where_it_ends() -> None:
 
 
 @pytest.mark.parametrize("first", range(0, 126, 18))
-def test_lengths_that_mean_something_in_a_regular_expression(first: int) -> None:
+def test_length_bytes_that_are_regex_metacharacters_are_matched_literally(first: int) -> None:
     def fail(data: bytes, p: int, n: int) -> tuple[list[Any], int]:
         raise AssertionError(f"{n} structs are in no run")
 
@@ -373,7 +373,7 @@ def test_after_structs_of_an_unknown_shape_runs_are_looked_for_again() -> None:
 
 
 @pytest.mark.integration
-def test_threads_learn_side_by_side() -> None:
+def test_concurrent_threads_can_compile_new_shapes_safely() -> None:
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
     wrong: list[object] = []
@@ -402,7 +402,7 @@ def test_threads_learn_side_by_side() -> None:
 
 
 @pytest.mark.integration
-def test_without_runs_there_is_no_trace_of_them() -> None:
+def test_disabling_runs_removes_them_from_the_generated_code() -> None:
     for runs in (True, False):
         with mock.patch.object(compiler, "RUNS", runs):
             texts = [
@@ -416,7 +416,7 @@ def test_without_runs_there_is_no_trace_of_them() -> None:
         assert done.stdout.strip() == expected
 
 
-def test_runs_of_changing_shapes_need_no_careful_decoder(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alternating_shapes_are_decoded_without_the_slow_fallback(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(careful, "FIELDS_MAX", 0)
     partitions = [
         MetadataResponsePartition(

@@ -17,7 +17,7 @@ API_VERSIONS = bytes.fromhex("0012000000000005ffff")
 
 
 @pytest.mark.integration
-def test_controller_simulated_broker_and_journal():
+def test_the_controller_simulated_broker_and_journal_ignore_trailing_bytes():
     with controller() as c, simulated_brokers(c, 1) as (broker,):
         for port in (broker.controller[1], broker.port):
             with BlockingConnection("127.0.0.1", port, "test", 30.0) as connection:
@@ -27,13 +27,13 @@ def test_controller_simulated_broker_and_journal():
         assert padded.message == decode_request(API_VERSIONS).body
 
 
-def test_the_journal_blanks_them_in_a_request_with_secrets():
+def test_the_journal_blanks_trailing_bytes_in_a_request_with_secrets():
     raw = encode_request(RequestHeaderData(36, 1, 7, "c"), SaslAuthenticateRequestData(b"tulip"))
     assert blank_request(raw + b"daisy") == blank_request(raw) + bytes(5)
 
 
 @pytest.mark.integration
-def test_the_command_reports_their_number():
+def test_protocol_frame_reports_the_number_of_trailing_bytes():
     line = json.dumps({"direction": "request", "hex": (API_VERSIONS + b"!!").hex()})
     command = [*PYKRAFT, "protocol", "frame"]
     assert json.loads(subprocess.check_output(command, input=line, text=True))["rest"] == 2
