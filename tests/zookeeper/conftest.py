@@ -29,7 +29,7 @@ def real_harness(zookeeper_node: Node) -> RealHarness:
 
 @pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.kafka)])
 def harness(request: pytest.FixtureRequest) -> Harness:
-    """Each test that asks for it runs on both."""
+    """Run the test once on the fake ZooKeeper and once on a real one."""
     if request.param == "fake":
         return FakeHarness()
     real: RealHarness = request.getfixturevalue("real_harness")

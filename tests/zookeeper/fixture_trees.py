@@ -13,11 +13,11 @@ def tree_path(name: str) -> Path:
 
 
 def tree(name: str) -> dict[str, Any]:
-    """Path to {data (base64 or null), text, version, ephemeral, acl}."""
+    """Return a recorded tree as {path: {data (base64 or null), text, version, ephemeral, acl}}."""
     content: dict[str, Any] = json.loads(tree_path(name).read_text())
     return content
 
 
 def texts(name: str) -> dict[str, str]:
-    """Path to text of each znode that has data."""
+    """Return the text of each znode that has data, by path."""
     return {path: node["text"] for path, node in tree(name).items() if node["text"] is not None}

@@ -40,7 +40,7 @@ class Harness(Protocol):
         """Stop the server."""
 
     async def start(self) -> None:
-        """Start it again, with its data."""
+        """Restart the server with its existing data."""
 
 
 def close_session(port: int, session_id: int, password: bytes) -> None:

@@ -62,7 +62,7 @@ class StubServer:
                 return
 
     def _answer(self, kind: int, frame: bytes) -> tuple[int, bytes, bool]:
-        """Result code, body, whether the connection stays open."""
+        """Handle a request. Return the result code, the response body and whether the connection stays open."""
         if kind == MULTI_READ:
             return self.multi_read_code, b"", False
         if kind == MULTI:

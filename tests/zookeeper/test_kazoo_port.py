@@ -1,4 +1,4 @@
-"""What the contract tests do not cover of the adapter to a real ZooKeeper: connecting, old servers, refusals."""
+"""Behavior of `KazooPort` beyond the contract tests: connecting, old servers and rejected requests."""
 
 import signal
 import socket
@@ -222,7 +222,7 @@ async def test_a_server_that_hangs_suspends_the_session_and_closing_does_not_han
 @pytest.mark.kafka
 @pytest.mark.parametrize("abandoned", [False, True])
 async def test_an_abandoned_session_stays_until_its_timeout(zookeeper_node: Node, abandoned: bool) -> None:
-    """As that of a process that was killed."""
+    """An abandoned session behaves like that of a killed process."""
     config = ZooKeeperConfig(connect=zookeeper_node.address)
     path = f"/abandoned-{abandoned}"
     async with open_zookeeper(config) as port:

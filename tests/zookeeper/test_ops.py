@@ -1,4 +1,4 @@
-"""The helpers above a port, when ZooKeeper refuses them or another client is faster."""
+"""The ZooKeeper helper functions, when a request is denied or races with another client."""
 
 import pytest
 
