@@ -82,13 +82,13 @@ async def test_a_znode_is_created_read_changed_and_deleted(harness: Harness) -> 
         assert await get_data(port, "/a") is None
 
 
-async def test_no_data_is_not_empty_data(harness: Harness) -> None:
+async def test_null_data_and_empty_data_are_distinct(harness: Harness) -> None:
     async with harness.open() as port:
         await apply(port, Create("/none"), Create("/empty", b""), Create("/set", b"x"), SetData("/set", None, 0))
         assert [(await data_of(port, path)).data for path in ("/none", "/empty", "/set")] == [None, b"", None]
 
 
-async def test_reads_answer_in_order_and_errors_are_values(harness: Harness) -> None:
+async def test_reads_return_results_in_order_and_errors_as_values(harness: Harness) -> None:
     async with harness.open() as port:
         await apply(port, Create("/p"), Create("/p/b", b"B"), Create("/p/a", b"A"))
         results = await port.read_many(
@@ -199,7 +199,7 @@ async def test_operations_of_a_transaction_see_those_before_them(harness: Harnes
         assert (found.data, found.stat.version) == (b"3", 0)
 
 
-async def test_sequential_znodes_count_what_their_parent_ever_held(harness: Harness) -> None:
+async def test_the_sequence_number_counts_every_child_ever_created(harness: Harness) -> None:
     async with harness.open() as port:
         await apply(port, Create("/seq"), Create("/other"))
         assert await create_sequential(port, "/seq/n_", b"0") == "/seq/n_0000000000"
@@ -235,7 +235,7 @@ async def test_pipelined_transactions_run_in_order_and_fail_alone(harness: Harne
         assert await port.multi_pipelined([]) == []
 
 
-async def test_a_request_that_the_server_would_not_take_is_not_sent(harness: Harness) -> None:
+async def test_an_oversized_request_is_rejected_before_it_is_sent(harness: Harness) -> None:
     async with harness.open(request_bytes_max=10_000) as port:
         with pytest.raises(RequestTooLargeError, match="exceeds the limit of"):
             await port.multi([Create("/small"), Create("/big", b"x" * 10_000)])
@@ -246,7 +246,7 @@ async def test_a_request_that_the_server_would_not_take_is_not_sent(harness: Har
         assert await port.read_many([GetData(path) for path in paths]) == [ReadError(ZkCode.NO_NODE)] * 100
 
 
-async def test_l22_access_lists_follow_the_full_path(harness: Harness) -> None:
+async def test_l22_the_acls_of_a_new_znode_depend_on_its_full_path(harness: Harness) -> None:
     async with harness.open(set_acl=True, authenticated=True) as port:
         await ensure_paths(port, ["/config/users", "/config/topics", "/consumers"])
         await apply(port, Create("/config/users/u", b"secret"), Create("/config/topics/t", b"open"))
@@ -270,7 +270,7 @@ async def test_l22_access_lists_follow_the_full_path(harness: Harness) -> None:
                 await get_data(stranger, "/config/users/u")
 
 
-async def test_paths_are_made_with_what_is_missing_above_them(harness: Harness) -> None:
+async def test_creating_a_path_creates_its_missing_ancestors(harness: Harness) -> None:
     async with harness.open() as port:
         await make_path(port, "/x/y/z", b"data")
         assert (await data_of(port, "/x/y/z")).data == b"data"
@@ -301,7 +301,7 @@ async def test_a_session_that_expires_is_replaced(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("expires", [False, True])
-async def test_a_test_can_break_the_connection_and_end_the_session(harness: Harness, expires: bool) -> None:
+async def test_break_connection_reconnects_and_optionally_expires_the_session(harness: Harness, expires: bool) -> None:
     async with harness.open() as port:
         before = port.session.status
         with trio.fail_after(SESSION_DEADLINE_S):
@@ -313,7 +313,7 @@ async def test_a_test_can_break_the_connection_and_end_the_session(harness: Harn
                 await apply(port, Create(f"/after-{count}"))
 
 
-async def test_an_outage_loses_requests_but_not_the_port(harness: Harness) -> None:
+async def test_requests_fail_during_an_outage_and_the_client_reconnects_afterwards(harness: Harness) -> None:
     async with harness.open() as port:
         await apply(port, Create("/c", b""))
         with trio.fail_after(SESSION_DEADLINE_S):

@@ -32,7 +32,7 @@ def test_a_dump_file_reads_and_is_written_the_same(name: str) -> None:
     assert json.loads(tree_to_json(dumped)) == {path: node | {"format": 1} for path, node in tree(name).items()}
 
 
-def test_a_file_that_is_no_dump_is_refused() -> None:
+def test_a_malformed_dump_file_is_rejected() -> None:
     with pytest.raises(ZnodeError, match=r"broken\.json is not a raw ZooKeeper dump"):
         tree_from_json(b'{"/a": {"data": 3}}', "broken.json")
 
@@ -44,7 +44,7 @@ def test_a_dump_states_its_format_and_a_newer_one_is_rejected() -> None:
         tree_from_json(b'{"/a": {"data": 3, "format": 2}}', "new.json")
 
 
-def test_a_raw_dump_without_a_denied_znode_exits_with_1(tmp_path, capsys) -> None:
+def test_a_raw_dump_that_omits_an_unreadable_znode_exits_with_1(tmp_path, capsys) -> None:
     private = ZnodeDump(b"x", 0, False, (("sasl", "kafka", 31),))
     (tmp_path / "tree.json").write_bytes(tree_to_json({"/open": ZnodeDump(b"x", 0, False), "/private": private}))
     with in_memory_zookeeper(tmp_path / "tree.json") as (_, zookeeper):
@@ -66,7 +66,7 @@ async def test_a_loaded_tree_dumps_the_same(harness: Harness, name: str) -> None
         assert int(made[-10:]) == int(last[-10:]) + 1
 
 
-async def test_counters_go_on_although_children_were_deleted(harness: Harness) -> None:
+async def test_loading_a_dump_restores_sequence_counters_despite_deleted_children(harness: Harness) -> None:
     original = {
         path: ZnodeDump(b"", 0, False)
         for path in ("/config", "/config/changes", "/config/changes/config_change_0000000412")
@@ -78,7 +78,7 @@ async def test_counters_go_on_although_children_were_deleted(harness: Harness) -
         assert made == "/config/changes/config_change_0000000413"
 
 
-async def test_many_versions_large_data_and_small_requests(harness: Harness) -> None:
+async def test_high_versions_and_large_data_load_under_a_small_request_limit(harness: Harness) -> None:
     original = {
         "/often": ZnodeDump(b"changed", 3_000, False, WORLD_ALL),
         "/once": ZnodeDump(None, 1, False, WORLD_ALL),
@@ -90,7 +90,7 @@ async def test_many_versions_large_data_and_small_requests(harness: Harness) -> 
 
 
 @pytest.mark.parametrize("mode", list(Ephemerals))
-async def test_ephemeral_znodes_load_as_asked(harness: Harness, mode: Ephemerals) -> None:
+async def test_ephemeral_znodes_are_skipped_kept_or_made_persistent_on_load(harness: Harness, mode: Ephemerals) -> None:
     original = tree_from_json(tree_path("before").read_bytes(), "before")
     async with harness.open() as watcher:
         async with harness.open() as port:
@@ -105,7 +105,7 @@ async def test_ephemeral_znodes_load_as_asked(harness: Harness, mode: Ephemerals
         assert (kept is not None) == (mode is Ephemerals.PERSISTENT)
 
 
-async def test_loading_over_what_is_there_names_the_znode(harness: Harness) -> None:
+async def test_loading_over_an_existing_znode_fails_with_its_path(harness: Harness) -> None:
     original = {"/a": ZnodeDump(b"", 0, False)}
     async with harness.open() as port:
         await load_tree(port, original)

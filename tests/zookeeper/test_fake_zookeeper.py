@@ -27,7 +27,7 @@ async def _version(port: ZooKeeperPort, path: str) -> int:
     return found.stat.version
 
 
-async def test_a_connection_lost_before_or_after_the_request_was_applied() -> None:
+async def test_a_connection_can_be_lost_before_or_after_the_request_is_applied() -> None:
     server = FakeZooKeeper()
     port = server.connect()
     await port.multi([Create("/c")])
@@ -45,7 +45,9 @@ async def test_a_connection_lost_before_or_after_the_request_was_applied() -> No
 
 
 @pytest.mark.parametrize(("kind", "applied"), [(FaultKind.LOSE_BEFORE_APPLY, 10), (FaultKind.LOSE_AFTER_APPLY, 14)])
-async def test_a_loss_in_a_pipeline_takes_what_is_in_flight_and_stops_the_rest(kind: FaultKind, applied: int) -> None:
+async def test_a_lost_connection_fails_requests_in_flight_and_sends_no_later_ones(
+    kind: FaultKind, applied: int
+) -> None:
     server = FakeZooKeeper()
     port = server.connect(in_flight_max=4)
     await port.multi([Create("/c")])
@@ -56,7 +58,7 @@ async def test_a_loss_in_a_pipeline_takes_what_is_in_flight_and_stops_the_rest(k
     assert await _version(port, "/c") == applied
 
 
-async def test_a_fault_waits_for_its_path_kind_and_turn() -> None:
+async def test_a_fault_fires_only_for_its_path_request_kind_and_count() -> None:
     server = FakeZooKeeper()
     port = server.connect()
     fault = server.inject(Fault(FaultKind.NO_AUTH, On.READ, "/a/secret", skip=1, times=2))
@@ -83,7 +85,9 @@ async def test_an_expired_session_loses_the_request_and_its_ephemeral_znodes() -
     assert await _version(port, "/c") == 0
 
 
-async def test_slowness_and_an_outage_while_a_request_is_under_way(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_slow_fault_delays_a_request_and_an_outage_meanwhile_loses_it(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     server = FakeZooKeeper()
     port = server.connect()
     server.inject(Fault(FaultKind.SLOW, delay_s=5.0))
@@ -122,12 +126,12 @@ async def test_a_client_that_comes_while_the_server_is_down_connects_later() -> 
 
 
 @pytest.mark.parametrize("path", ["/", "/a", "/a/b.c", "/kafka-acl/Group/*", "/a/...", "/a/ö"])
-def test_paths_that_zookeeper_accepts(path: str) -> None:
+def test_valid_znode_paths_are_accepted(path: str) -> None:
     assert is_znode_path(path)
 
 
 @pytest.mark.parametrize("path", ["", "a", "/a/", "//", "/a//b", "/.", "/a/../b", "/a\x00", "/a\x7f", "/\ue000"])
-def test_paths_that_zookeeper_refuses(path: str) -> None:
+def test_invalid_znode_paths_are_rejected(path: str) -> None:
     assert not is_znode_path(path)
 
 

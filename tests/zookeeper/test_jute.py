@@ -77,7 +77,7 @@ def test_a_multi_has_the_bytes_kazoo_gives_it_and_its_size_is_never_underestimat
     assert len(encoded) <= request_bytes(transaction) + len(root) * len(transaction)
 
 
-def test_the_creator_is_an_empty_id_not_none() -> None:
+def test_the_creator_acl_is_encoded_with_an_empty_id_and_not_null() -> None:
     body = jute.encode_multi([Create("/a", acls=CREATOR_ALL_WORLD_READ)], NO_CHROOT, _world)
     assert struct.pack("!ii4si", 31, 4, b"auth", 0) in body
 
@@ -93,7 +93,7 @@ def test_a_create_without_access_list_gets_that_of_its_path_without_the_chroot()
     assert asked == ["/config/users/u"]
 
 
-def test_results_of_an_applied_and_of_a_failed_multi() -> None:
+def test_the_results_of_successful_and_failed_multis_are_decoded() -> None:
     header = struct.Struct("!iBi")
     end = header.pack(-1, 1, -1)
     applied = (
@@ -138,7 +138,7 @@ def _multi_read_answer() -> bytes:
     )
 
 
-def test_results_of_a_multi_read() -> None:
+def test_a_multi_read_response_decodes_to_data_children_and_errors() -> None:
     assert jute.decode_multi_read(_multi_read_answer(), 0, 4) == [
         DataResult(b"abc", STAT),
         DataResult(None, STAT),
@@ -153,7 +153,7 @@ def test_a_multi_read_with_more_or_fewer_results_than_asked_for_is_refused(count
         jute.decode_multi_read(_multi_read_answer(), 0, count)
 
 
-def test_a_multi_read_asks_without_watches() -> None:
+def test_a_multi_read_sets_no_watches() -> None:
     body = jute.encode_multi_read([GetData("/"), GetChildren("/a")], jute.Chroot("/r"))
     header = struct.Struct("!iBi")
     assert body == (

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from pykraft.zookeeper import kazoo_log
 
 
-def test_a_lasting_outage_is_recalled_and_keeps_its_tls_failure(monkeypatch, caplog):
+def test_a_lasting_outage_is_logged_once_a_minute_with_its_tls_failure(monkeypatch, caplog):
     times_s = iter([0, 59, 60, 119, 120])
     monkeypatch.setattr(kazoo_log, "real_time", SimpleNamespace(monotonic=lambda: next(times_s)))
     outage = kazoo_log.OutageLog(logging.getLogger(__name__), "zk:2181")

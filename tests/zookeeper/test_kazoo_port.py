@@ -101,7 +101,7 @@ async def test_a_zookeeper_before_3_6_is_read_one_by_one(nursery: trio.Nursery) 
     nursery.cancel_scope.cancel()
 
 
-async def test_what_follows_a_lost_transaction_is_not_sent_on_the_next_connection(
+async def test_transactions_after_a_lost_one_are_not_sent_on_the_next_connection(
     nursery: trio.Nursery,
 ) -> None:
     server = StubServer({"/": b""}, multis_answered=5)
@@ -390,7 +390,7 @@ async def test_a_port_that_is_cancelled_before_it_has_a_client_is_closed(stub: S
     assert port.session.status.state is SessionState.CLOSED
 
 
-async def test_an_outage_drops_kazoos_own_requests_and_an_expiry_in_it_is_logged(kazoo, caplog) -> None:
+async def test_an_outage_clears_kazoos_request_queue_and_a_later_expiry_is_logged(kazoo, caplog) -> None:
     kazoo._call(CloseInstance, None)
     await kazoo.become("SUSPENDED")
     assert (list(kazoo._queue), caplog.messages) == ([], [])
@@ -406,7 +406,7 @@ async def test_a_repeated_authentication_failure_is_logged_once(kazoo, caplog) -
     assert caplog.messages == ["no ticket", "clock skew"]
 
 
-async def test_breaking_the_connection_waits_until_the_port_is_closed_at_the_latest(kazoo) -> None:
+async def test_closing_the_port_ends_a_pending_break_connection(kazoo) -> None:
     kazoo.handler = Mock()
     with trio.fail_after(DEADLINE_S):
         async with trio.open_nursery() as nursery:

@@ -31,7 +31,7 @@ def delivered(reads):
         (ValueError, errors.ZooKeeperError),
     ],
 )
-def test_each_error_has_its_class(reads, kazoos, expected):
+def test_each_kazoo_error_is_translated_to_the_matching_port_error(reads, kazoos, expected):
     assert type(translated(kazoos(), reads[0])) is expected
 
 

@@ -38,14 +38,14 @@ async def test_creating_paths_is_retried_only_after_a_race_and_not_for_ever(port
     assert (failed.value.code, len(sent)) == (code, attempts)
 
 
-async def test_waiting_for_a_closed_session_ends(port):
+async def test_waiting_for_a_connection_on_a_closed_session_raises(port):
     port.close()
     assert [status.state async for status in port.session.changes()] == [SessionState.CLOSED]
     with pytest.raises(ZooKeeperError, match="closed"):
         await port.session.wait_connected()
 
 
-async def test_paths_are_created_although_another_client_is_faster_for_each_of_them(port):
+async def test_paths_are_created_despite_losing_a_race_for_each_one(port):
     wanted, multi = [f"/{n}" for n in range(2 * MAKE_PATH_ATTEMPTS_MAX)], port.multi
 
     async def after_another_client(ops):

@@ -28,7 +28,7 @@ def test_a_literal_plus_reads_as_a_space() -> None:
     assert paths.desanitize("a+b") == "a b"
 
 
-def test_entity_paths() -> None:
+def test_config_entity_paths_escape_names_and_mark_defaults() -> None:
     assert paths.user_config("bob@X") == "/config/users/bob%40X"
     assert paths.user_config(None) == "/config/users/<default>"
     assert paths.user_client_config(None, "app 1") == "/config/users/<default>/clients/app%201"
@@ -41,14 +41,14 @@ def test_entity_paths() -> None:
     assert paths.entity_name("app%201") == "app 1"
 
 
-def test_acl_paths() -> None:
+def test_acl_paths_depend_on_the_pattern_type() -> None:
     prefixed = paths.PatternType.PREFIXED
     assert paths.acl_resource(paths.PatternType.LITERAL, "Group", "*") == "/kafka-acl/Group/*"
     assert paths.acl_resource(prefixed, "Topic", "pay") == "/kafka-acl-extended/prefixed/Topic/pay"
     assert paths.acl_change_prefix(prefixed) == "/kafka-acl-extended-changes/acl_changes_"
 
 
-def test_ancestors_and_parent() -> None:
+def test_ancestors_exclude_the_root_and_parent_returns_it() -> None:
     assert paths.ancestors("/a/b/c") == ["/a", "/a/b"]
     assert paths.ancestors("/a") == []
     assert paths.parent("/a") == "/"

@@ -20,7 +20,9 @@ REFUSED_MS: Final = 3_000
 
 @pytest.mark.kafka
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-async def test_a_secured_zookeeper(tmp_path: Path, kafka_class_path: str, protocol: str) -> None:
+async def test_a_secured_zookeeper_accepts_only_clients_with_the_right_credentials(
+    tmp_path: Path, kafka_class_path: str, protocol: str
+) -> None:
     with Lab(tmp_path, security=protocol) as lab:
         connect = lab.zookeeper().connect
         assert lab.security is not None

@@ -17,7 +17,7 @@ from pykraft.zookeeper.settings import ZooKeeperSettingError, jute_maxbuffer, pa
         ("zk/", "zk:2181", ""),
     ],
 )
-def test_connect_strings(text, servers, chroot):
+def test_a_connect_string_is_parsed_into_servers_and_chroot(text, servers, chroot):
     found = parse_connect(text)
     assert (" ".join(map(str, found.servers)), found.chroot) == (servers, chroot)
 

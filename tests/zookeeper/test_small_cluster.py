@@ -6,7 +6,7 @@ from pykraft.testing import controller, simulated_brokers, small_zookeeper
 
 
 @pytest.mark.integration
-def test_migration():
+def test_a_small_in_memory_cluster_migrates_and_dual_writes():
     zookeeper = small_zookeeper(brokers=[10, 11, 12], topics={"orders": 3})
     with controller(zookeeper=zookeeper) as c, simulated_brokers(c, [10, 11, 12], mode="zk") as brokers:
         c.migration.wait("DUAL_WRITE")
@@ -18,7 +18,7 @@ def test_migration():
         assert b'"kraftControllerEpoch":1' in zookeeper.get("/controller")
 
 
-def test_a_wait_times_out():
+def test_waiting_for_a_change_that_never_comes_times_out():
     with pytest.raises(TimeoutError, match="waiting for a change in ZooKeeper"):
         small_zookeeper().wait(lambda zk: "3" in zk.get_children("/brokers/ids"), timeout_s=0)
 

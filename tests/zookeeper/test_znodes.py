@@ -89,7 +89,7 @@ def test_every_znode_of_a_real_cluster_reads_and_is_written_the_same(name: str) 
             pytest.fail(f"no reader for {path}")
 
 
-def test_controller_of_each_release() -> None:
+def test_the_controller_znode_has_version_2_only_with_a_kraft_epoch() -> None:
     old = znodes.decode_controller(b'{"version":1,"brokerid":7,"timestamp":"1700000000000"}')
     assert old == znodes.Controller(broker_id=7, timestamp_ms=1700000000000)
     assert json.loads(znodes.encode_controller(old))["version"] == 1
@@ -102,7 +102,7 @@ def test_controller_of_each_release() -> None:
     }
 
 
-def test_broker_registrations_of_all_versions() -> None:
+def test_broker_registrations_of_versions_1_and_5_are_decoded() -> None:
     v1 = b'{"version":1,"host":"h","port":9092,"jmx_port":-1,"timestamp":"1"}'
     assert znodes.decode_broker_registration(1, v1).endpoints == []
     v5 = {
@@ -121,7 +121,7 @@ def test_broker_registrations_of_all_versions() -> None:
     assert json.loads(znodes.encode_broker_registration(value)) == v5
 
 
-def test_topic_assignments_of_all_versions() -> None:
+def test_a_topic_assignment_is_written_as_version_3_only_with_a_topic_id() -> None:
     v1 = znodes.decode_topic_assignment("t", b'{"version":1,"partitions":{"10":[1,2]}}')
     assert (v1.topic_id, v1.partitions, v1.adding_replicas) == (None, {10: [1, 2]}, {})
     assert json.loads(znodes.encode_topic_assignment(v1)) == {"version": 1, "partitions": {"10": [1, 2]}}
@@ -160,18 +160,18 @@ def test_a_config_znode_without_data_is_empty() -> None:
     assert znodes.decode_config("/config/users/u", b'{"version":1}') == {}
 
 
-def test_config_change_notifications_of_both_versions() -> None:
+def test_config_change_notifications_of_versions_1_and_2_are_decoded() -> None:
     path = paths.CONFIG_CHANGE_PREFIX + "0000000001"
     v1 = b'{"version":1,"entity_type":"topics","entity_name":"t"}'
     assert znodes.decode_config_change(path, v1) == "topics/t"
     assert znodes.decode_config_change(path, b'{"version":2,"entity_path":"users/a%40b"}') == "users/a%40b"
 
 
-def test_no_producer_id_block() -> None:
+def test_a_producer_id_znode_without_data_means_no_block() -> None:
     assert znodes.decode_producer_id_block(None) is None
 
 
-def test_acl_names_read_in_either_spelling() -> None:
+def test_acl_operations_and_permissions_are_parsed_case_insensitively() -> None:
     data = (
         b'{"version":1,"acls":[{"principal":"User:CN=a,O=b","permissionType":"DENY","operation":"CLUSTERACTION",'
         b'"host":"*"}]}'
@@ -183,7 +183,7 @@ def test_acl_names_read_in_either_spelling() -> None:
     assert acl_znodes.decode_acl_entries("/kafka-acl/Topic/t", None) == []
 
 
-def test_acl_change_notifications_of_both_stores() -> None:
+def test_a_literal_acl_change_with_a_colon_in_its_name_round_trips() -> None:
     literal = AclResource(ResourceType.TOPIC, "a:b", PatternType.LITERAL)
     assert acl_znodes.encode_acl_change(literal) == b"TOPIC:a:b"
     assert acl_znodes.decode_acl_change(paths.ACL_CHANGE_PREFIX_LITERAL + "0", b"TOPIC:a:b") == literal
