@@ -1,4 +1,4 @@
-"""Events and effects as text: one function for all of them, whatever their types are."""
+"""Formats events and effects of any type as text for the traces in scenario files."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def describe(value: Any, hidden: Collection[str] = ()) -> list[str]:
 
 
 def text(value: Any, hidden: Collection[str] = ()) -> str:
-    """A value as short text on one line.
+    """Format a value as one short line.
 
-    Structs show neither what is empty or at its default, nor fields named in `hidden`. A list of one struct looks like
-    the struct, and a struct that shows but one field is not shown around it.
+    Structs omit empty and default fields, and those in `hidden`. A list of one struct is shown as that struct, and a
+    nested struct with one visible field as that field.
     """
     value = _only_struct(value)
     if _is_struct(value):
@@ -46,7 +46,7 @@ def text(value: Any, hidden: Collection[str] = ()) -> str:
 
 
 def _fields(struct: Any, hidden: Collection[str]) -> Iterator[tuple[str, Any]]:
-    """What a struct or dataclass shows of itself."""
+    """Yield the name and value of each field that is not hidden, empty or at its default."""
     specs = msgspec.structs.fields(struct) if isinstance(struct, msgspec.Struct) else dataclasses.fields(struct)
     for spec in specs:
         name, value = spec.name, getattr(struct, spec.name)
@@ -58,7 +58,7 @@ def _fields(struct: Any, hidden: Collection[str]) -> Iterator[tuple[str, Any]]:
 
 
 def _unwrap(name: str, value: Any, hidden: Collection[str]) -> tuple[str, Any] | None:
-    """A field without the struct around it that shows nothing else; None for a struct that shows nothing at all."""
+    """Return a field's name and value, flattening a struct with one visible field. Return None if it has none."""
     struct = _only_struct(value)
     if not _is_struct(struct):
         return name, value
@@ -70,7 +70,7 @@ def _unwrap(name: str, value: Any, hidden: Collection[str]) -> tuple[str, Any] |
 
 
 def _only_struct(value: Any) -> Any:
-    """The struct in a list of one; anything else as it is."""
+    """Unwrap a list that holds a single struct, and return any other value unchanged."""
     return value[0] if isinstance(value, list | tuple) and len(value) == 1 and _is_struct(value[0]) else value
 
 

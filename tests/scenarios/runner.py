@@ -31,7 +31,7 @@ from tests.scenarios.describe import text as text_of
 
 
 class Harness(Protocol):
-    """What runs a scenario file; its other public methods are the commands, and return their effects."""
+    """The object that executes a scenario file. Its other public methods are the commands, and return their effects."""
 
     hidden: frozenset[str]
     """Fields that no trace shows."""
@@ -47,7 +47,7 @@ def scenarios(module: str) -> pytest.MarkDecorator:
 
 
 def check(path: Path, harness: Harness, *, rewrite: bool) -> None:
-    """Fails when the traces differ from those in the file, or puts them there."""
+    """Run a scenario file and fail if its traces differ. With `rewrite`, update the file instead."""
     before = path.read_text()
     after = _run(path, before, harness)
     if rewrite:
