@@ -62,7 +62,7 @@ now painted=3
 """
 
 
-def test_a_story_with_its_traces_passes_and_stays_as_it_is(tmp_path: Path) -> None:
+def test_a_scenario_with_correct_traces_passes_and_is_unchanged_by_rewrite(tmp_path: Path) -> None:
     path = tmp_path / "story.txt"
     path.write_text(STORY)
     check(path, Painter(), rewrite=False)
@@ -98,7 +98,7 @@ def test_text_that_belongs_to_no_command_is_an_error(tmp_path: Path) -> None:
         check(path, Painter(), rewrite=True)
 
 
-def test_values_are_printed_without_what_says_nothing() -> None:
+def test_describe_omits_default_and_hidden_fields_and_wraps_long_lines() -> None:
     two = (Inner(1, id=bytes(16)), Inner(2, ["a b"], b"12"))
     assert describe(Painted(Colour.RED, parts=two)) == [
         "Painted colour=RED parts=[(number=1 id=AAAAAAAAAAAAAAAAAAAAAA), (number=2 names=['a b'] id=2 bytes)]"

@@ -13,7 +13,7 @@ from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep,
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", scenarios())
-def test_it_ends_well(name: str) -> None:
+def test_every_scenario_runs_to_completion(name: str) -> None:
     steps: list[ScenarioStep] = []
     with scenario_cluster() as cluster:
         scenarios()[name].run(ScenarioRun(steps.append, cluster))
@@ -21,14 +21,14 @@ def test_it_ends_well(name: str) -> None:
     assert len(steps) > 2
 
 
-def test_what_is_not_so_ends_a_scenario() -> None:
+def test_a_failed_expectation_raises_scenario_error() -> None:
     with scenario_cluster() as cluster:
         stage = ScenarioRun(lambda step: None, cluster)
         with pytest.raises(ScenarioError, match="expectation failed: ZooKeeper has no topics"):
             stage.expect(not stage.topics(), "ZooKeeper has no topics")
 
 
-def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_lists_and_runs_scenarios_and_rejects_unknown_ones(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.main(["scenario", "list", "--json"]) == 0
     names = [json.loads(line)["name"] for line in capsys.readouterr().out.splitlines()]
     assert len(names) == 10
