@@ -1,7 +1,7 @@
-"""`python -m tests.simulator.find_seeds [NAME…]`: writes beside each mutant the first seed that finds it.
+"""`python -m tests.simulator.find_seeds [NAME…]` sets each `@mutant` to the first seed that detects its bug.
 
-Needed after a change of the simulator or the voter: the same seed is then another story. Ends with 1 when a mistake is
-not found within SEEDS_MAX seeds.
+Run it after changing the simulator or the voter, because each seed then produces a different run. It exits with 1 if a
+bug is not detected within SEEDS_MAX seeds.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SEEDS_MAX: Final = 2_000
 
 
 def first_seed(mutant: mutants.Mutant) -> int | None:
-    """The first one that finds it."""
+    """Return the first seed with which the simulator detects the mutant, or None."""
     with pytest.MonkeyPatch.context() as patch:
         mutant.change(patch)
         for seed in range(1, SEEDS_MAX + 1):
@@ -30,7 +30,7 @@ def first_seed(mutant: mutants.Mutant) -> int | None:
 
 
 def main(names: list[str]) -> int:
-    """Search, and write what is found."""
+    """Find a seed for each named mutant (all by default) and write it into the source. Return the exit code."""
     missed = 0
     for name in names or mutants.MUTANTS:
         seed = first_seed(mutants.MUTANTS[name])

@@ -20,13 +20,13 @@ from pykraft.simulator.process import Process
 
 
 class Mutant(NamedTuple):
-    """`change` puts the mistake in; `seed` is the first one of its scenario that finds it."""
+    """A deliberate bug. `change` injects it, and `seed` is the first seed of `scenario` that detects it."""
 
     seed: int
     change: Callable[[pytest.MonkeyPatch], None]
     scenario: str
     violation: str
-    """A part of the failure, where a certain invariant has to find the mistake."""
+    """Text that the failure message must contain, if one particular invariant has to detect the bug."""
 
     def is_found_by(self, outcome):
         return outcome.failure is not None and self.violation in outcome.failure
@@ -38,7 +38,7 @@ MUTANTS: Final[dict[str, Mutant]] = {}
 def mutant(
     seed: int, scenario: str = "quorum", violation: str = ""
 ) -> Callable[[Callable[[pytest.MonkeyPatch], None]], Callable[[pytest.MonkeyPatch], None]]:
-    """The function puts in the mistake that its name tells."""
+    """Return a decorator that registers a bug-injecting function in `MUTANTS` under its name."""
 
     def add(change: Callable[[pytest.MonkeyPatch], None]) -> Callable[[pytest.MonkeyPatch], None]:
         MUTANTS[change.__name__] = Mutant(seed, change, scenario, violation)
@@ -48,7 +48,7 @@ def mutant(
 
 
 def _without(effect_class: type, method: Callable[..., None]) -> Callable[..., None]:
-    """The method, whose effects of that class are lost."""
+    """Wrap a `RaftNode` method so that its effects of `effect_class` are dropped."""
 
     def changed(self: Any, *arguments: Any) -> None:
         before = len(self._effects)
@@ -153,7 +153,10 @@ def an_election_is_held_in_the_same_epoch(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(1)
 def a_leader_leads_on_after_a_restart(patch: pytest.MonkeyPatch) -> None:
-    """It sends records before they are on its disk, which is allowed as long as it never leads the same epoch again."""
+    """Let a restarted leader keep its epoch, and send records before they are flushed.
+
+    Sending early is safe only if a node never leads the same epoch again.
+    """
     usual = RaftNode._on_started
 
     def on_started(self: Any) -> None:
@@ -210,7 +213,7 @@ def the_high_watermark_falls(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(9)
 def a_follower_asks_on_before_it_has_flushed(patch: pytest.MonkeyPatch) -> None:
-    """What it asks for says what it has on disk."""
+    """Let a follower fetch before it has flushed, although its fetch offset promises that the records are on disk."""
 
     patch.setattr(Process, "_append", _append_at_once)
     patch.setattr(Disk, "crash", _lose_unflushed)
@@ -350,7 +353,7 @@ def a_log_that_differs_counts_as_committed(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(13)
 def candidates_wait_for_equally_long(patch: pytest.MonkeyPatch) -> None:
-    """As in Kafka after some lost elections."""
+    """Give all candidates the same maximum backoff, as Kafka does after several lost elections."""
 
     def back_off(self: Any, candidate: Any) -> None:
         candidate.is_backing_off = True
@@ -427,7 +430,7 @@ def an_election_begins_without_pre_votes(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(2)
 def a_pre_vote_is_a_vote(patch: pytest.MonkeyPatch) -> None:
-    """It is counted as one, in the epoch that has a leader already."""
+    """Count pre-votes as real votes in the current epoch, which already has a leader."""
     usual = RaftNode._count_votes
 
     def count_votes(self: Any, state: Any) -> None:
@@ -471,7 +474,7 @@ def who_is_no_voter_stands_for_election(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(70)
 def only_a_voter_by_its_own_log_stands_for_election(patch: pytest.MonkeyPatch) -> None:
-    """As in Kafka: nobody may be left who can win."""
+    """Let a node be a candidate only if its own log lists it as a voter, as in Kafka. Then no node may be electable."""
     patch.setattr(RaftNode, "_can_be_candidate", property(lambda self: self.is_voter))
 
 
@@ -482,7 +485,7 @@ def a_leader_keeps_counting_the_voters_that_elected_it(patch: pytest.MonkeyPatch
 
 @mutant(1339)
 def who_once_heard_a_leader_wants_no_election(patch: pytest.MonkeyPatch) -> None:
-    """Only a pre-vote of its own makes the node forget that a leader has responded."""
+    """Make a node that has ever fetched from a leader reject pre-votes until it starts its own."""
     transition, on_timeout, grant_vote = RaftNode._transition, RaftNode._on_timeout, RaftNode._grant_vote
 
     def remember(self: Any) -> None:

@@ -16,7 +16,7 @@ CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transaction is open")}
-"""The mistakes that the product itself notices and logs."""
+"""The pytest marks for injected bugs that pykraft itself notices and logs."""
 
 
 @pytest.mark.integration
