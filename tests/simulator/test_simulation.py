@@ -22,14 +22,14 @@ CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transac
 @pytest.mark.integration
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_every_seed_ends_well(scenario: str, part: int) -> None:
+def test_no_seed_violates_an_invariant(scenario: str, part: int) -> None:
     for seed in seeds(CI_SEEDS[scenario], nightly=10_000)[part::PARTS]:
         simulation(scenario, seed + 1).run()
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", [pytest.param(name, marks=CAUGHT_DEFECTS.get(name, ())) for name in MUTANTS])
-def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulator_detects_each_injected_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
     mutant.change(monkeypatch)
     outcome = play(mutant.scenario, mutant.seed)
@@ -45,7 +45,7 @@ def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_a_seed_is_always_the_same(scenario: str) -> None:
+def test_the_same_seed_gives_the_same_run(scenario: str) -> None:
     first, second = simulation(scenario, 7), simulation(scenario, 7)
     first.run()
     second.run()
