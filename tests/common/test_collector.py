@@ -1,4 +1,4 @@
-"""What has outlived a full collection or a load is not scanned again, but only in a process of pykraft's own."""
+"""Objects that survive a full garbage collection or a large load are frozen, but only in pykraft's own process."""
 
 import gc
 import subprocess

@@ -1,4 +1,4 @@
-"""JSON and TOML within the limits decode as Python's own parsers decode them, and all else is one kind of error."""
+"""JSON and TOML within the limits decode as in the standard library. Anything else raises `DocumentError`."""
 
 import json
 import tomllib

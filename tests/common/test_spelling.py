@@ -1,4 +1,4 @@
-"""The word that a user probably meant."""
+"""Suggestions for misspelled words."""
 
 import pytest
 

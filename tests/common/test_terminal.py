@@ -1,4 +1,4 @@
-"""No control character passes the guard, JSON keeps its values, and pykraft's own sequences still work."""
+"""Control characters in output are escaped, without changing JSON values or pykraft's own terminal sequences."""
 
 import json
 import sys
