@@ -18,6 +18,6 @@ def test_an_address_is_parsed_and_printed(text, host, port, printed):
 
 
 @pytest.mark.parametrize("text", ["", "9093", "kafka", "kafka:", "kafka:65536", "kafka:-1", "a:٣", "a:" + "9" * 5000])
-def test_other_texts_are_rejected(text):
+def test_a_malformed_address_is_rejected(text):
     with pytest.raises(AddressError, match="is not HOST:PORT"):
         HostPort.parse(text)

@@ -56,7 +56,7 @@ def test_a_full_collection_does_not_break_a_tuple_that_another_thread_builds():
 
 
 @pytest.mark.parametrize(("count", "is_frozen"), [(10, False), (2 * collector.FROZEN_OBJECTS_MIN, True)])
-def test_a_load_is_not_collected_and_a_large_one_is_frozen(freeze, count, is_frozen):
+def test_gc_is_paused_during_a_load_and_a_large_load_is_frozen(freeze, count, is_frozen):
     with collector.paused():
         loaded = [[] for _ in range(count)]
         with collector.paused():

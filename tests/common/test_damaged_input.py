@@ -62,7 +62,7 @@ def test_a_journal_loses_only_the_damaged_entries():
     ],
     ids=["deep", "bytes", "number"],
 )
-def test_a_journal_goes_on_behind_a_bad_line(line, reason):
+def test_reading_a_journal_continues_after_a_malformed_line(line, reason):
     first, rest = JOURNAL.split(b"\n", 1)
     gaps = []
     found = read_journal(io.BytesIO(b"\n".join([first, line, rest])), "j", on_gap=gaps.append)
@@ -77,7 +77,7 @@ def test_a_newer_format_is_refused_in_the_middle_of_a_journal_too():
         list(read_journal(io.BytesIO(JOURNAL + JOURNAL.replace(b'"format":1', b'"format":2')), "j"))
 
 
-def test_children_never_take_more_than_the_response_has():
+def test_decoded_znode_children_never_exceed_the_response_size():
     assert jute.decode_children(CHILDREN, 0).children == ["a", "bc"]
     for data in (struct.pack("!ii", 1_000, -4), *damaged(CHILDREN, 500)):
         with suppress(struct.error, ValueError):

@@ -33,7 +33,7 @@ def limited(option, *arguments):
 
 
 @pytest.mark.parametrize(("option", "count"), [("-S -n", 50), ("-n", 30)])
-def test_simulated_brokers_raise_the_soft_limit_or_fit(option, count):
+def test_simulated_brokers_start_under_a_low_file_descriptor_limit(option, count):
     subprocess.run(limited(option, "-c", BROKERS.format(count=count)), check=True, timeout=TIMEOUT_S)
 
 
@@ -43,7 +43,7 @@ def test_simulated_brokers_say_at_once_that_the_hard_limit_is_too_low():
     assert "cannot raise its limit above 256: start it with `ulimit -n " in done.stderr
 
 
-def test_silent_connections_take_nothing_from_established_clients(tmp_path):
+def test_idle_connections_do_not_exhaust_the_descriptors_of_active_clients(tmp_path):
     """The handler of CreateTopics is imported with its first request, which needs a descriptor."""
     require_descriptors(2 * SILENT_CONNECTIONS, "the test's connections")
     any_port = "127.0.0.1:0"

@@ -35,7 +35,7 @@ def toml_text(value):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_the_limits_are_exact_whatever_the_strings_hold(seed, monkeypatch):
+def test_depth_and_digit_limits_are_exact_and_ignore_string_contents(seed, monkeypatch):
     rng = Random(seed)
     monkeypatch.setattr(documents, "_CHUNK_BYTES", rng.choice((7, 64, 1 << 18)))
     for depth, digits, error in ((0, 0, None), (1, 0, "64 levels"), (0, 1, "300 digits")):
@@ -66,12 +66,12 @@ def test_dots_in_strings_and_comments_are_no_keys(quotes):
     ],
     ids=["key", "table", "array", "decimal", "hexadecimal"],
 )
-def test_toml_that_the_parser_cannot_bear_is_beyond_a_limit(text):
+def test_pathological_toml_raises_document_limit_error(text):
     with pytest.raises(DocumentLimitError):
         decode_toml(text)
 
 
-def test_damaged_documents_raise_only_the_one_error():
+def test_damaged_documents_raise_only_document_error():
     rng, refused = Random(1), 0
     for _ in range(500):
         data = bytearray(json.dumps(nested(rng, 3, 2)).encode())

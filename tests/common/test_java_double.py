@@ -39,10 +39,10 @@ from pykraft.common.java.numbers import java_double
         (math.nan, "NaN"),
     ],
 )
-def test_doubles(value: float, text: str) -> None:
+def test_a_double_is_formatted_as_in_java(value: float, text: str) -> None:
     assert java_double(value) == text
 
 
 @given(st.floats(allow_nan=False))
-def test_a_double_reads_back(value: float) -> None:
+def test_a_formatted_double_parses_to_the_same_value(value: float) -> None:
     assert float(java_double(value)) == value

@@ -9,7 +9,7 @@ def test_poll_returns_the_first_accepted_result():
     assert poll(count().__next__, 60, until=lambda number: number == 3, interval_s=0) == 3
 
 
-def test_poll_probes_once_even_without_time():
+def test_poll_probes_once_even_with_a_timeout_of_0():
     assert poll(count(7).__next__, 0, until=lambda _: False) == 7
 
 

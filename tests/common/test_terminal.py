@@ -9,7 +9,7 @@ from pykraft.common.terminal import escaped, show_status
 CONTROLS = "".join(map(chr, [*range(9), *range(11, 32), *range(0x7F, 0xA0), 0x202E, 0x2066]))
 
 
-def test_json_keeps_its_values():
+def test_escaping_control_characters_keeps_json_values_intact():
     value = {f"\\{CONTROLS}": "café → \u00a0 日本"}
     text = escaped(json.dumps(value, ensure_ascii=False).encode()).decode()
     assert set(text).isdisjoint(CONTROLS)
@@ -17,7 +17,7 @@ def test_json_keeps_its_values():
     assert "café → \u00a0 日本" in text
 
 
-def test_every_way_to_print_is_guarded(capsys):
+def test_control_characters_are_escaped_on_every_output_path(capsys):
     def command():
         sys.stdout.write("a\x1b[31m\tb\n")
         sys.stdout.buffer.write("c\x9b\n".encode())
@@ -35,6 +35,6 @@ def test_every_way_to_print_is_guarded(capsys):
     )
 
 
-def test_arrows_stay_beside_controls_that_begin_with_the_same_byte():
+def test_arrows_are_not_escaped_although_bidi_controls_share_their_first_byte():
     assert escaped("1 → 2 …".encode()) == "1 → 2 …".encode()
     assert escaped("1 → \u202e2 \u2066".encode()) == "1 → \\u202e2 \\u2066".encode()

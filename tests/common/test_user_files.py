@@ -44,7 +44,7 @@ def test_the_limit_is_exact_for_files_and_pipes(tmp_path, monkeypatch, pack, is_
     writer.join()
 
 
-def test_content_above_a_high_limit_is_not_kept(tmp_path):
+def test_oversized_gzip_content_is_rejected_without_being_held_in_memory(tmp_path):
     path = tmp_path / "file"
     path.write_bytes(gzip.compress(bytes(MIB), 1) * 18)
     tracemalloc.start()

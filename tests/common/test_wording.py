@@ -3,13 +3,13 @@ import pytest
 from pykraft.common.wording import counted, listed, some, some_lines
 
 
-def test_only_one_thing_is_singular():
+def test_a_noun_is_singular_only_for_a_count_of_1():
     assert [counted(number, "topic") for number in (0, 1, 1200)] == ["0 topics", "1 topic", "1,200 topics"]
     assert [counted(number, "batch", "batches") for number in (1, 2)] == ["1 batch", "2 batches"]
 
 
 @pytest.mark.parametrize(("items", "text"), [([], ""), ([0], "0"), ([1, 2], "1 and 2"), ("abc", "a, b and c")])
-def test_a_list_ends_with_and(items, text):
+def test_the_last_item_of_a_list_is_joined_with_and(items, text):
     assert listed(items) == text
 
 
