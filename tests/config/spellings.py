@@ -1,4 +1,4 @@
-"""Seeded texts of properties files. The code shares nothing with pykraft.config."""
+"""Generates random properties files from a seed, independently of pykraft.config."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ VALUES = ("", "x", " x ", "=x", ":", "a\\b", "two\nlines\r", "#", "é", "日本"
 
 
 def noise(rng):
-    """Return any text that is made of the characters with a meaning in properties files."""
+    """Return random text made of the characters that are special in properties files."""
     return "".join(rng.choices((*PIECES, "\\u1") if rng.random() < 0.05 else PIECES, k=rng.randrange(30)))
 
 

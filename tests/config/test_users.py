@@ -195,7 +195,7 @@ def test_the_preflight_reads_utf_16_and_says_that_kafka_does_not(capsys):
 
 
 def move(data, *modes):
-    """Return the bytes of a broker's file after each mode."""
+    """Rewrite a broker's properties file for each migration mode in turn, and return its bytes after each."""
     node, found = NodeFile(Path("server.properties"), Kind.BROKER), []
     node.path.write_bytes(data)
     for mode in modes:
