@@ -32,14 +32,14 @@ def secrets(tmp_path, monkeypatch):
         ("${NAME}", "${NAME}"),
     ],
 )
-def test_providers(secrets, written, value):
+def test_config_providers_resolve_placeholders(secrets, written, value):
     assert KafkaConfig.of(PROVIDERS | {"key": written}, ENVIRONMENT)["key"] == value
 
 
 @pytest.mark.parametrize(
     ("pattern", "is_allowed"), [(r"\p{Upper}+", True), (r"\QNAME\E", True), (r"\p{Lower}+", False)]
 )
-def test_the_allowlist_is_a_pattern_of_java(pattern, is_allowed):
+def test_the_env_allowlist_is_a_java_regular_expression(pattern, is_allowed):
     settings = {"key": "${env:NAME}", "config.providers.env.param.allowlist.pattern": pattern}
     assert ("key" in KafkaConfig.of(PROVIDERS | settings, ENVIRONMENT).known) is is_allowed
 
@@ -62,7 +62,7 @@ def test_the_allowlist_is_a_pattern_of_java(pattern, is_allowed):
         ("${file:allowed/link:admin}", {"config.providers.file.param.allowed.paths": "{}/allowed"}, "not allow"),
     ],
 )
-def test_a_placeholder_that_stays_is_refused_only_where_it_is_read(secrets, written, more, reason):
+def test_an_unresolved_placeholder_is_an_error_only_when_its_key_is_read(secrets, written, more, reason):
     more = {key: value.format(secrets) for key, value in more.items()}
     config = KafkaConfig.of(PROVIDERS | more | {"key": f"tulip{written}", "other": "1"}, ENVIRONMENT)
     assert (config["other"], "key" in config, config.is_set("key")) == ("1", True, True)
@@ -73,7 +73,7 @@ def test_a_placeholder_that_stays_is_refused_only_where_it_is_read(secrets, writ
     assert (config | {"key": "known"})["key"] == "known"
 
 
-def test_the_number_of_files_is_limited(secrets):
+def test_providers_read_at_most_100_files(secrets):
     config = KafkaConfig.of(PROVIDERS | {str(number): f"${{file:{number}:key}}" for number in range(101)})
     assert ["more than 100 files" in config.unknown[key] for key in ("99", "100")] == [False, True]
 
@@ -83,7 +83,7 @@ def test_a_provider_that_is_not_configured_leaves_the_text_with_a_warning(caplog
     assert caplog.messages == ["key has a placeholder whose provider is not in config.providers: its text is the value"]
 
 
-def test_no_provider_of_another_machine_is_asked(secrets):
+def test_placeholders_in_another_machines_config_are_not_resolved(secrets):
     config = KafkaConfig.of_other_machine(PROVIDERS | {"a": "${file:secrets:admin}", "b": "${env:PATH}", "c": " 1"})
     assert (set(config.unknown), config["c"]) == ({"a", "b"}, "1")
 
@@ -96,17 +96,17 @@ def test_errors_show_no_secret(written):
     assert "rose" not in f"{raised.value} {config!r}"
 
 
-def test_an_error_stays_short():
+def test_a_long_value_is_truncated_in_the_error():
     with pytest.raises(ConfigError, match=r"^listeners=x{1000}…: the value is not valid for this setting$"):
         _ = KafkaConfig.of({"listeners": "x" * 100_000}).listeners
 
 
-def test_only_a_whole_placeholder_is_no_secret():
+def test_is_placeholder_accepts_only_a_single_complete_placeholder():
     texts = ("${a:b} ", "${a:b:c}", "x${a:b}", "${a:b}${a:b}", "${ab}", "")
     assert list(map(is_placeholder, texts)) == [True, True, False, False, False, False]
 
 
-def test_synonyms():
+def test_node_id_and_log_directories_fall_back_to_their_synonyms():
     config = KafkaConfig.of({"broker.id": " +7", "log.dir": "a , b "})
     assert (config.node_id, config.log_directories, config.metadata_log_directory) == (7, ("a", "b"), "a")
     assert (config | {"log.dirs": "c"}).metadata_log_directory == "c"
@@ -120,7 +120,7 @@ def test_the_most_specific_prefix_applies():
         assert config.key_for("key", "CTL", "PLAIN") == key
 
 
-def test_listeners():
+def test_listeners_voters_and_the_protocol_map_are_parsed():
     config = KafkaConfig.of(
         {
             "process.roles": "broker",

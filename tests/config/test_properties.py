@@ -22,7 +22,7 @@ from tests.config.spellings import VALUES, edit, noise, spell
         ("a==b\nc = = d\ne=\x85f", {"a": "=b", "c": "= d", "e": "\x85f"}),
     ],
 )
-def test_java_syntax(text, expected):
+def test_java_properties_syntax_is_parsed(text, expected):
     assert Properties(text) == expected
 
 
@@ -39,7 +39,7 @@ def test_an_edit_changes_only_its_lines():
     assert bytes(properties) == b"# gr\xc3\xbcn\r\na=old\r\n  a : host:1\r\nc=\\u0041\\\r\n B\r\nd=4\r\ne=5\r\n"
 
 
-def test_any_text_is_kept_and_holds_what_was_edited():
+def test_random_text_is_preserved_and_edits_survive_reparsing():
     for seed in range(1_000):
         rng = Random(seed)
         text = noise(rng).replace("\\u1", "")
@@ -76,13 +76,13 @@ def test_written_values_are_read_back():
         ("node.id=7\n".encode("utf-16-be"), "is saved as UTF-16-BE, in which Kafka finds no setting"),
     ],
 )
-def test_encodings(tmp_path, data, problem):
+def test_a_file_in_any_encoding_is_read_preserved_and_checked_for_problems(tmp_path, data, problem):
     (tmp_path / "file").write_bytes(data)
     properties = Properties.read(tmp_path / "file")
     assert (properties, bytes(properties), properties.encoding_problem()) == ({"node.id": "7"}, data, problem)
 
 
-def test_the_size_is_limited(tmp_path):
+def test_a_file_over_2_mib_is_rejected(tmp_path):
     (tmp_path / "file").write_bytes(b"#" * (PROPERTIES_BYTES_MAX + 1))
     with pytest.raises(UserFileError, match="file is larger than 2 MiB"):
         Properties.read(tmp_path / "file")

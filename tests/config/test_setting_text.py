@@ -24,13 +24,13 @@ def test_a_value_is_written_as_kafka_reads_it(key, value, text):
 
 
 @pytest.mark.parametrize("value", [{"a": 1}, b"a", object(), [None], iter("a")])
-def test_a_value_that_has_only_a_repr_is_refused_by_its_key(value):
+def test_a_value_of_an_unsupported_type_is_rejected_with_its_key(value):
     with pytest.raises(ConfigError, match=r"^some\.key: "):
         setting_text("some.key", value)
 
 
 @pytest.mark.parametrize("start", [controller, cluster, kafka_migration])
-def test_no_block_starts_with_a_dict_or_takes_config_for_a_setting(start):
+def test_test_clusters_reject_a_dict_value_and_a_config_keyword(start):
     options = {"simulated": True} if start is kafka_migration else {}
     with pytest.raises(ConfigError, match=r"config\.providers"), start(config_providers={"a": False}, **options):
         pass

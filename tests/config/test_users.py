@@ -65,7 +65,9 @@ def format_directory(name, node_id):
         ({"log.dirs": "data"}, "utf-16", "pykraft-data", 1),
     ],
 )
-def test_the_data_directory_is_kafkas_and_an_earlier_one_is_not_abandoned(settings, encoding, earlier, node_id, caplog):
+def test_the_data_directory_follows_kafka_and_data_in_a_former_location_is_detected(
+    settings, encoding, earlier, node_id, caplog
+):
     settings |= CONTROLLER
     assert configure(settings, encoding=encoding)[1].data_directory == Path("data")
     format_directory(earlier, node_id)
@@ -77,12 +79,12 @@ def test_the_data_directory_is_kafkas_and_an_earlier_one_is_not_abandoned(settin
     assert "the controller now uses 'data'" in caplog.text
 
 
-def test_the_default_directory_of_another_node_is_not_in_the_way():
+def test_a_default_directory_of_another_node_is_ignored():
     format_directory("pykraft-data", 1)
     assert configure({"log.dir": "data", **CONTROLLER})[1].data_directory == Path("data")
 
 
-def test_letter_case_synonyms_and_overrides(caplog):
+def test_the_controller_accepts_lowercase_listeners_synonyms_and_overrides(caplog):
     settings = {
         **CONTROLLER,
         "listeners": "controller://:1",
@@ -113,7 +115,7 @@ def test_letter_case_synonyms_and_overrides(caplog):
         ("broker.id", "8", "differ"),
     ],
 )
-def test_a_value_out_of_range_is_refused_in_a_file_and_warned_of_in_a_program(key, value, reason, caplog):
+def test_an_out_of_range_value_is_an_error_in_a_file_and_a_warning_in_the_api(key, value, reason, caplog):
     with pytest.raises(ConfigError, match=f"{key}={value}.*{reason}"):
         configure(CONTROLLER | {key: value})
     ControllerConfig.from_properties(CONTROLLER | {key: value})
@@ -127,7 +129,7 @@ def test_a_listener_that_is_not_opened_is_named(caplog):
 
 
 @pytest.mark.parametrize("key", ["num.partitions", "log.dirs", "log.retention.ms", "super.users", "listeners"])
-def test_another_provider_is_refused_where_the_value_is_needed(key):
+def test_an_unsupported_config_provider_is_an_error_only_if_the_value_is_needed(key):
     unneeded = CONTROLLER | PROVIDERS | {"broker.rack": "${vault:a:b}"}
     assert static_configs(configure(unneeded)[0])["broker.rack"] == "${vault:a:b}"
     with pytest.raises(ConfigError, match=rf"^{key}: \$\{{vault:a:b\}} cannot be resolved"):
@@ -160,7 +162,7 @@ def test_a_password_from_a_provider_logs_in_and_its_placeholder_does_not():
 
 
 @pytest.mark.integration
-def test_a_keyword_that_an_argument_replaces_gets_a_warning(caplog):
+def test_log_dir_on_a_test_controller_gets_a_warning_to_use_data_directory(caplog):
     with testing.controller(log_dir="data"):
         assert "log_dir has no effect on a controller in a test: give data_directory" in caplog.messages
 
@@ -169,7 +171,7 @@ def test_a_keyword_that_an_argument_replaces_gets_a_warning(caplog):
 
 
 @pytest.mark.parametrize("node", ["broker", "controller"])
-def test_an_unknown_value_is_never_a_blocker(node):
+def test_an_unresolved_placeholder_is_only_a_preflight_warning(node):
     files = {"broker": BROKER | PROVIDERS, "controller": CONTROLLER | MIGRATING | PROVIDERS}
     assert check_properties(files, connect="zk:2181") == []
     for key in files[node].keys() - PROVIDERS.keys():
@@ -179,7 +181,7 @@ def test_an_unknown_value_is_never_a_blocker(node):
         ], key
 
 
-def test_an_unknown_value_hides_no_other_blocker_and_an_invalid_value_is_one():
+def test_an_unresolved_placeholder_does_not_hide_other_preflight_findings():
     changes = {"broker.id": "${env:ID}", "inter.broker.protocol.version": "3.3 ", "listeners": "PLAINTEXT:9092"}
     found = check_properties({"broker": BROKER | PROVIDERS | changes})
     assert [each.code for each in found] == ["invalid-setting", "inter-broker-protocol", "unknown-value"]
@@ -239,5 +241,5 @@ def test_a_file_that_cannot_be_rewritten_safely_is_refused():
             move("broker.id=4\n".encode(encoding), Mode.MIGRATION)
 
 
-def test_a_placeholder_is_not_hidden():
+def test_a_password_placeholder_is_not_redacted_in_a_diff():
     assert differences("zookeeper.ssl.keystore.password=${env:A}", "") == ["- zookeeper.ssl.keystore.password=${env:A}"]

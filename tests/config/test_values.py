@@ -41,7 +41,9 @@ from pykraft.config.values import (
         (ConfigType.PASSWORD, " p ", "p"),
     ],
 )
-def test_values_are_read(value_type: ConfigType, text: str, value: ConfigValue) -> None:
+def test_values_are_parsed_according_to_their_config_type(
+    value_type: ConfigType, text: str, value: ConfigValue
+) -> None:
     assert parse_value("key", text, value_type) == value
 
 
@@ -62,14 +64,14 @@ def test_values_are_read(value_type: ConfigType, text: str, value: ConfigValue) 
         (ConfigType.DOUBLE, "inf"),
     ],
 )
-def test_values_that_cannot_be_read_are_refused_by_key(value_type: ConfigType, text: str) -> None:
+def test_an_unparsable_value_is_rejected_with_its_key(value_type: ConfigType, text: str) -> None:
     with pytest.raises(ConfigValueError, match=r"for configuration the\.key"):
         parse_value("the.key", text, value_type)
 
 
 @pytest.mark.integration
 @given(st.integers())
-def test_integers_are_read_within_their_bits(number: int) -> None:
+def test_integers_outside_32_bits_are_rejected(number: int) -> None:
     if -(2**31) <= number < 2**31:
         assert parse_integer(str(number), 32) == number
     else:
@@ -79,7 +81,7 @@ def test_integers_are_read_within_their_bits(number: int) -> None:
 
 @pytest.mark.integration
 @given(st.floats(allow_nan=False))
-def test_a_shown_double_reads_back(value: float) -> None:
+def test_a_formatted_double_parses_to_the_same_value(value: float) -> None:
     assert parse_value("key", value_text(value), ConfigType.DOUBLE) == value
 
 
@@ -95,7 +97,7 @@ def test_a_shown_double_reads_back(value: float) -> None:
         (0.5, "0.5"),
     ],
 )
-def test_values_are_shown(value: ConfigValue, text: str) -> None:
+def test_values_are_formatted_as_in_kafka(value: ConfigValue, text: str) -> None:
     assert value_text(value) == text
 
 
@@ -114,7 +116,7 @@ def test_lists_are_split_as_java_splits_them(text: str, parts: list[str]) -> Non
     assert split(text) == parts
 
 
-def test_ranges_hold_both_ends() -> None:
+def test_range_validators_include_both_bounds() -> None:
     at_least(1)("a.key", 1)
     for value in (1, 3):
         between(1, 3)("a.key", value)
@@ -125,7 +127,7 @@ def test_ranges_hold_both_ends() -> None:
         between(1, 3)("a.key", 4)
 
 
-def test_choices_hold_for_every_part_of_a_list() -> None:
+def test_one_of_validates_every_element_of_a_list() -> None:
     check = one_of(("a", "b"))
     check("a.key", ("a", "b", "a"))
     check("a.key", ())
