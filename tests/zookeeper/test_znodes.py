@@ -121,7 +121,7 @@ def test_broker_registrations_of_versions_1_and_5_are_decoded() -> None:
     assert json.loads(znodes.encode_broker_registration(value)) == v5
 
 
-def test_a_topic_assignment_is_written_as_version_3_only_with_a_topic_id() -> None:
+def test_a_topic_assignment_is_written_with_only_the_fields_of_its_version() -> None:
     v1 = znodes.decode_topic_assignment("t", b'{"version":1,"partitions":{"10":[1,2]}}')
     assert (v1.topic_id, v1.partitions, v1.adding_replicas) == (None, {10: [1, 2]}, {})
     assert json.loads(znodes.encode_topic_assignment(v1)) == {"version": 1, "partitions": {"10": [1, 2]}}
