@@ -190,7 +190,7 @@ REMOVE_T = RemoveTopicRecord(topic_id=topic_id(5))
         ([], [scram("a"), *topic(5, "t"), REMOVE_T], False),
     ],
 )
-def test_a_removal_is_safe_from_kafkas_replay_bug_if_the_snapshot_has_the_entity(snapshot, log, is_at_risk):
+def test_the_snapshot_determines_whether_kafka_would_replay_a_removal_incorrectly(snapshot, log, is_at_risk):
     image = MetadataImage()
     for records in snapshot, log:
         for record in records:

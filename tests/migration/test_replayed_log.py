@@ -27,7 +27,7 @@ DELETE_USER = RemoveUserScramCredentialRecord(name="gone", mechanism=1)
         ([DELETE_USER], 4, []),
     ],
 )
-def test_only_entities_created_and_removed_after_the_snapshot_are_at_risk(
+def test_replaying_a_removal_endangers_only_configs_and_credentials_not_in_the_snapshot(
     tmp_path, later, records_in_snapshot, subjects
 ):
     values = [encode_record(record, 0) for record in [*CREATED, *later]]
