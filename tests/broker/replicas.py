@@ -25,7 +25,7 @@ TOPIC_ID = bytes(15) + b"t"
 
 
 class Host:
-    """Broker 1. `checks` has the times by which its replica has asked for a check of the ISR."""
+    """A stub of broker 1 that hosts a replica. `checks` records the deadline of each ISR check that is requested."""
 
     broker_id, lag_time_max_s = 1, LAG_S
 
@@ -91,7 +91,7 @@ def state(leader=1, isr=(1, 2, 3)):
 
 
 def replica(host, *, leader=1, isr=(1, 2, 3), epochs=(), min_isr=1):
-    """Return the replica in leader epoch 5, with an uncommitted record of each of the earlier `epochs`."""
+    """Return a replica in leader epoch 5 whose log has one uncommitted record for each entry of `epochs`."""
     made = SimulatedPartition(host, "t", 0, state(leader, isr))
     made.configure(LogConfig(min_insync_replicas=min_isr))
     for offset, epoch in enumerate(epochs):
@@ -111,7 +111,7 @@ def write(leader, count=1):
 
 
 def fetch(host, leader, follower, offset, *, broker_epoch=7, waits=False):
-    """Tell the leader of a follower's Fetch, and return the activity of its session."""
+    """Report a follower's Fetch to the leader, and return the `Presence` that tracks whether the Fetch is waiting."""
     presence = Presence(host.time_s, waits)
     leader.on_follower_fetch(follower, broker_epoch, FetchPartition(0, fetch_offset=offset), presence)
     return presence

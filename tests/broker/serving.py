@@ -34,7 +34,7 @@ class Serving:
 
 @contextmanager
 def serving(count=1, *, release="3.9", properties=None, **options):
-    """Run brokers 1 to `count` behind the controller's rules. `options` go to `serve_clients`."""
+    """Run a controller and brokers 1 to `count`, which share its fault rules. `options` go to `serve_clients`."""
     settings = {key.replace(".", "_"): value for key, value in (properties or {}).items()}
     with controller(node_id=3000, release=release, **settings) as c:
         address = HostPort.parse(c.address)

@@ -1,4 +1,4 @@
-"""Simulated brokers: with a controller in a thread, and with requests as a controller sends to ZooKeeper brokers."""
+"""Tests of simulated brokers, against a running controller and with the requests that ZooKeeper-mode brokers get."""
 
 from __future__ import annotations
 
@@ -177,7 +177,7 @@ def test_requests_to_zookeeper_brokers_are_applied() -> None:
 
 
 async def test_a_controller_that_speaks_another_protocol_is_a_lost_connection(nursery) -> None:
-    """Not an error in the broker, which tries again."""
+    """The broker keeps running and reconnects."""
     connections, again = count(1), trio.Event()
 
     async def respond_with_nonsense(stream) -> None:

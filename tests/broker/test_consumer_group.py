@@ -27,7 +27,7 @@ NEWEST = RELEASES[-1]
 
 
 class Driver:
-    """A group, its log, and clients. `owned` has the partitions that each client reads, and `epochs` what it knows."""
+    """Drives a consumer group and its log. `owned` and `epochs` have each client's partitions and member epoch."""
 
     def __init__(self, release=NEWEST, **configs):
         configs = {"assignment_interval_ms": "0"} | configs
@@ -121,7 +121,7 @@ class Driver:
 @pytest.mark.parametrize("release", [each for each in RELEASES if each.has_new_group_coordinator], ids=str)
 @pytest.mark.parametrize("seed", range(4))
 def test_no_partition_has_two_readers_and_the_group_settles(release, seed):
-    """With lost responses, failed writes, new coordinators, and changes of members and topics."""
+    """The run includes lost responses, failed writes, new coordinators, and changes of members and topics."""
     rng, driver = Random(seed), Driver(release, assignment_interval_ms=str(1000 * release.batches_assignments))
     driver.beat("m0")
     for _ in range(300):
@@ -242,7 +242,7 @@ def test_the_policy_of_migration(policy, upgrades, downgrades):
 
 
 def test_a_pattern_that_backtracks_elsewhere_matches_in_small_steps():
-    """Python's own engine would not finish these."""
+    """Python's `re` module would not finish matching these patterns."""
     names = ["a" * 248 + "b"] * 20 + ["a" * 249]
     assert [each for part in matching("(a|aa)+(a*)*", names) for each in part] == names[-1:]
     assert len(list(matching("(a?){900}(a?){900}(a?){900}", names[:1]))) > 50, "even one name is matched in parts"

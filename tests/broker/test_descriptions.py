@@ -1,4 +1,4 @@
-"""What a broker says of its release, its settings and its directory, and checks that only some versions make."""
+"""Tests of how a broker describes its configs and log directories, and of version-specific request validation."""
 
 import pytest
 

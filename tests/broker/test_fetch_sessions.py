@@ -22,7 +22,7 @@ SIZE = len(batch())
 
 
 class Client:
-    """Sends each Fetch in the session of the one before. `offsets` has the fetch offset of each listed partition."""
+    """A client that keeps one fetch session. Its methods take `offsets`, the fetch offset of each listed partition."""
 
     def __init__(self, broker, fetcher=CONSUMER, cache=None):
         self.fetcher, self.cache = fetcher, cache or FetchSessionCache(broker.replicas, 9, Random(0))

@@ -1,4 +1,4 @@
-"""The metadata log as simulated brokers have it."""
+"""Tests of a simulated broker's copy of the metadata log."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ OWN: Final = {
 }
 """Fields that differ from cluster to cluster."""
 DIFFERENT: Final = {"maxBytes", "cordonedLogDirs"}
-"""4.4 fetches less at once, and lists its cordoned directories from its second heartbeat on."""
+"""Ignored fields: Kafka 4.4 fetches less at once, and lists cordoned directories from its second heartbeat on."""
 
 
 def without_own(value: Any) -> Any:

@@ -31,7 +31,7 @@ SESSION_S, REBALANCE_S = 10, 30
 
 
 class Driver:
-    """A group and its caller. A request is a list, to which its response is added."""
+    """Drives a classic group. `join` and `sync` return a list, to which the response is appended when it is ready."""
 
     def __init__(self, max_size=100, delay_s=0):
         self.settings = GroupSettings(max_size, delay_s * 1000)

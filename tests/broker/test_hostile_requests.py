@@ -36,12 +36,12 @@ CHANGES_THE_CLUSTER = (
     ApiKey.REMOVE_RAFT_VOTER,
     ApiKey.UPDATE_FEATURES,
 )
-"""Valid requests of these would take away what the test checks at its end."""
+"""APIs that are not fuzzed, because a valid request would change the cluster that the test checks at its end."""
 HAS_NO_PLACE = [("DESCRIBE_LOG_DIRS", version) for version in range(3)]
-"""Responses in which Kafka has no place for an error either."""
+"""The APIs and versions whose responses have no field for an injected error, in Kafka as in pykraft."""
 
 fixed_batch = partial(batch, timestamps_ms=[1_700_000_000_000] * 2)
-"""The clock would change the bytes and the size of a batch, and with the size all later random numbers."""
+"""Builds a batch with fixed timestamps. The clock would change its size, and so all later random numbers."""
 
 
 @cache
@@ -50,7 +50,7 @@ def field_types(cls):
 
 
 def arbitrary(rng, kind, name, topic_id):
-    """Return a value of a field's type. Waits are short, and names often those of a topic that exists."""
+    """Return a random value for a field. Timeouts are short, and strings often name an existing topic."""
     if isinstance(kind, types.UnionType):
         return arbitrary(rng, rng.choice([*kind.__args__, *kind.__args__[:1] * 3]), name, topic_id)
     if typing.get_origin(kind) is list:
@@ -117,7 +117,10 @@ def offered(cluster):
 
 
 def open_to_rules(cluster):
-    """Leave out the old versions that are always rejected, and the share coordinator's APIs, which get no response."""
+    """Yield the APIs and versions that a fault rule can reject.
+
+    This leaves out the old versions that are always rejected, and the share coordinator's APIs, which get no response.
+    """
     for key, version in offered(cluster):
         is_rejected_by_its_handler = key in REJECTED_APIS and "STATE" not in key.name
         if missing_feature(key, version) is None or is_rejected_by_its_handler:

@@ -1,4 +1,4 @@
-"""A simulated broker reports its failures, is its own incarnation, and follows the active controller."""
+"""A simulated broker reports its failures, has its own incarnation id, and follows the active controller."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""What a rule's error does at a broker: its effect, and the topics and partitions that it is limited to."""
+"""Tests of errors that fault rules inject at a broker: their side effects, and their topic and partition filters."""
 
 import logging
 from itertools import count

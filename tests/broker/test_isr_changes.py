@@ -13,7 +13,7 @@ from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, write
 
 
 class Controller:
-    """Responds with each of `errors` for the whole request, and then accepts. `seen` has each time and ISR."""
+    """A stub controller that fails one request with each of `errors` and then accepts. `seen` logs times and ISRs."""
 
     def __init__(self, *errors):
         self.errors, self.seen = list(errors), []

@@ -28,7 +28,7 @@ START = 10**10 + 7
 
 
 def large(number):
-    """Return 1000 more, as a new object each time, like a number in a request."""
+    """Return `number + 1000` as a new int object, like a number decoded from a request."""
     return int(str(1000 + number))
 
 

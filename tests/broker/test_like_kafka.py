@@ -1,4 +1,4 @@
-"""Odd responses of Kafka's brokers that generated requests have found; tests/wire compares them with a running one."""
+"""The brokers reproduce quirks of Kafka's responses; tests/wire compares them with a running Kafka."""
 
 import pytest
 

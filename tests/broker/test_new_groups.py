@@ -1,4 +1,4 @@
-"""When DescribeGroups and ListGroups first show a group. The generated requests compare that with Kafka."""
+"""Tests of when DescribeGroups and ListGroups first show a group. tests/wire compares that with Kafka."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from pykraft.protocol.errors import ErrorCode as E
 from tests.wire.sides import message, pykraft_side
 
 REJECTED, JOINED = "d", "h"
-"""Both are in partition 0."""
+"""Two group ids that both hash to partition 0 of `__consumer_offsets`."""
 
 
 @pytest.mark.integration

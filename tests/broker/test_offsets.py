@@ -49,7 +49,7 @@ EVENTS = st.lists(
 
 @given(EVENTS)
 def test_the_last_offset_in_the_log_that_is_not_aborted_or_open_counts(events):
-    """That is the record which compaction keeps, so a coordinator that loads a cleaned log has the same offsets."""
+    """Compaction keeps the same record, so a coordinator that loads a compacted log has the same offsets."""
     entries = [
         (Marker if isinstance(each[0], int) else commit)(position, *each) for position, each in enumerate(events)
     ]

@@ -1,4 +1,4 @@
-"""A wait ends at its completion, its timeout, its interruption or its cancellation, before a tick and after it."""
+"""A delayed operation ends on completion, timeout, interruption or cancellation, before or after a timer tick."""
 
 import math
 

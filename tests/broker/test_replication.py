@@ -1,4 +1,4 @@
-"""Replication between running brokers: what it must not lose, and that its cost follows the work."""
+"""Replication between running brokers loses no acknowledged record and does no work for idle partitions."""
 
 import tracemalloc
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The state machine of a transactional id, where requests to a broker hardly reach: the last epochs, and loading."""
+"""Tests of the transaction state machine in cases that requests hardly reach: epoch exhaustion and loading."""
 
 from itertools import count
 

@@ -1,4 +1,4 @@
-"""The coordinator's writes that fail after their record is in the log, which the simulator has found."""
+"""Tests of transaction coordinator writes that fail after their record has been appended."""
 
 from itertools import count
 
@@ -12,7 +12,7 @@ from pykraft.simulator.transactions.tasks import spawn
 
 
 def test_a_commit_whose_write_has_failed_is_not_aborted_later():
-    """A next coordinator that has only the first of the two records would send the other kind of marker."""
+    """A new coordinator that has the commit record but not the abort record would send contradictory markers."""
     cluster = FaultyCluster(World(1), "3.9.1", brokers_config("3.9.1", 10_000), 2, lambda index: None)
     coordinators, producer_ids, errors = {}, count(), []
     for each in cluster.brokers.values():

@@ -1,4 +1,4 @@
-"""A log's view of its transactions, against a scan of all batches."""
+"""Tests that compare a log's transaction index with a scan of all its batches."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Transactions by single requests: releases, timers, and what happens while a request or a follower is held."""
+"""Tests of transactions with raw requests: differences between releases, timeouts, and delayed requests."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -23,7 +23,7 @@ _names = count()
 
 
 class Producer:
-    """Writes to a topic of its own at broker 1. Its `coordinator` is the first replica of `__transaction_state`."""
+    """A raw transactional producer with its own topic at broker 1. `coordinator` is its coordinator's broker id."""
 
     def __init__(self, c, timeout_ms=600_000, coordinator=1):
         self.c, self.name, self.coordinator, self.sequence = c, f"t{next(_names)}", coordinator, 0

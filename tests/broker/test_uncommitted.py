@@ -20,7 +20,7 @@ pytestmark = pytest.mark.integration
 K = ApiKey
 UNAVAILABLE = "COORDINATOR_NOT_AVAILABLE"
 COMMITTING, DELETED, STEADY, SYNCING = "aimq"
-"""Groups of one partition."""
+"""Group ids that hash to the same partition of `__consumer_offsets`."""
 
 
 class Client:
@@ -28,7 +28,7 @@ class Client:
         self.side = side
 
     def send(self, key, version, **fields):
-        """On the healthy cluster, repeat a request that a slow machine has made time out."""
+        """Send a request and return its first error name, or None. Without an active fault, retry after a timeout."""
 
         def is_final():
             self.response = self.side.exchange(message(key, **fields), version)
@@ -115,7 +115,7 @@ def test_a_fence_that_cannot_be_written_fences_once():
 
 
 def test_an_internal_topic_is_not_compacted_while_an_absent_replica_may_diverge(monkeypatch):
-    """Broker 4 would not learn where broker 2's epoch began, and as the leader let broker 1 keep its lone write."""
+    """After a compaction, broker 4 would miss the start of broker 2's epoch and let broker 1 keep a divergent write."""
     monkeypatch.setattr("pykraft.broker.replication.partition.INTERNAL_SEGMENT_BYTES_MAX", 1000)
     offsets = "__consumer_offsets"
     with (
