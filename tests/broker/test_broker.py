@@ -110,7 +110,7 @@ def test_a_silent_broker_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.defect("the test is wrong")
-def test_a_function_of_the_test_that_fails_is_reported() -> None:
+def test_an_exception_in_a_custom_response_function_is_reported() -> None:
     def fail(request: object, usual: object) -> Message:
         raise ZeroDivisionError("the test is wrong")
 
@@ -122,7 +122,7 @@ def test_a_function_of_the_test_that_fails_is_reported() -> None:
         broker.wait(lambda each: each.epoch >= 0)
 
 
-def test_with_a_tap_requests_are_passed_on_and_not_decoded() -> None:
+def test_a_broker_with_a_tap_callback_passes_requests_to_it_without_applying_them() -> None:
     tapped: list[tuple[int, ApiKey, bytes]] = []
     broker = SimulatedBroker(
         1, "cluster", ("127.0.0.1", 9), tap=lambda broker_id, _, key, data: tapped.append((broker_id, key, data))
@@ -204,7 +204,7 @@ def test_an_unsupported_request_closes_the_connection_and_the_broker_keeps_runni
         assert broker.running
 
 
-def test_the_same_broker_serves_clients_with_its_client_service() -> None:
+def test_a_simulated_broker_responds_to_metadata_after_serve_clients() -> None:
     with pykraft.testing.controller() as c:
         broker = SimulatedBroker(2, c.cluster_id, address(c.address), heartbeat_interval_s=0.02)
         broker.serve_clients()

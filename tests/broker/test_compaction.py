@@ -34,7 +34,7 @@ def offsets(log):
     return [each.offset for each in log.records()]
 
 
-def test_appends_during_a_compaction_stay_and_the_freed_bytes_count():
+def test_a_compaction_keeps_concurrent_appends_and_updates_the_log_size():
     log = log_of("a a b", storage := Storage())
     for _ in compact_now(log, CONFIG, 0):
         append(log, b"b")
@@ -45,7 +45,7 @@ def test_appends_during_a_compaction_stay_and_the_freed_bytes_count():
 
 
 @pytest.mark.parametrize(("change", "expected"), [("truncate", [0, 1]), ("delete_before", [2, 3])])
-def test_a_compaction_gives_up_when_its_batches_go(change, expected):
+def test_a_compaction_is_aborted_when_its_batches_are_truncated_or_deleted(change, expected):
     log = log_of("a a a a")
     log.split_segment(4)
     steps = compact(log, CONFIG, 4, 0)
@@ -100,7 +100,7 @@ def test_a_tombstone_stays_for_delete_retention_ms_after_its_first_compaction():
     assert compacted(log, 111, keyed(b"c")) == [(1, 1), (3, 1)]
 
 
-def test_a_record_younger_than_the_minimum_lag_neither_goes_nor_replaces_another():
+def test_a_record_within_min_compaction_lag_is_kept_and_replaces_no_older_record():
     batches = [keyed(b"a", timestamp_ms=each) for each in (98, 99, 100, 100)]
     assert compacted(log_of(""), 100, *batches, min_compaction_lag_ms=1) == [(1, 1), (2, 1), (3, 1)]
 
@@ -120,7 +120,7 @@ def test_a_marker_outlives_its_records_and_the_last_one_keeps_the_producers_epoc
 
 
 @pytest.mark.parametrize("now_ms", [0, 1064, 2**62])
-def test_the_rest_of_a_batch_keeps_its_offsets_and_timestamps(now_ms):
+def test_the_records_left_in_a_compacted_batch_keep_their_offsets_and_timestamps(now_ms):
     fields = (b"1", b"a", 900), (b"x" * 200, b"b", 64), (None, b"c", -65), (b"2", b"a", 0), (b"no key", None, 0)
     log = log_of("")
     log.append(batch_of(b"".join(record(offset, *each) for offset, each in enumerate(fields)), 5, 1000))
@@ -183,14 +183,14 @@ def test_replicas_share_the_batches_that_compaction_has_rebuilt():
     assert next(logs[0].batches(0, 2)) is next(logs[1].batches(0, 2))
 
 
-def test_of_a_producers_transactions_only_the_aborted_ones_go():
+def test_compaction_removes_only_the_aborted_transactions_of_a_producer():
     batches = []
     for key, commits in (b"a", True), (b"b", False), (b"c", True), (b"d", False), (b"e", True):
         batches += keyed(key, producer=(4, 0)), encode_marker(Marker(4, 0, commits, 0), 1)
     assert [offset for offset, _ in compacted(log_of(""), 100, *batches)] == [0, 1, 3, 4, 5, 7, 8, 9]
 
 
-def test_a_compaction_that_has_given_up_says_so_and_compact_now_begins_again():
+def test_compact_now_starts_over_after_a_concurrent_deletion():
     log = log_of("a a a a")
     steps = compact_now(log, CONFIG, 0)
     next(steps)
@@ -216,7 +216,7 @@ def test_sizes_stay_right_through_several_compactions_and_a_truncation():
 
 
 @pytest.mark.parametrize("attributes", [0, 0x01, 0x08])
-def test_a_producers_plain_batch_is_not_aborted_and_keeps_no_marker(attributes):
+def test_compaction_keeps_a_non_transactional_batch_inside_an_aborted_transaction(attributes):
     body = compress(Compression(attributes & 7), record(0, b"v", b"plain"))
     plain = batch_of(body, 1, 1, attributes=attributes, producer=(4, 0, 1))
     log, abort = log_of(""), encode_marker(Marker(4, 0, False, 0), 1)
@@ -225,7 +225,7 @@ def test_a_producers_plain_batch_is_not_aborted_and_keeps_no_marker(attributes):
 
 
 @pytest.mark.parametrize(("size", "steps"), [(16 * 1024 - 1, 2), (16 * 1024, 4)])
-def test_a_step_ends_exactly_at_16_kib(size, steps):
+def test_a_compaction_step_ends_exactly_at_16_kib(size, steps):
     log, overhead = log_of(""), len(keyed(b"a", bytes(16_000))) - 16_000
     log.append(stamped(keyed(b"a", bytes(size - overhead)), 0, 0))
     append(log, b"a")

@@ -162,7 +162,7 @@ def test_a_member_is_removed_when_its_session_ends_also_after_a_static_leave():
 
 
 @pytest.mark.parametrize("has_new_coordinator", [False, True])
-def test_a_member_has_its_rebalance_timeout_to_revoke(has_new_coordinator):
+def test_a_member_that_does_not_revoke_within_its_rebalance_timeout_is_removed(has_new_coordinator):
     driver = Driver()
     driver.beat("slow")
     driver.beat("other")
@@ -194,7 +194,7 @@ def test_the_group_takes_the_assignor_that_most_members_name():
 
 
 @pytest.mark.parametrize(("release", "epochs"), [(Release(4, 0), 0), (Release(4, 1), 1)], ids=str)
-def test_other_racks_begin_an_epoch(release, epochs):
+def test_a_change_of_replica_racks_bumps_the_epoch_from_kafka_4_1(release, epochs):
     driver = Driver(release)
     driver.beat("m")
     before = driver.epochs["m"]
@@ -221,7 +221,7 @@ def test_a_classic_member_has_to_sync_and_to_join_again_in_time():
     ("policy", "upgrades", "downgrades"),
     [("bidirectional", True, True), ("upgrade", True, False), ("DOWNGRADE", False, True), ("disabled", False, False)],
 )
-def test_the_policy_of_migration(policy, upgrades, downgrades):
+def test_the_migration_policy_decides_whether_a_group_may_upgrade_or_downgrade(policy, upgrades, downgrades):
     mixed = Driver()
     mixed.beat("new")
     mixed.join_classic("old")
@@ -241,7 +241,7 @@ def test_the_policy_of_migration(policy, upgrades, downgrades):
             ConsumerGroup.succeeding(classic, driver.environment, 0)
 
 
-def test_a_pattern_that_backtracks_elsewhere_matches_in_small_steps():
+def test_a_pattern_prone_to_backtracking_is_matched_in_small_steps():
     """Python's `re` module would not finish matching these patterns."""
     names = ["a" * 248 + "b"] * 20 + ["a" * 249]
     assert [each for part in matching("(a|aa)+(a*)*", names) for each in part] == names[-1:]

@@ -39,14 +39,14 @@ def test_the_configs_of_client_metrics_have_documentation(broker):
 
 
 @pytest.mark.integration
-def test_a_directory_has_the_size_of_the_limit_of_records(broker):
+def test_describe_log_dirs_reports_stored_bytes_max_as_the_total_size(broker):
     produce(broker, "t", records := batch(b"a"))
     [directory] = broker.send(1, message(ApiKey.DESCRIBE_LOG_DIRS, topics=None), 4).results
     assert (directory.total_bytes, directory.usable_bytes) == (10_000, 10_000 - len(records))
 
 
 @pytest.mark.integration
-def test_requests_that_kafka_rejects(broker):
+def test_invalid_list_offsets_api_versions_and_config_requests_get_kafkas_errors(broker):
     assert [list_offset(broker, "t", -3, version=each).error_code for each in (5, 7)] == [E.UNSUPPORTED_VERSION, 0]
     assert list_offset(broker, "t", -1, leader_epoch=-2).error_code == E.FENCED_LEADER_EPOCH
     software = message(ApiKey.API_VERSIONS, client_software_name="no name", client_software_version="1")
@@ -56,13 +56,13 @@ def test_requests_that_kafka_rejects(broker):
     assert result.error_code == E.INVALID_REQUEST
 
 
-def test_a_release_that_is_no_text_is_refused():
+def test_a_release_that_is_not_a_string_is_refused():
     with pytest.raises(ConfigError, match="release"), cluster(release=4.1):
         pass
 
 
 @pytest.mark.integration
-def test_a_tool_reads_the_offsets_of_a_follower():
+def test_a_follower_serves_list_offsets_only_for_the_debugging_replica_id():
     with serving(2) as two:
         two.create_topic("t", (1, 2))
         wanted = [{"name": "t", "partitions": [{"timestamp": -1}]}]

@@ -77,7 +77,7 @@ def test_read_committed_stops_at_an_open_transaction_and_lists_an_aborted_one(al
     assert Client(alone).fetch({0: 0})[0].aborted_transactions is None
 
 
-def test_an_incremental_response_has_only_news_and_records_that_were_not_confirmed(alone):
+def test_an_incremental_response_has_only_partitions_with_changes_or_records(alone):
     consumer = Client(alone)
     assert (sizes(consumer.fetch({0: 0, 1: 0})), consumer.fetch({})) == ([(0, 0), (1, 0)], [])
     write(alone[1])
@@ -143,7 +143,7 @@ def test_a_follower_whose_log_diverges_commits_nothing():
         (1, Fetcher(12, 0, 6), 5, "NOT_LEADER_OR_FOLLOWER"),
     ],
 )
-def test_who_may_fetch_from_which_replica(broker_id, fetcher, epoch, error):
+def test_a_replica_accepts_a_fetch_depending_on_its_sender_version_and_leader_epoch(broker_id, fetcher, epoch, error):
     [result] = Client(Broker(broker_id), fetcher).fetch({0: 0}, current_leader_epoch=epoch)
     assert error_name(result.error_code) == error
 
@@ -165,7 +165,7 @@ def test_a_consumer_is_sent_to_an_in_sync_follower_in_its_rack_that_has_its_offs
     assert consumer.session.is_ready == bool(consumer.fetch({})) == (preferred == 0)
 
 
-def test_a_session_rejects_another_epoch_id_or_way_to_name_topics(alone):
+def test_a_session_rejects_a_wrong_epoch_an_unknown_id_and_a_switch_to_topic_ids(alone):
     consumer = Client(alone)
     consumer.fetch({0: 0}), consumer.fetch({})
 
@@ -192,7 +192,9 @@ def test_a_session_rejects_another_epoch_id_or_way_to_name_topics(alone):
         (FOLLOWER, FOLLOWER, 1, 0, True, True),
     ],
 )
-def test_which_session_makes_room_for_a_new_one(alone, old, new, partitions, age_s, is_used, is_evicted):
+def test_a_full_cache_evicts_a_session_depending_on_its_age_size_and_fetcher(
+    alone, old, new, partitions, age_s, is_used, is_evicted
+):
     cache = FetchSessionCache(alone.replicas, 1, Random(0))
     first, second = Client(alone, old, cache), Client(alone, new, cache)
     first.fetch({0: 0})
@@ -203,7 +205,7 @@ def test_which_session_makes_room_for_a_new_one(alone, old, new, partitions, age
     assert (list(cache.sessions), second.id > 0) == ([second.id if is_evicted else first.id], is_evicted)
 
 
-def test_the_content_of_a_session_is_that_of_its_moment_and_takes_bounded_memory(alone):
+def test_a_snapshot_of_a_sessions_partitions_is_unaffected_by_later_requests_and_stays_small(alone):
     consumer = Client(alone)
     contents = [consumer.begin({0: 0, 1: 0}).content, *(consumer.begin({0: each}).content for each in range(1, 300))]
     contents.append(consumer.begin({}, forget=[0]).content)
@@ -254,7 +256,7 @@ def errors_of(session, **options):
 
 
 @pytest.mark.parametrize("version", [13, 14])
-def test_a_session_goes_by_the_name_that_it_knew_when_a_topic_id_is_gone(alone, version):
+def test_a_session_resolves_a_deleted_topic_id_by_its_cached_name(alone, version):
     session, other_id = session_of(alone, Fetcher(version), TOPIC_ID), bytes(15) + b"u"
     assert errors_of(session) == ["NONE"]
     alone.apply(RemoveTopicRecord(topic_id=TOPIC_ID))
@@ -274,7 +276,7 @@ def test_each_topic_has_its_own_part_of_the_response(alone, version, topics):
     assert [each.topic or each.topic_id for each in fetch_response(0, session.finish(0)).responses] == topics
 
 
-def test_a_complete_request_returns_partitions_without_news_and_new_permissions_are_checked(alone):
+def test_unchanged_partitions_are_returned_on_request_and_reauthorized_when_access_changes(alone):
     session, checked = session_of(alone, CONSUMER, "t"), []
     assert [errors_of(session), errors_of(session), errors_of(session, is_complete=True)] == [["NONE"], [], ["NONE"]]
     for access in (None, "changed", "changed"):
@@ -307,7 +309,7 @@ def test_a_waiting_fetch_ends_with_the_leadership_and_an_idle_session_stops_watc
     assert alone[1].watchers == {}
 
 
-def test_a_result_has_a_list_of_aborted_transactions_where_kafkas_has(alone):
+def test_aborted_transactions_is_null_or_empty_in_the_same_cases_as_in_kafka(alone):
     write(alone[0]), write(alone[1])
 
     def listed(offsets, *arguments, **fields):
@@ -335,7 +337,7 @@ def test_a_topic_with_the_producers_compression_is_served_to_old_consumers(alone
 @pytest.mark.parametrize(
     ("broker_id", "fetcher", "error"), [(2, CONSUMER, "NONE"), (1, Fetcher(12, 8), "UNKNOWN_LEADER_EPOCH")]
 )
-def test_leader_epoch_0_is_an_epoch_like_any_other(broker_id, fetcher, error):
+def test_a_fetch_with_leader_epoch_0_is_validated_like_any_other_epoch(broker_id, fetcher, error):
     broker = Broker(broker_id)
     broker.apply(PartitionRecord(topic_id=TOPIC_ID, replicas=[1, 2], isr=[1], leader=1, leader_epoch=0, partition_id=2))
     [result] = Client(broker, fetcher).fetch({2: 0}, current_leader_epoch=0)
@@ -344,7 +346,7 @@ def test_leader_epoch_0_is_an_epoch_like_any_other(broker_id, fetcher, error):
 
 @pytest.mark.parametrize("follower_id", [-1, 0, 2])
 @pytest.mark.parametrize("known", [1, 2, 3])
-def test_each_follower_and_no_consumer_is_told_at_once_of_a_later_start(alone, follower_id, known):
+def test_a_higher_log_start_offset_completes_a_followers_fetch_but_not_a_consumers(alone, follower_id, known):
     alone[0].delete_records(write(alone[0], 3) - 1)
     session = Client(alone, Fetcher(12, follower_id)).begin({0: 3}, log_start_offset=known)
     assert session.is_ready is (follower_id >= 0 and known == 1)
@@ -400,7 +402,7 @@ def test_a_session_goes_on_with_a_topic_that_was_created_again(alone):
 
 
 @pytest.mark.parametrize("missing", [0, 1])
-def test_a_partition_that_was_idle_counts_with_all_its_new_bytes(alone, missing):
+def test_new_records_in_an_idle_partition_count_towards_min_bytes(alone, missing):
     consumer = Client(alone)
     consumer.fetch({0: 0})
     session = consumer.begin({}, min_bytes=SIZE + missing)
@@ -416,12 +418,12 @@ def test_a_consumer_beyond_the_high_watermark_waits_and_gets_nothing():
     assert (sizes(consumer.fetch({0: 1})), consumer.session.is_ready) == ([(0, 0)], False)
 
 
-def test_an_old_fetch_gets_other_errors_as_they_are(alone):
+def test_fetch_version_5_gets_offset_out_of_range_unchanged(alone):
     assert error_name(Client(alone, Fetcher(5)).fetch({0: 9})[0].error_code) == "OFFSET_OUT_OF_RANGE"
 
 
 @pytest.mark.parametrize("partitions", [1, 2, 3, 27])
-def test_the_requests_of_a_session_are_merged_after_100_listings_and_two_for_each_partition(alone, partitions):
+def test_a_sessions_request_history_is_merged_at_100_entries_plus_two_per_partition(alone, partitions):
     consumer, everything = Client(alone), dict.fromkeys(range(partitions), 0)
     consumer.begin(everything)
     lengths = [consumer.begin({0: 0}).content.length for _ in range(200)]
@@ -437,7 +439,7 @@ def test_a_session_outlasts_epoch_256_and_hundreds_of_unknown_partitions_end_the
 
 @pytest.mark.parametrize("follower_id", [-1, 0, 2])
 @pytest.mark.parametrize("offset", [299, 300, 301])
-def test_a_partition_rests_once_its_fetcher_has_all_that_it_may_read(follower_id, offset):
+def test_a_partition_is_not_read_again_once_its_fetcher_has_caught_up(follower_id, offset):
     broker = Broker(isr=[1, 0, 2])
     broker[0].append(batch(count=300), needs_min_isr=True)
     for each in (0, 2):
@@ -449,7 +451,7 @@ def test_a_partition_rests_once_its_fetcher_has_all_that_it_may_read(follower_id
 
 
 @pytest.mark.parametrize(("min_bytes", "is_ready"), [(-1, True), (0, True), (1, False)])
-def test_a_request_without_min_bytes_does_not_wait_although_all_partitions_rest(alone, min_bytes, is_ready):
+def test_a_fetch_without_min_bytes_does_not_wait_even_if_all_partitions_are_idle(alone, min_bytes, is_ready):
     consumer = Client(alone)
     consumer.fetch({0: 0})
     assert consumer.begin({}, min_bytes=min_bytes).is_ready is is_ready

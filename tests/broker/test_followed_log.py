@@ -14,7 +14,7 @@ def batch(offset: int, record: Message, epoch: int = 1) -> bytes:
     return encode_batch([encode_record(record, 0)], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
 
 
-def test_a_transaction_that_ends_in_a_snapshot_has_ended() -> None:
+def test_loading_a_snapshot_ends_an_open_metadata_transaction() -> None:
     log = FollowedLog()
     log.append(batch(0, BeginTransactionRecord("copy")))
     log.high_watermark = 1

@@ -145,7 +145,7 @@ def test_a_full_group_rejects_a_member_and_shrinks_after_a_load():
     assert Group.load("g", GroupSettings(1, 0), stored, 0).state is PREPARING
 
 
-def test_an_assignment_that_is_not_stored_reaches_nobody():
+def test_a_failed_write_of_the_assignment_fails_sync_group_and_starts_a_rebalance():
     driver = Driver()
     synced = driver.sync(driver.join()[0].member_id)
     assert (synced, driver.group.state) == ([], COMPLETING)
@@ -162,7 +162,7 @@ def test_a_static_member_keeps_its_id_if_the_new_one_is_not_stored():
     assert (restarted[0].error_code, [*driver.group.members], driver.group.leader_id) == (16, ids, ids[0])
 
 
-def test_an_unloaded_group_sends_its_members_away():
+def test_unloading_a_group_fails_waiting_joins_with_not_coordinator():
     driver = Driver(delay_s=1)
     waiting = driver.join()
     driver.group.unload(0)

@@ -19,7 +19,7 @@ def broker_of(c, **fields):
     return SimulatedBroker(2, c.cluster_id, HostPort.parse(c.address), **fields)
 
 
-def test_a_timeout_names_the_state_that_explains_it():
+def test_a_timeout_error_includes_the_state_of_the_broker():
     with controller() as c, simulated_brokers(c) as [broker]:
         broker.cut_off()
         with pytest.raises(SimulatedBrokerError, match=r"broker \d+ \(running and \w+; cut off from the controller\)$"):
@@ -29,7 +29,7 @@ def test_a_timeout_names_the_state_that_explains_it():
             broker.wait(lambda each: each.running, timeout_s=0)
 
 
-def test_a_condition_that_would_always_be_true_is_rejected():
+def test_wait_rejects_a_condition_that_returns_an_iterator():
     with pytest.raises(FaultError, match="returns an iterator"):
         SimulatedBroker(2, "cluster", ("127.0.0.1", 0)).wait(lambda broker: (each == 9 for each in broker.live_brokers))
 
@@ -110,7 +110,7 @@ def test_a_topic_with_configs_and_assignments_is_created_at_the_new_leader():
         assert broker.read(lambda image: image.topic_configs("t")) == {"retention.ms": "5"}
 
 
-def test_names_and_missing_keys_are_reported():
+def test_a_misspelled_api_name_and_a_key_error_in_a_wait_condition_are_reported():
     with controller() as c, simulated_brokers(c) as [broker]:
         with pytest.raises(FaultError, match="did you mean 'LeaderAndIsr'"):
             broker.answers["LeaderAndIsrr"] = print

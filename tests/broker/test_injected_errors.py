@@ -136,7 +136,7 @@ def test_a_topic_is_selected_by_name_where_requests_have_its_id(client):
     assert [len(client.c.requests("Produce", since=mark, topic=each)) for each in (topic, "other")] == [1, 0]
 
 
-def test_the_other_topics_of_a_request_are_created(client):
+def test_an_error_injected_for_one_topic_lets_create_topics_create_the_others(client):
     client.c.on("CreateTopics", topic="refused", error="POLICY_VIOLATION")
     wanted = [{"name": each, "num_partitions": 1, "replication_factor": 1} for each in ("refused", "created")]
     results = client.request(ApiKey.CREATE_TOPICS, 7, topics=wanted, timeout_ms=30_000).topics
@@ -147,7 +147,7 @@ def test_the_other_topics_of_a_request_are_created(client):
 @pytest.mark.parametrize(
     ("error", "state"), [("UNKNOWN_MEMBER_ID", "Empty"), ("REBALANCE_IN_PROGRESS", "PreparingRebalance")]
 )
-def test_a_group_is_in_the_state_that_the_error_reports(client, error, state):
+def test_an_injected_heartbeat_error_puts_the_group_into_the_matching_state(client, error, state):
     timeouts = {"session_timeout_ms": 60_000, "rebalance_timeout_ms": 60_000}
     joined = client.request(
         ApiKey.JOIN_GROUP, 3, group_id=error, protocol_type="t", protocols=[{"name": "p"}], **timeouts
@@ -165,7 +165,7 @@ def test_an_error_that_kafka_never_returns_gets_a_warning(client, caplog):
     assert ["never returns NOT_COORDINATOR" in each for each in caplog.messages] == [True]
 
 
-def test_a_limit_that_would_not_be_obeyed_is_refused(client):
+def test_a_topic_or_partition_filter_that_a_rule_cannot_apply_is_refused(client):
     for api, options in (
         ("Produce", {"partition": 0}),
         ("JoinGroup", {"topic": "t"}),
@@ -177,7 +177,7 @@ def test_a_limit_that_would_not_be_obeyed_is_refused(client):
         client.c.leader.on("CreateTopics", topic="t", error="INVALID_REQUEST")
 
 
-def test_python_takes_tables_of_fields_and_edits_tagged_ones(client):
+def test_a_rule_matches_and_changes_nested_fields_including_tagged_ones(client):
     topic = client.topic()
 
     def hint(request, response):

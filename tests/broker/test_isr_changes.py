@@ -52,14 +52,14 @@ async def test_an_isr_grows_at_once_shrinks_after_the_lag_time_and_a_failure_is_
     assert controller.seen == [(101, [1, 0, 2]), (101.05, [1, 0, 2]), (100 + LAG_S, [1, 2]), (101 + LAG_S, [1])]
 
 
-async def test_a_controller_that_is_not_active_is_left(autojump_clock, leader):
+async def test_not_controller_in_response_to_alter_partition_ends_the_connection(autojump_clock, leader):
     leader[0].on_follower_fetch(2, 7, FetchPartition(0), Presence(100))
     with pytest.raises(ConnectionError), trio.fail_after(1):
         await alter_isrs(leader.state, Controller(ErrorCode.NOT_CONTROLLER), leader.replicas, None)
 
 
 @pytest.mark.parametrize("version", [2, 3, 4])
-def test_a_broker_is_added_only_where_it_is_a_replica_of_this_leader_and_from_version_3_with_epochs(version):
+def test_expand_isrs_covers_only_the_leaders_partitions_and_has_broker_epochs_from_version_3(version):
     broker = Broker()
     broker.change(1, leader=0)
     image = broker.state.metadata_log.image

@@ -95,13 +95,13 @@ def test_an_empty_follower_at_the_leaders_start_does_not_restart():
     assert seen == []
 
 
-def test_a_throttle_names_its_broker():
+def test_throttled_replicas_are_matched_by_a_large_broker_id():
     throttle = Host().leader_throttle
     throttle._broker_id = large(1)
     assert throttle.partitions({"leader.replication.throttled.replicas": "4:1001,5:1002,6:1000"}) == {4}
 
 
-def test_a_leader_epoch_begins_once_and_ends_with_the_log():
+def test_batches_with_the_same_large_leader_epoch_belong_to_one_epoch():
     log = log_of(batch(), batch())
     assert (log.epoch_at(START), log.end_of_epoch(large(0))) == (1000, (1000, START + 2))
 
@@ -111,7 +111,7 @@ def test_a_read_that_fits_a_batch_exactly_returns_it():
     assert len(log.read(START, START + 101, len(batch(count=100)), has_one_batch=False)) == len(batch(count=100))
 
 
-def test_a_producers_duplicates_and_its_next_batch_are_known():
+def test_duplicate_batches_are_detected_with_large_sequence_numbers():
     producers = log_of(data(1000, 300), data(1300, 300)).producers
     found = [producers.check(read_header(each), "t") for each in (data(1000, 300), data(1300, 300), data(1600))]
     assert [each and each.base_offset - START for each in found] == [0, 300, None]
@@ -138,7 +138,7 @@ def compacted(log, now_ms):
     return [(each.base_offset - START, each.record_count) for each in log.headers(START, log.end_offset)]
 
 
-def test_compaction_keeps_the_last_batch_and_of_a_producer_its_last_with_its_marker():
+def test_compaction_keeps_the_logs_last_batch_and_a_producers_last_batch_and_marker():
     abort = encode_marker(Marker(large(4), large(0), False, 0), 1)
     log = log_of(data(0), data(1), data(2), abort, encode_batch([(b"k", None)], 1))
     assert [compacted(log, each) for each in (100, 200, 300)][-1] == [(2, 0), (3, 1), (4, 0)]
@@ -176,7 +176,7 @@ def test_a_segment_is_not_split_at_its_own_beginning():
     assert len(log.segments.all) == 1
 
 
-def test_the_full_check_finds_the_offsets_of_many_records_consecutive():
+def test_a_compressed_batch_with_300_consecutive_offsets_is_valid():
     body = compress(Compression.GZIP, b"".join(record(each, b"v") for each in range(300)))
     given = batch_of(body, 300, 5, attributes=Compression.GZIP | 0x08)
     assert error_of(validate, given, LogConfig(), "t-0", 5) is None

@@ -27,7 +27,7 @@ def test_a_broker_gives_up_an_epoch_that_its_controller_never_had():
 
 
 @pytest.mark.expiry
-def test_a_broker_leaves_a_voter_that_has_missed_an_election():
+def test_a_broker_finds_the_leader_after_fetching_from_a_voter_with_a_stale_epoch():
     # With pre-votes, the epoch of a voter that is cut off does not grow.
     with quorum(release="4.1") as q, simulated_brokers(q, [7]) as [broker]:
         leader = q.leader

@@ -54,7 +54,7 @@ def test_a_full_broker_rejects_records_until_some_are_deleted():
 
 
 @pytest.mark.integration
-def test_the_nearest_config_applies_at_once():
+def test_a_topic_config_overrides_dynamic_and_static_broker_configs_at_once():
     def limit(resource_type, name, key, value):
         resource = AlterConfigsResource(resource_type, name, [AlterableConfig(key, 0, str(value))])
         change(cluster, IncrementalAlterConfigsRequestData([resource]))

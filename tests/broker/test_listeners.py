@@ -109,7 +109,7 @@ def test_sasl_requests_out_of_place_are_rejected(c):
         assert client.call(ApiKey.API_VERSIONS, 0).error_code == E.ILLEGAL_SASL_STATE
 
 
-def test_after_the_first_version_of_the_handshake_messages_have_no_header(c):
+def test_after_sasl_handshake_version_0_sasl_messages_have_no_request_header(c):
     with Client(c) as client:
         client.call(ApiKey.SASL_HANDSHAKE, 0, mechanism="PLAIN")
         client.send_frame(f"\0test\0{client.password}".encode())
@@ -129,7 +129,7 @@ def test_a_rule_rejects_an_authentication_and_the_journal_has_no_password(c):
     assert not any(second.password.encode() in each for each in seen)
 
 
-def test_a_session_that_is_not_renewed_ends():
+def test_a_sasl_connection_that_does_not_reauthenticate_is_closed():
     with cluster(1, connections_max_reauth_ms=50, **BOTH) as c, Client(c) as client:
         assert client.log_in().session_lifetime_ms == 50
         with pytest.raises(ConnectionError):
@@ -137,7 +137,7 @@ def test_a_session_that_is_not_renewed_ends():
         assert c.broker(1).serve_clients().listener.expired_sessions == {"case": 1}
 
 
-def test_a_fault_shortens_sessions_until_its_end(c):
+def test_the_expire_sessions_fault_limits_sasl_sessions_only_while_it_is_active(c):
     with Client(c) as before, Client(c) as during, Client(c) as after:
         before.log_in()
         with c.inject("expire_sessions", broker=1, session_s=600):
@@ -219,7 +219,7 @@ def test_connections_above_the_rate_of_their_address_are_closed_but_not_those_of
         assert all(is_served() for _ in range(10))
 
 
-def test_the_brokers_work_where_clients_may_do_nothing():
+def test_brokers_replicate_although_the_authorizer_denies_everything_by_default():
     with cluster(2, authorizer=True, allow_everyone_if_no_acl_found=False, super_users="User:test", **BOTH) as c:
         c.create_topic("t", assignments=[[1, 2]])
         with Client(c) as user, Client(c, "PLAINTEXT") as plain:

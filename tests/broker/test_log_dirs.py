@@ -47,7 +47,7 @@ def test_a_replica_is_where_the_metadata_has_it_and_fails_only_with_that_directo
     )
 
 
-def test_a_replaced_disk_is_empty_and_needs_assignments_as_several_directories_do():
+def test_a_replaced_disk_is_empty_and_makes_the_broker_report_directory_assignments():
     broker = Broker()
     directories = directories_of(broker, more=())
     write(broker[0])

@@ -153,7 +153,7 @@ def test_the_fast_check_reads_varints_of_every_length():
     assert summarize(b"".join(record(each, b"", delta_ms=each) for each in range(8200)), 8200) == (0, 8199, True)
 
 
-def test_the_framings_of_other_clients_are_read():
+def test_gzip_snappy_and_lz4_framings_of_other_clients_are_decoded():
     framed = [
         (1, gzip.compress(TWO[:5]) + gzip.compress(TWO[5:]) + b"rest"),
         (2, bytes(cramjam.snappy.compress_raw(TWO))),
@@ -193,7 +193,7 @@ def test_decompressed_records_may_reach_the_limit_but_not_exceed_it(monkeypatch,
     assert [error_of(compression.decompress, codec, each) for each in packed[1:]] == ["MESSAGE_TOO_LARGE"] * 3
 
 
-def test_the_members_of_gzip_count_together_and_are_limited_in_number(monkeypatch):
+def test_concatenated_gzip_members_are_limited_in_total_size_and_in_number(monkeypatch):
     monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 3000)
     cases = [(1000, 3), (1001, 1), (2, 1501), (3, 1000)]
     errors = [error_of(compression.decompress, Compression.GZIP, gzip.compress(bytes(size)) * n) for n, size in cases]
@@ -298,7 +298,7 @@ def test_the_fast_check_rejects_a_negative_length_in_any_field():
 
 @pytest.mark.parametrize("codec", Compression)
 @pytest.mark.parametrize("target", Compression)
-def test_the_topics_codec_replaces_the_producers_and_its_claim_of_a_log_append_time(codec, target):
+def test_validation_applies_the_topics_codec_and_clears_the_producers_log_append_time_flag(codec, target):
     data = batch(compression.compress(codec, TWO), 2, codec | 0x18, producer=(0, 0, 0))
     assert read_header(validate(data, LogConfig(compression=target), "t-0", NOW_MS)).attributes == target | 0x10
 
@@ -310,7 +310,7 @@ def test_only_minus_1_stands_for_no_producer_and_no_epoch(attributes, producer):
 
 @pytest.mark.parametrize("attributes", [0x01, 0x10, 0x40])
 @pytest.mark.parametrize("delta_ms", [0, 64, 999_999])
-def test_the_other_attributes_claim_no_log_append_time(attributes, delta_ms):
+def test_other_attribute_bits_are_not_mistaken_for_the_log_append_time_flag(attributes, delta_ms):
     body = compression.compress(Compression(attributes & 7), record(0, b"v", delta_ms=delta_ms))
     data = batch(body, 1, attributes, producer=(0, 0, 0))
     stored = [validate(data, LogConfig(has_log_append_time=each), "t-0", 7) for each in (False, True)]
@@ -323,12 +323,12 @@ def test_the_fast_check_reports_only_timestamps_that_a_record_has(delta_ms):
 
 
 @pytest.mark.parametrize("size", [-1, -2, -64, -65, -9000])
-def test_the_fast_check_takes_each_negative_length_of_a_value_for_none(size):
+def test_the_fast_check_treats_any_negative_value_length_as_null(size):
     assert summarize(sized(b"\0\0\0\1" + varint(size) + b"\0"), 1) == (0, 0, True)
 
 
 @pytest.mark.parametrize("codec", [Compression.SNAPPY, Compression.LZ4])
-def test_blocks_that_do_not_shrink_count_together_against_the_limit(monkeypatch, codec):
+def test_incompressible_blocks_count_towards_the_decompression_limit(monkeypatch, codec):
     monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 100_000)
     packed = [compression.compress(codec, Random(0).randbytes(size)) for size in (100_000, 100_002, 140_000)]
     assert [error_of(compression.decompress, codec, each) for each in packed] == [None, *["MESSAGE_TOO_LARGE"] * 2]
@@ -364,14 +364,14 @@ def test_a_rejection_has_kafkas_message_for_its_cause(config, ending):
     assert raised.value.message.endswith(ending)
 
 
-def test_the_difference_limits_timestamps_in_each_direction_that_has_no_limit_of_its_own():
+def test_timestamp_difference_max_ms_is_the_default_for_the_before_and_after_limits():
     defaults = topic_defaults(BrokerConfigs({}, {}, {}), Release.from_text("3.9"))
     for own, limits in ({}, (6, 6)), ({"message.timestamp.before.max.ms": "7"}, (7, 6)):
         assert LogConfig.of(defaults | {"message.timestamp.difference.max.ms": "6"} | own)[3:5] == limits
 
 
 @pytest.mark.parametrize("size", [-1, -2, -65])
-def test_the_fast_check_takes_each_negative_length_of_a_headers_value_for_none(size):
+def test_the_fast_check_treats_any_negative_header_value_length_as_null(size):
     assert summarize(sized(b"\0\0\0\1\1\2\2h" + varint(size)), 1) == (0, 0, True)
 
 
@@ -383,6 +383,6 @@ def test_the_fast_check_reads_long_varints_at_odd_and_even_positions():
 
 
 @pytest.mark.parametrize(("zeros", "error"), [(3, None), (4, "UNKNOWN_SERVER_ERROR")])
-def test_a_whole_length_behind_the_last_block_of_snappy_begins_another(zeros, error):
+def test_three_trailing_bytes_after_snappy_blocks_are_ignored_but_four_are_an_error(zeros, error):
     data = compression.compress(Compression.SNAPPY, TWO) + bytes(zeros)
     assert error_of(compression.decompress, Compression.SNAPPY, data) == error

@@ -13,7 +13,7 @@ def test_simulated_brokers_register_in_their_mode(option, mode, is_migrating):
 
 
 @pytest.mark.parametrize("mode", ["zk", "zookeeper"])
-def test_broker_properties(mode):
+def test_broker_properties_accepts_both_spellings_of_zookeeper_mode(mode):
     with controller(zookeeper=small_zookeeper()) as c:
         properties = c.broker_properties(0, mode=mode)
     assert "zookeeper.connect" in properties
@@ -21,7 +21,7 @@ def test_broker_properties(mode):
 
 
 @pytest.mark.parametrize("mode", ["ZK", "", "raft"])
-def test_other_modes_are_rejected(mode, tmp_path):
+def test_an_unknown_broker_mode_is_rejected(mode, tmp_path):
     with controller() as c:
         for attempt in (
             lambda: SimulatedBroker(2, c.cluster_id, ("127.0.0.1", 9), kind=mode),
@@ -33,7 +33,7 @@ def test_other_modes_are_rejected(mode, tmp_path):
                 attempt()
 
 
-def test_options_are_not_ignored(tmp_path):
+def test_contradictory_or_misspelled_mode_options_are_rejected(tmp_path):
     with controller() as c, pytest.raises(ValueError, match="contradicts"):
         simulated_brokers(c, kind="zk", mode="kraft").__enter__()
     with pytest.raises(ValueError, match="use mode='zk'"):

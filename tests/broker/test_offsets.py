@@ -48,7 +48,7 @@ EVENTS = st.lists(
 
 
 @given(EVENTS)
-def test_the_last_offset_in_the_log_that_is_not_aborted_or_open_counts(events):
+def test_the_committed_offset_is_the_last_one_outside_aborted_and_open_transactions(events):
     """Compaction keeps the same record, so a coordinator that loads a compacted log has the same offsets."""
     entries = [
         (Marker if isinstance(each[0], int) else commit)(position, *each) for position, each in enumerate(events)
@@ -78,6 +78,6 @@ def test_retention_begins_at_the_commit_or_when_the_group_became_empty():
     assert offsets.expired("g", 250, 50, None, {"t"}) == {U0}
 
 
-def test_a_clients_own_retention_time_and_an_open_transaction_come_first():
+def test_a_commits_own_expiry_time_and_an_open_transaction_override_the_retention():
     offsets = following([commit(0, T0, expire_timestamp=900), commit(1, T1), commit(2, T1, 7)])
     assert [offsets.expired("g", now_ms, 50, None, ()) for now_ms in (899, 900)] == [set(), {T0}]

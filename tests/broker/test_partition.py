@@ -95,7 +95,7 @@ def test_a_follower_is_in_sync_for_as_long_as_its_fetch_waits(host, has_left):
     assert leader.proposed == ({1: -1} if has_left else None)
 
 
-def test_the_fetch_of_an_earlier_incarnation_commits_nothing(host):
+def test_a_fetch_with_a_stale_broker_epoch_does_not_advance_the_high_watermark(host):
     leader, host.epochs = replica(host, isr=(1, 2)), {2: 8}
     assert error_of(fetch, host, leader, 2, write(leader)) == "NOT_LEADER_OR_FOLLOWER"
     assert leader.log.high_watermark == 0
@@ -112,7 +112,9 @@ def test_the_fetch_of_an_earlier_incarnation_commits_nothing(host):
         ("REQUEST_TIMED_OUT", 5, (1,), True, False),
     ],
 )
-def test_a_proposal_ends_only_when_its_outcome_is_known(host, error, leader_epoch, isr, is_proposed, awaits_metadata):
+def test_an_isr_proposal_stays_pending_until_its_outcome_is_known(
+    host, error, leader_epoch, isr, is_proposed, awaits_metadata
+):
     leader = replica(host, isr=(1,))
     fetch(host, leader, 2, 0)
     result = alter_partition_response.PartitionData(0, ErrorCode[error], 1, leader_epoch, [1, 2], partition_epoch=10)
@@ -220,7 +222,7 @@ def test_the_throttled_replicas_are_pairs_of_partition_and_broker(host):
 
 
 @pytest.mark.parametrize(("has_log_append_time", "time_ms"), [(False, -1), (True, 100_000)])
-def test_a_write_returns_its_offsets_and_only_a_log_append_time(host, has_log_append_time, time_ms):
+def test_an_append_returns_its_offsets_and_a_timestamp_only_with_log_append_time(host, has_log_append_time, time_ms):
     leader = replica(host, epochs=[0])
     leader.configure(LogConfig(has_log_append_time=has_log_append_time))
     assert leader.append(batch(count=2), needs_min_isr=True) == (1, 3, time_ms)
@@ -352,7 +354,7 @@ def test_a_follower_fetches_anew_after_a_divergence_that_removes_only_an_epoch(h
     assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(1, end_offset)))
 
 
-def test_a_leader_is_committing_only_until_the_start_of_its_epoch(host):
+def test_a_new_leader_is_committing_until_the_high_watermark_reaches_its_epoch_start(host):
     leader, seen = replica(host, isr=(1, 2), epochs=[3]), []
     write(leader)
     for offset in range(3):
@@ -370,7 +372,7 @@ def test_a_stopped_replica_has_no_leader_and_no_epochs_and_takes_any_state(host)
     assert leader.is_leader
 
 
-def test_half_of_an_odd_lag_time_is_not_rounded(host):
+def test_the_isr_check_interval_is_half_the_lag_time_without_rounding(host):
     leader, host.lag_time_max_s = replica(host, isr=(1, 2)), 0.5
     write(leader)
     fetch(host, leader, 2, 0)

@@ -15,7 +15,7 @@ from pykraft.protocol.records.register_broker_record import BrokerEndpoint, Regi
 from tests.broker.replicas import Broker
 
 
-async def test_a_broker_is_reached_on_the_same_listener_or_its_first_and_a_neighbour_at_its_bound_port():
+async def test_peer_address_prefers_the_same_listener_and_the_bound_port_of_an_in_process_broker():
     broker, neighbour = Broker(0), Broker(1)
     ends = [
         BrokerEndpoint(name=name, host=name.lower(), port=port) for port, name in enumerate(["A", "PLAINTEXT", "Z"])

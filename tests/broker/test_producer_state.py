@@ -131,11 +131,11 @@ def test_a_negative_producer_id_has_no_state_and_no_order(producer_id):
 
 
 @pytest.mark.parametrize("epoch", [0, 2])
-def test_a_replica_forgets_the_batches_of_any_other_epoch(epoch):
+def test_a_change_of_producer_epoch_clears_the_cached_batches(epoch):
     assert len(log_of(data(0), data(0, epoch=epoch)).producers.by_id[0].batches) == 1
 
 
-def test_a_truncation_keeps_what_is_remembered_up_to_its_end_without_the_log():
+def test_a_truncation_keeps_the_cached_producer_state_below_the_new_end_offset():
     producers = log_of(data(0, producer_id=1), data(0), data(0, producer_id=2), data(1), data(2)).producers
     before = producers.by_id[1]
     producers.truncate(4, [])

@@ -10,7 +10,9 @@ from pykraft.broker.purgatory import TICK_S, Delayed
 
 @pytest.mark.parametrize("at_s", [TICK_S / 2, TICK_S, 50 * TICK_S])
 @pytest.mark.parametrize("end", ["completion", "timeout", "interruption", "cancellation"])
-async def test_a_wait_ends_on_time(autojump_clock, nursery, end, at_s):
+async def test_a_delayed_operation_ends_on_completion_timeout_interruption_or_cancellation(
+    autojump_clock, nursery, end, at_s
+):
     def time_of(event):
         return at_s if end == event else math.inf
 

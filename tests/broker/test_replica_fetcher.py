@@ -80,7 +80,7 @@ async def link(nursery, monkeypatch):
     return made
 
 
-async def test_a_follower_names_its_incarnation_and_keeps_its_connection(autojump_clock, link):
+async def test_a_follower_sends_its_broker_epoch_and_reuses_its_connection(autojump_clock, link):
     await link.respond(records=batch())
     sender = link.requests[-1].replica_state
     assert (sender.replica_id, sender.replica_epoch, link.last(), link.offered) == (0, 7, (1, {0: 1}), [None])
@@ -180,7 +180,7 @@ async def test_a_replica_that_is_out_of_range_requests_the_leaders_earliest_offs
     assert [link.follower[each].log.start_offset for each in range(2)] == [start, 0]
 
 
-async def test_without_a_due_partition_no_fetch_is_sent(autojump_clock, link):
+async def test_no_fetch_is_sent_while_all_partitions_are_backing_off(autojump_clock, link):
     failed = [PartitionData(each, ErrorCode.NOT_LEADER_OR_FOLLOWER) for each in range(2)]
     await link.respond(FetchResponseData(session_id=4, responses=[FetchableTopicResponse("t", partitions=failed)]))
     assert len(link.requests) == 1

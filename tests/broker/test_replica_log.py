@@ -49,7 +49,7 @@ def check_reads(log, batches, rng):
 
 
 @pytest.mark.parametrize("seed", seeds(3, nightly=100))
-def test_reads_after_appends_truncations_and_deletions(seed):
+def test_reads_match_a_list_of_batches_after_appends_truncations_and_deletions(seed):
     rng, log, batches = Random(seed), log_of(), []
     for _ in range(80):
         offset, action = rng.randint(log.start_offset, log.end_offset), rng.random()
@@ -159,7 +159,7 @@ def marker(producer_id, *, commits=False):
     return encode_marker(Marker(producer_id, 0, commits, 0), 1)
 
 
-def test_only_the_records_of_committed_transactions_and_of_none_are_counted():
+def test_count_committed_includes_only_committed_and_non_transactional_records():
     log = appended(
         log_of(),
         transactional(4),
@@ -193,7 +193,7 @@ def test_aborted_transactions_are_listed_up_to_one_index_interval_behind_a_read(
     assert [each.producer_id for each in log.aborted_transactions(1, size)] == producers
 
 
-def test_a_segment_without_timestamps_ends_by_the_clock_and_each_new_one_is_announced():
+def test_a_segment_without_timestamps_rolls_by_wall_time_and_calls_on_roll():
     times_ms, rolled = [500], []
     log = SimulatedLog(Storage(wall_time_ms=lambda: times_ms[-1]))
     log.segments.span_ms, log.segments.on_roll = 10, lambda: rolled.append(log.end_offset)
@@ -221,7 +221,7 @@ def test_the_dirty_ratio_is_the_dirty_part_of_the_closed_segments(ratio, due):
 @pytest.mark.parametrize(
     ("times_ms", "due"), [([1], None), ([1, 99], 1), ([0, 1], None), ([-1, 1], None), ([99, 1, 99], 2)]
 )
-def test_only_a_closed_segment_with_a_timestamp_is_overdue(times_ms, due):
+def test_max_compaction_lag_applies_only_to_closed_segments_with_a_timestamp(times_ms, due):
     config = LogConfig(min_dirty_ratio=1, max_compaction_lag_ms=50)
     assert due_offset(log_of(*times_ms, segment_bytes=SIZE), config, 100) == due
 
@@ -235,7 +235,7 @@ def test_a_deletion_keeps_the_epochs_from_the_new_start_on():
 
 
 @pytest.mark.parametrize("attributes", [0, 0x01, 0x40])
-def test_a_producers_batch_outside_its_transactions_counts_and_so_does_a_commit_just_before_an_abort(attributes):
+def test_count_committed_includes_plain_and_committed_batches_next_to_an_abort(attributes):
     body = compress(Compression(attributes & 7), record(0, b"v"))
     plain = batch_of(body, 1, 1, attributes=attributes, producer=(4, 0, 0))
     assert count_committed(appended(log_of(), plain, transactional(4), plain, marker(4))) == 2
@@ -244,7 +244,7 @@ def test_a_producers_batch_outside_its_transactions_counts_and_so_does_a_commit_
     )
 
 
-def test_only_an_equal_batch_is_a_copy():
+def test_find_copy_returns_only_an_equal_batch_at_the_same_offset():
     log = log_of(5)
     assert [log.find_copy(batch(timestamp_ms=each), 1) is not None for each in range(3, 8)] == [0, 0, 1, 0, 0]
     assert (log.find_copy(batch(timestamp_ms=5), 0), log_of().find_copy(batch(), 1)) == (None, None)
@@ -277,6 +277,6 @@ def test_an_epoch_that_begins_again_has_only_its_new_offset():
     assert (log.end_of_epoch(3), log.last_epoch) == ((1, 2), 9)
 
 
-def test_a_batch_is_a_copy_only_with_the_same_bytes_in_either_order():
+def test_find_copy_does_not_match_a_shorter_or_longer_batch():
     log, stored = log_of(5), batch(timestamp_ms=5)
     assert [log.find_copy(each, 1) for each in (stored[:-1], stored, stored + b"!")] == [None, stored, None]

@@ -160,7 +160,7 @@ def test_a_waiting_follower_is_proposed_when_its_broker_is_unfenced():
 
 
 @pytest.mark.parametrize("error", ["NONE", "REQUEST_TIMED_OUT", "FENCED_LEADER_EPOCH"])
-def test_a_proposal_is_sent_again_only_if_its_outcome_is_open(error):
+def test_an_isr_proposal_is_resent_only_if_its_outcome_is_unknown(error):
     broker = Broker()
     fetch(broker, broker[0], 2, 0)
     result = altered.PartitionData(0, ErrorCode[error], 1, 5, [1, 0, 2], partition_epoch=10)
@@ -177,7 +177,7 @@ def test_a_full_broker_still_stores_offsets():
     assert errors == [None, "POLICY_VIOLATION"]
 
 
-def test_a_dropped_or_failed_result_does_not_hide_the_next(follower, session):
+def test_an_unknown_or_failed_partition_in_a_fetch_response_does_not_block_the_next(follower, session):
     results = [PartitionData(9), PartitionData(0, ErrorCode.FENCED_LEADER_EPOCH), PartitionData(1, records=batch())]
     session.on_response(FetchResponseData(responses=[FetchableTopicResponse("t", partitions=results)]))
     assert follower[1].log.end_offset == 1
@@ -198,7 +198,7 @@ async def test_a_write_waits_for_each_of_its_partitions_until_the_timeout(nurser
     assert (trio.current_time(), broker[0].watchers, broker[1].watchers) == (2, {}, {})
 
 
-def test_the_settings_of_a_follower_are_kafkas_and_a_given_wait_also_holds_while_idle():
+def test_fetch_settings_have_kafkas_defaults_and_a_configured_wait_also_applies_when_idle():
     assert FetchSettings.of(ControllerConfig.from_properties({})) == (500, 10_000, 1, 2**20, 10 * 2**20)
     given = {"replica.fetch.wait.max.ms": "70", "replica.fetch.backoff.ms": "250"}
     assert FetchSettings.of(ControllerConfig.from_properties(given))[:3] == (70, 70, 0.25)
@@ -286,7 +286,7 @@ async def test_the_brokers_own_write_fails_unless_it_is_committed_in_time(autoju
     assert (raised.value.code, trio.current_time()) == (LATE, 0.75)
 
 
-def test_a_consumer_reads_from_the_unfenced_follower_of_its_rack_that_is_furthest():
+def test_the_preferred_read_replica_is_the_most_caught_up_unfenced_follower_in_the_rack():
     broker, wanted = Broker(isr=[1, 0, 2]), FetchPartition(0, fetch_offset=1)
     broker.apply(*(RegisterBrokerRecord(broker_id=each, broker_epoch=7, rack="b", fenced=False) for each in (0, 2)))
     write(broker[0], 3)
@@ -298,13 +298,13 @@ def test_a_consumer_reads_from_the_unfenced_follower_of_its_rack_that_is_furthes
         assert broker.replicas.preferred_read_replica(broker[0], "b", wanted) == expected
 
 
-def test_a_state_without_configs_keeps_those_of_the_replica():
+def test_a_partition_update_without_configs_keeps_the_replicas_config():
     broker = Broker()
     before = broker[0].config
     assert broker.replicas.update(FIRST, "t", broker[0].state).config == before
 
 
-def test_an_idle_leader_is_checked_once():
+def test_the_isr_of_an_idle_partition_is_checked_only_once():
     broker = Broker(isr=[1])
     for index in range(2):
         for follower_id in (0, 2):
@@ -323,12 +323,12 @@ async def test_a_wait_without_time_left_ends_at_once(autojump_clock, timeout_s):
     assert trio.current_time() == 2 * max(0, timeout_s)
 
 
-def test_an_error_code_from_the_wire_is_out_of_range_too(session):
+def test_offset_out_of_range_is_recognized_as_a_plain_integer(session):
     assert respond(session, error_code=1) == [FIRST]
 
 
 @pytest.mark.parametrize(("topic", "room"), [("t", 0), ("__consumer_offsets", 2**26)])
-def test_the_room_of_a_broker_is_its_limit_less_what_it_stores(topic, room):
+def test_check_room_rejects_a_write_that_would_exceed_the_storage_limit(topic, room):
     replicas = Broker().replicas
     replicas.stored_bytes_max, replicas.storage.used_bytes = 2**26 + 1000, 2**26 + 333
     assert [error_of(replicas.check_room, topic, room + each) for each in (667, 668)] == [None, "POLICY_VIOLATION"]
@@ -342,7 +342,7 @@ def test_a_consumer_in_the_leaders_rack_stays_with_the_leader():
     assert [broker.replicas.preferred_read_replica(broker[0], each, FetchPartition(0)) for each in racks] == [-1, -1]
 
 
-def test_a_change_of_a_broker_has_the_incomplete_isrs_checked_at_once_and_wakes_the_check_once():
+def test_a_broker_registration_schedules_one_immediate_isr_check():
     broker, woken = Broker(), []
     broker.replicas.isr_proposals()
     broker.replicas.on_earlier_isr_check = lambda: woken.append(broker.replicas.isr_check_s)
@@ -350,7 +350,7 @@ def test_a_change_of_a_broker_has_the_incomplete_isrs_checked_at_once_and_wakes_
     assert woken == [-math.inf]
 
 
-def test_the_leader_of_a_held_replica_may_change(follower, session):
+def test_a_held_replica_does_not_resume_fetching_when_its_leader_changes(follower, session):
     follower.replicas.hold([FIRST])
     follower.change(0, isr=[1])
     follower.change(0, leader=2)

@@ -29,7 +29,7 @@ def target():
         yield target
 
 
-def test_a_leader_that_wrote_nothing_does_not_make_a_divergent_tail_survive(target):
+def test_a_divergent_tail_is_truncated_even_after_a_leader_that_wrote_nothing(target):
     c, topic = target.handle, target.create_topic(assignment=[[1, 2, 3]], configs={"min.insync.replicas": 2})
 
     def write(via, value):

@@ -56,7 +56,7 @@ def test_release_3_9_lists_its_oldest_versions_and_no_unstable_one(c):
 
 
 @pytest.mark.parametrize("software", [("librdkafka", "2"), ("confluent-kafka-go", "2"), ("app", "1-librdkafka-2")])
-def test_librdkafka_is_offered_the_heartbeats_on_whose_rejection_it_gives_up(c, software):
+def test_librdkafka_is_also_offered_consumer_and_share_group_heartbeats(c, software):
     assert listed(c, *software) == listed(c) | {K.CONSUMER_GROUP_HEARTBEAT: (0, 1), K.SHARE_GROUP_HEARTBEAT: (0, 1)}
 
 
@@ -86,7 +86,7 @@ def test_share_and_streams_groups_are_listed_and_rejected(caplog):
 
 
 @pytest.mark.parametrize(("timestamp", "count", "offsets"), [(-1, 1, [1]), (-1, 9, [1, 0]), (-2, 9, [0]), (5, 9, [])])
-def test_list_offsets_version_0(timestamp, count, offsets):
+def test_list_offsets_version_0_returns_old_style_offsets(timestamp, count, offsets):
     with cluster(1) as c:
         c.produce("orders", "tea")
         topics = [{"name": "orders", "partitions": [{"timestamp": timestamp, "max_num_offsets": count}]}]
@@ -140,19 +140,19 @@ def rule(handle, api, broker):
         lambda c: rule(c.leader, "Fetch", 2),
     ],
 )
-def test_a_broker_is_not_named_while_it_has_a_fault(c, fault):
+def test_a_broker_with_an_active_fault_is_not_reported_as_the_controller(c, fault):
     with fault(c):
         assert named_controllers(c) == {1, 3}
     assert named_controllers(c) == {1, 2, 3}
 
 
-def test_a_killed_broker_is_not_named_before_it_is_fenced():
+def test_a_killed_broker_is_not_reported_as_the_controller_even_before_it_is_fenced():
     with cluster(seed=1, broker_session_timeout_ms=600_000) as c:
         c.broker(2).kill()
         assert named_controllers(c) == {1, 3}
 
 
-def test_a_broker_with_a_rule_for_admin_requests_names_itself(c):
+def test_a_broker_with_a_rule_for_admin_requests_reports_itself_as_the_controller(c):
     with rule(c, "CreateTopics", 1):
         assert named_controllers(c) == {1}
 

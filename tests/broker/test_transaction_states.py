@@ -71,7 +71,7 @@ def test_the_record_has_the_version_of_the_feature_level(level, version):
     assert decode_record(key, value) == ("t", ongoing())
 
 
-def test_nothing_follows_from_a_record_above_the_high_watermark(next_id):
+def test_a_transactional_id_with_a_record_above_the_high_watermark_is_still_loading(next_id):
     states = [("a", ongoing()), ("b", ongoing()), ("a", ongoing().end(LAST, 0, 6, next_id, commits=True))]
     table = TransactionTable([Record(at, 0, *encode_record(*each, 0)) for at, each in enumerate(states)], 2)
     assert table.verified("b", LAST) == PARTITIONS

@@ -105,7 +105,7 @@ def c(shared):
         ({"transaction_partition_verification_enable": False}, 11, E.NONE),
     ],
 )
-def test_a_late_batch_hangs_only_without_verification(options, version, error):
+def test_a_late_batch_causes_a_hanging_transaction_only_without_verification(options, version, error):
     with coordinated(**options) as c:
         producer = Producer(c)
         producer.add()
@@ -115,7 +115,7 @@ def test_a_late_batch_hangs_only_without_verification(options, version, error):
         assert producer.offsets() == ((1, 1) if error else (1, 2))
 
 
-def test_a_marker_that_overtakes_a_verified_batch_keeps_it_out(c):
+def test_a_batch_is_rejected_if_a_marker_is_written_during_its_verification(c):
     producer = Producer(c)
     producer.add()
     confirmed = {
@@ -146,7 +146,7 @@ def test_a_transaction_that_times_out_is_aborted_and_its_producer_fenced(c):
     assert (producer.offsets(), producer.end()) == ((1, 1), E.PRODUCER_FENCED)
 
 
-def test_an_error_of_one_partition_adds_none(c):
+def test_add_partitions_to_txn_adds_no_partition_if_one_fails(c):
     producer = Producer(c)
     other = producer.new_topic()
     c.on("AddPartitionsToTxn", topic=other, partition=0, error="UNKNOWN_TOPIC_OR_PARTITION")

@@ -80,7 +80,7 @@ OF_KAFKA_4 = [UNAVAILABLE, UNAVAILABLE, UNAVAILABLE, UNAVAILABLE, 1, "NOT_COORDI
         ("4.4.0", "raise_minimum", OF_KAFKA_4),
     ],
 )
-def test_groups_get_kafkas_errors(release, fault, expected):
+def test_group_requests_get_kafkas_errors_while_the_offsets_partition_cannot_commit(release, fault, expected):
     with client_of(release) as client:
         client.commit(COMMITTING, 1)
         client.commit(DELETED, 1)
@@ -100,7 +100,7 @@ def test_groups_get_kafkas_errors(release, fault, expected):
         assert [*found, client.offset(COMMITTING), client.offset(DELETED)] == expected
 
 
-def test_a_fence_that_cannot_be_written_fences_once():
+def test_repeated_failures_to_write_a_producer_fence_bump_the_epoch_only_once():
     with client_of("3.9.1") as client:
         new = {"transactional_id": "d", "transaction_timeout_ms": 600_000}
         client.send(K.INIT_PRODUCER_ID, 4, **new)
