@@ -1,4 +1,4 @@
-"""`log follow` and `log view` as processes on a running quorum, and changes that need no broker."""
+"""Helpers that run `log follow` and `log view` against a live quorum, and change its metadata without a broker."""
 
 import json
 import re
@@ -46,7 +46,10 @@ def set_quota(addresses, user):
 
 
 def require_only_cluster_action(address, capsys):
-    """Check the permission on a controller whose authorizer allows everything until there is an ACL."""
+    """Assert that reading the live log needs ClusterAction and no other permission.
+
+    The controller's authorizer must allow everything until there is an ACL.
+    """
 
     def create(*entries):
         acl = partial(AclCreation, CLUSTER, "kafka-cluster", LITERAL, "User:ANONYMOUS", "*")
@@ -70,7 +73,7 @@ def after_first_elections(changes):
 
 
 class LiveReaders:
-    """Both commands, given only `address`. The block's end kills them."""
+    """A context manager that runs `log follow` and `log view` against the controller at `address`."""
 
     def __init__(self, address, directory):
         command = [*PYKRAFT, "log"]
@@ -89,7 +92,7 @@ class LiveReaders:
                 process.kill()
 
     def wait_for(self, user):
-        """Wait until both show the quota of a user, and return its offset."""
+        """Wait until `log follow` and `log view` show a user's quota, and return the offset of its record."""
         offset = self.follow.wait_event(lambda change: f"user {user}," in change["text"], user, DEADLINE_S)["offset"]
         until(lambda: self._shown()[1] >= offset, f"the page has offset {offset}")
         return offset
@@ -103,7 +106,7 @@ class LiveReaders:
         return (0, -1) if found is None else tuple(int(each.replace(",", "")) for each in found.groups())
 
     def require_same_as(self, data, first_user, last_user):
-        """Check both against the directory of the leader that committed the last quota, and stop them."""
+        """Assert that both commands show the same changes as the leader's directory `data`, and stop them."""
         first, last = self.wait_for(first_user), self.wait_for(last_user)
         log = pykraft.open_log(data)
         start = max(1, log.start_offset)  # A controller that joined late has begun with a snapshot.

@@ -15,7 +15,7 @@ LIMIT_S = 60
 
 
 class Network:
-    """`roles` has what each address does with a new connection, and `delays_s` the time until its first response."""
+    """A fake network. For each address, `roles` has its behaviour and `delays_s` the delay of its first response."""
 
     def __init__(self):
         self.roles, self.delays_s = {}, {}
