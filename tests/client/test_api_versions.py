@@ -14,7 +14,7 @@ NEWEST = FetchRequestData.MAX_VERSION
     ("theirs", "at_most", "usable"),
     [((4, 13), None, 13), ((4, 99), None, NEWEST), ((4, 13), 12, 12), ((13, 15), 12, None), ((98, 99), None, None)],
 )
-def test_the_latest_usable_version(theirs, at_most, usable):
+def test_latest_usable_is_the_highest_version_that_both_sides_support(theirs, at_most, usable):
     versions = NodeApiVersions({ApiKey.FETCH: theirs})
     assert versions.latest_usable(ApiKey.FETCH, at_most) == usable
     assert versions.latest_usable(ApiKey.VOTE) is None

@@ -102,7 +102,7 @@ async def test_the_successor_of_a_frozen_leader_is_found_as_soon_as_it_is_electe
 
 
 @pytest.mark.parametrize(("silence", "limit_s"), [("frozen", LIMIT_S), ("drops packets", 30)])
-async def test_no_leader_takes_the_full_limit_only_once_while_a_majority_is_stopped(
+async def test_with_a_stopped_majority_only_the_first_search_waits_for_the_full_timeout(
     silence, limit_s, network, autojump_clock
 ):
     network.roles = {A: silence, B: "stopped", C: "stopped"}
@@ -116,7 +116,7 @@ async def test_no_leader_takes_the_full_limit_only_once_while_a_majority_is_stop
 
 
 @pytest.mark.parametrize("are_all_stopped", [False, True])
-async def test_a_silent_majority_gets_the_full_limit_again_unless_it_is_known_to_be_stopped(
+async def test_a_silent_majority_gets_the_full_timeout_again_unless_it_is_known_to_be_stopped(
     are_all_stopped, network, autojump_clock
 ):
     network.roles = {A: "frozen", B: "frozen", C: "stopped"}

@@ -161,7 +161,7 @@ def test_a_copy_continues_behind_a_snapshot_of_a_later_epoch(tmp_path):
             assert not later.requests("FetchSnapshot")
 
 
-def test_a_copy_begins_again_after_a_deletion(tmp_path, monkeypatch):
+def test_a_log_copy_restarts_from_a_snapshot_when_the_leader_has_deleted_its_next_offset(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
     with controller(metadata_max_retention_bytes=4000, metadata_max_idle_interval_ms=0, **SNAPSHOTS) as c:
         live = LiveLog([c.address], None, LogCopy(tmp_path, has_history=False))
@@ -200,13 +200,13 @@ def test_a_quorum_that_lost_committed_records_is_an_error(tmp_path):
         caught_up(LiveLog([empty.address], None, copy))
 
 
-def test_cluster_action_is_needed_and_enough(capsys):
+def test_reading_the_live_log_requires_only_the_cluster_action_permission(capsys):
     with controller(authorizer_class_name=STANDARD_AUTHORIZER, allow_everyone_if_no_acl_found="true") as c:
         c.wait(lambda image: image.controllers)
         require_only_cluster_action(c.address, capsys)
 
 
-def test_without_a_leader_the_error_says_what_to_read(tmp_path, capsys, monkeypatch):
+def test_without_a_leader_the_error_advises_reading_the_data_directory(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr(live_log, "LEADER_WAIT_S_MAX", 0.0)
     with controller() as c:
         c.on("Fetch", error="NOT_LEADER_OR_FOLLOWER", times=None)
@@ -229,5 +229,5 @@ def test_without_a_leader_the_error_says_what_to_read(tmp_path, capsys, monkeypa
         ("compare .", "name a second log"),
     ],
 )
-def test_exactly_one_source_is_named(words, message, capsys):
+def test_a_log_command_requires_either_a_path_or_a_controller_address(words, message, capsys):
     assert message in run(capsys, *words.split(), code=2).err
