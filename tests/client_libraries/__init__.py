@@ -1,1 +1,1 @@
-"""One set of cases, client by operation, for `pykraft.testing.cluster` and for Apache Kafka."""
+"""Tests with real client libraries that run against both `pykraft.testing.cluster` and Apache Kafka."""

@@ -25,7 +25,7 @@ CLIENTS_WARNINGS = (
     "ignore::ResourceWarning",
     "ignore:coroutine .* was never awaited:RuntimeWarning",
 )
-"""The clients leave sockets and coroutines to the garbage collector, and use their own deprecated names."""
+"""Warning filters: the clients leave sockets and coroutines unclosed, and use their own deprecated names."""
 
 _names = count(1)
 
@@ -37,7 +37,7 @@ def pytest_configure(config):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_generate_tests(metafunc):
-    """Runs before pytest's own hook, or a test's id would depend on the paths that pytest is given."""
+    """Parametrize `target` with the clusters. This runs first, or test ids would depend on pytest's path arguments."""
     if "target" not in metafunc.fixturenames:
         return
     quiet = [pytest.mark.filterwarnings(each) for each in CLIENTS_WARNINGS]
@@ -84,7 +84,7 @@ def shared_targets(tmp_path_factory):
 
 @pytest.fixture
 def target(request, shared_targets):
-    """The cluster of the case: see `targets.Target`."""
+    """The cluster that the test runs against, as a `targets.Target`."""
     is_kafka, has_faults = request.param, request.node.get_closest_marker("faults") is not None
     settings = SETTINGS | (fault_settings(is_kafka) if has_faults else {})
     for mark in reversed(list(request.node.iter_markers("cluster"))):
@@ -112,6 +112,6 @@ def name(request):
 
 @pytest.fixture
 def clients(target, name):
-    """Makes clients of the target: see `factories.Clients`."""
+    """A `factories.Clients` that creates clients for the test's cluster."""
     with closing(Clients(target.bootstrap_servers, name)) as made:
         yield made

@@ -1,4 +1,4 @@
-"""Makes the three Python clients for a case, and closes them after it."""
+"""Creates confluent-kafka, kafka-python and aiokafka clients for a test, and closes them afterwards."""
 
 import asyncio
 import inspect

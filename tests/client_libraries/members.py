@@ -160,7 +160,7 @@ class RawGroup:
 
 
 def in_background(call):
-    """Return the future of a request that waits for other members."""
+    """Run `call` in a thread and return its future, for requests that block until other members join."""
     future = Future()
 
     def run():

@@ -1,4 +1,4 @@
-"""The outcome of a client's call as an error code, and waiting for what a call has changed."""
+"""Helpers that turn a client's exception into an error code, and that wait for a change to become visible."""
 
 from pykraft.protocol.errors import ErrorCode
 from tests.client_libraries.targets import DEADLINE_S, POLL_S
@@ -40,6 +40,6 @@ def eventually(read, expected):
 
 
 def settle(target):
-    """Wait until all brokers have applied the changes so far: a broker that shows two later topics has."""
+    """Wait until all brokers have applied the metadata changes so far, by creating two topics and waiting for them."""
     for _ in range(2):
         target.create_topic(replicas=1)

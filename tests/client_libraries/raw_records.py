@@ -1,4 +1,4 @@
-"""Requests for records without a client, for what clients hide or never send. Batches are built by kafka-python."""
+"""Raw Produce, Fetch and ListOffsets requests, for cases that clients hide. kafka-python builds the batches."""
 
 import warnings
 
@@ -13,7 +13,7 @@ from pykraft.protocol.messages.list_offsets_request import (
 from pykraft.protocol.messages.produce_request import PartitionProduceData, ProduceRequestData, TopicProduceData
 
 LONG_MS = 50_000
-"""A wait that never ends in a test that passes."""
+"""A timeout that a passing test never reaches."""
 
 
 def batch(*values, producer=(-1, -1, -1), codec=0, key=None, timestamps_ms=None):
@@ -39,7 +39,7 @@ def produce_request(topic, records, acks=-1, timeout_ms=LONG_MS):
 
 
 def produce(target, topic, records, *, via=1, version=9, **fields):
-    """Return the result for partition 0."""
+    """Send a Produce request to broker `via`, and return the result for partition 0."""
     return target.send(via, produce_request(topic, records, **fields), version).responses[0].partition_responses[0]
 
 
@@ -51,7 +51,7 @@ def fetch_request(topic, offset=0, *, max_wait_ms=0, min_bytes=1, **fields):
 
 
 def fetch(target, topic, offset=0, *, via=1, version=12, **fields):
-    """Return the result for partition 0."""
+    """Send a Fetch request to broker `via`, and return the result for partition 0."""
     return target.send(via, fetch_request(topic, offset, **fields), version).responses[0].partitions[0]
 
 
@@ -68,6 +68,6 @@ def stored_headers(target, topic):
 
 
 def list_offset(target, topic, timestamp, *, via=1, version=7, leader_epoch=-1):
-    """Return the result for partition 0."""
+    """Send a ListOffsets request to broker `via`, and return the result for partition 0."""
     wanted = ListOffsetsTopic(topic, [ListOffsetsPartition(0, leader_epoch, timestamp)])
     return target.send(via, ListOffsetsRequestData(-1, topics=[wanted]), version).topics[0].partitions[0]

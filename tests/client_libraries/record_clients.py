@@ -1,4 +1,4 @@
-"""The calls for records of the three Python clients, behind one interface."""
+"""One interface for producing, consuming and deleting records with each of the three Python clients."""
 
 import time
 from typing import NamedTuple
@@ -34,7 +34,7 @@ def collect(poll, count):
 
 
 class Confluent:
-    """confluent-kafka. A record to `produce` is a dictionary of key, value, headers and timestamp_ms."""
+    """The adapter for confluent-kafka. A record to `produce` is a dictionary of key, value, headers, timestamp_ms."""
 
     def __init__(self, clients):
         from confluent_kafka import TopicPartition
@@ -87,7 +87,7 @@ class Confluent:
 
 
 class KafkaPython:
-    """kafka-python."""
+    """The adapter for kafka-python."""
 
     def __init__(self, clients):
         from kafka import TopicPartition
@@ -142,7 +142,7 @@ class KafkaPython:
 
 
 class AioKafka(KafkaPython):
-    """aiokafka, whose consumer has the calls of kafka-python's."""
+    """The adapter for aiokafka, whose consumer has the same methods as kafka-python's."""
 
     def __init__(self, clients):
         from aiokafka import TopicPartition

@@ -47,7 +47,7 @@ AT_KAFKAS_DEFAULTS = (
     "transaction.state.log.min.isr",
     "transaction.state.log.replication.factor",
 )
-"""The lab would change these."""
+"""Settings that must keep Kafka's defaults, which `Lab` would otherwise override."""
 
 _topic_numbers = count(1)
 
@@ -64,7 +64,7 @@ def fault_settings(is_kafka):
 
 
 class Broker:
-    """A broker of a target. It is healthy while it runs and reaches the controller."""
+    """A broker of the cluster under test. It counts as healthy while it runs and reaches the controller."""
 
     def __init__(self, broker):
         self._broker = broker
@@ -124,7 +124,7 @@ class KafkaBroker:
 
 
 class Target:
-    """Three brokers. `handle` is pykraft's `Cluster`, and None for Apache Kafka."""
+    """The three-broker cluster under test. `handle` is pykraft's `Cluster`, or None for Apache Kafka."""
 
     def __init__(self, cluster_id, brokers, handle=None):
         self.cluster_id, self.handle, self.is_kafka = cluster_id, handle, handle is None

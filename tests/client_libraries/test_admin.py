@@ -11,7 +11,7 @@ every_client = pytest.mark.parametrize("kind", CLIENTS)
 
 
 class Confluent:
-    """The calls that all three clients have. Those that change something return the error code."""
+    """Adapts confluent-kafka's admin client to a common interface. Calls that change something return an error code."""
 
     def __init__(self, clients):
         from confluent_kafka import admin

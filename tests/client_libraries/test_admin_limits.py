@@ -32,7 +32,7 @@ def own_cluster(**settings):
 
 @pytest.fixture
 def patient(monkeypatch):
-    """Brokers that wait for as long as a loaded machine needs."""
+    """Raise the brokers' internal timeouts, so that they do not expire on a loaded machine."""
     monkeypatch.setattr(metadata_barrier, "BARRIER_WAIT_S", DEADLINE_S)
     monkeypatch.setattr(topic_creation, "CREATION_WAIT_S", DEADLINE_S)
 

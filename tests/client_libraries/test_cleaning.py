@@ -30,13 +30,13 @@ def create(target, configs):
 
 
 def write(target, topic, hours, *pairs, **options):
-    """Write one batch with a timestamp of some hours ago; one that is two hours later begins a segment."""
+    """Write a batch with a timestamp `hours` ago. A batch with a timestamp two hours later rolls the segment."""
     records = [(key, value, hours_ago(hours), []) for key, value in pairs]
     assert not produce(target, topic, keyed_batch(records, **options)).error_code
 
 
 def stored(target, topic, via=1):
-    """Return the offsets of a replica's committed records. A Fetch of Kafka's ends with a segment."""
+    """Return the offsets of a replica's committed records. Kafka returns at most one segment per Fetch."""
     offsets, offset = [], list_offset(target, topic, EARLIEST).offset
     while batches := list(split_batches(fetch(target, topic, offset, via=via).records or b"")):
         offsets += [record.offset for each in batches for record in decode_records(each)]

@@ -22,7 +22,7 @@ from tests.support.waiting import until
 
 VERSION = "4.4.0"
 HEARTBEAT_MS = 400
-"""librdkafka reconnects if a response takes longer."""
+"""The heartbeat interval. librdkafka reconnects if a response takes longer than this."""
 pytestmark = pytest.mark.cluster(
     release=VERSION,
     group_consumer_heartbeat_interval_ms=HEARTBEAT_MS,
@@ -78,7 +78,7 @@ def produce(clients, topic, *values):
 
 
 def shares(*consumers):
-    """Return the number of partitions of each consumer, and of all."""
+    """Return the sorted partition counts of the consumers, and the number of distinct partitions among them."""
     return sorted(len(each.partitions) for each in consumers), len(set().union(*(c.partitions for c in consumers)))
 
 

@@ -1,4 +1,4 @@
-"""Fetch request by request: size limits, sessions (KIP-227), reads from a follower, quotas and throttles."""
+"""Tests with raw Fetch requests: size limits, sessions (KIP-227), reads from a follower, quotas and throttles."""
 
 import time
 
@@ -41,7 +41,7 @@ class Session:
         )
 
     def send(self, offsets=(), forget=(), **fields):
-        """Return the results by partition, in the order of the response."""
+        """Send the session's next Fetch, and return the results by partition, in the order of the response."""
         return self.results(self._target.send(1, self.request(offsets, forget, **fields), 12))
 
     def results(self, response):
@@ -244,7 +244,7 @@ def set_broker_config(target, broker_id, key, value):
 
 @pytest.mark.parametrize(("side", "broker_id", "batches"), [("leader", 1, 0), ("follower", 2, 1)])
 def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, broker_id, batches):
-    """A leader also counts its empty responses, so it is above this rate before the first batch."""
+    """A leader also counts its empty responses, so it exceeds a rate of 1 byte/s before the first batch."""
     set_broker_config(target, broker_id, f"{side}.replication.throttled.rate", "1")
     topic = target.create_topic(assignment=[[1]], configs={f"{side}.replication.throttled.replicas": f"0:{broker_id}"})
     unthrottled = target.create_topic(assignment=[[1, 2]])

@@ -44,7 +44,7 @@ def connect(target):
 
 
 def patched(data, position, replacement):
-    """Return a batch with other bytes, and a CRC that fits them."""
+    """Return the batch with `replacement` written at `position`, and with its CRC recomputed."""
     data = data[:position] + replacement + data[position + len(replacement) :]
     return data[:17] + crc32c(data[21:]).to_bytes(4) + data[21:]
 

@@ -1,4 +1,4 @@
-"""Each client reaches the target, and each fault of the target has its effect."""
+"""Checks the test clusters themselves: each client can connect, and each injected fault takes effect."""
 
 import pytest
 
