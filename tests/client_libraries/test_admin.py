@@ -123,7 +123,7 @@ def admin(kind, clients):
 
 
 @every_client
-def test_the_cluster(admin, target):
+def test_describe_cluster_returns_the_cluster_id_controller_and_brokers(admin, target):
     cluster_id, controller_id, nodes = admin.cluster()
     assert (cluster_id, controller_id in nodes) == (target.cluster_id, True)
     assert nodes == {each: (target.broker(each).address, RACKS[each]) for each in target.broker_ids}

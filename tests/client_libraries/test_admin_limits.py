@@ -76,7 +76,7 @@ def test_kafka_3_forgets_a_commit_that_has_timed_out(target, name):
     assert group.offsets() == {(other, 0): 2}
 
 
-def test_the_new_group_protocols_fail_at_once(target, clients, name, caplog):
+def test_consumer_and_share_group_protocols_fail_at_once_on_release_3_9(target, clients, name, caplog):
     from confluent_kafka import KafkaException, ShareConsumer
 
     topic, consumer = target.create_topic(), clients.confluent_consumer({"group.protocol": "consumer"})
@@ -90,7 +90,7 @@ def test_the_new_group_protocols_fail_at_once(target, clients, name, caplog):
 
 
 @own_cluster(release="4.4")
-def test_the_versions_of_kafka_4(target, name):
+def test_release_4_4_serves_the_newer_versions_of_group_and_cluster_requests(target, name):
     topic, group = target.create_topic(), RawGroup(target, name)
     assert group.send(DescribeGroupsRequestData([name]), 6).groups[0].error_code == E.GROUP_ID_NOT_FOUND
     topic_id = target.handle.broker(1).read(lambda image: image.topics_by_name[topic].id)

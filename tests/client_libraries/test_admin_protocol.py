@@ -38,7 +38,7 @@ def alter(target, *resources):
     return [(each.error_code, each.error_message) for each in response.responses]
 
 
-def test_metadata_in_every_version(target):
+def test_metadata_describes_a_topic_in_every_version(target):
     topic = target.create_topic(assignment=[[2, 3]])
     for version in range(13):
         response = metadata(target, topic, version=version)
@@ -49,7 +49,7 @@ def test_metadata_in_every_version(target):
         assert bool(metadata(target, version=version).topics) == (version == 0)
 
 
-def test_metadata_by_topic_id(target):
+def test_metadata_finds_a_topic_by_id_from_version_12(target):
     topic = target.create_topic()
     known, unknown = metadata(target, topic).topics[0].topic_id, b"u" * 16
     request = MetadataRequestData([MetadataRequestTopic(each, None) for each in (known, unknown)])
@@ -68,7 +68,7 @@ def test_metadata_creates_a_topic_only_on_request(target, name):
 
 @pytest.mark.pykraft_only
 @pytest.mark.cluster(auto_create_topics_enable=False)
-def test_metadata_creates_no_topic_if_the_broker_must_not(target, name):
+def test_metadata_creates_no_topic_if_auto_creation_is_disabled(target, name):
     assert metadata(target, name).topics[0].error_code == E.UNKNOWN_TOPIC_OR_PARTITION
     settle(target)
     assert target.partition(name) is None
@@ -84,7 +84,7 @@ def test_the_offsets_topic_is_internal_and_compacted(target, name):
 
 
 @pytest.mark.faults
-def test_metadata_with_a_broker_down(target):
+def test_metadata_reports_unavailable_leaders_and_replicas_while_a_broker_is_down(target):
     topic, other = target.create_topic(assignment=[[3]]), target.create_topic(assignment=[[1, 3]])
     target.broker(3).shut_down()
     target.wait_partition(topic, lambda each: each.offline_replicas == [3] and each.leader_id == -1)
@@ -175,7 +175,7 @@ def test_a_broker_checks_the_value_that_a_change_results_in(target, name, operat
     assert response.responses[0].error_code == error
 
 
-def test_each_resource_has_its_own_result(target, name):
+def test_incremental_alter_configs_returns_a_separate_result_for_each_resource(target, name):
     topic, twice = target.create_topic(), resource(TOPIC, "twice")
     logger = resource(LOGGER, "1", ("nobody", "INFO"))
     metrics = resource(CLIENT_METRICS, name, ("interval.ms", "1000"))
@@ -225,7 +225,7 @@ def test_quotas_are_described_by_filter(target, name):
         assert describe(bad) == E.INVALID_REQUEST
 
 
-def test_a_scram_user_is_described_once(target):
+def test_describing_a_scram_user_twice_in_one_request_returns_duplicate_resource(target):
     request = DescribeUserScramCredentialsRequestData([UserName("a"), UserName("a")])
     assert [each.error_code for each in target.send(1, request, 0).results] == [E.DUPLICATE_RESOURCE]
 

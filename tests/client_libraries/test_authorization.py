@@ -60,7 +60,7 @@ def test_a_topic_without_permission_is_hidden(target, clients, name):
     assert group.offsets() == {(topic, 0): 1}
 
 
-def test_a_topic_that_may_only_be_described(target, clients):
+def test_describe_permission_alone_does_not_allow_reading_writing_or_altering_a_topic(target, clients):
     from confluent_kafka import TopicPartition
     from confluent_kafka.admin import ConfigResource, NewPartitions
 
@@ -80,7 +80,7 @@ def test_a_topic_that_may_only_be_described(target, clients):
         assert errors == [E.TOPIC_AUTHORIZATION_FAILED] * 5
 
 
-def test_a_group_needs_permission(target, clients, name):
+def test_group_requests_without_permission_get_group_authorization_failed(target, clients, name):
     topic, group, denied = target.create_topic(), RawGroup(target, name), E.GROUP_AUTHORIZATION_FAILED
     with allowing_only(target, Kind.GROUP, name, Op.DESCRIBE):
         (described,) = group.send(DescribeGroupsRequestData([name], True), 5).groups
@@ -96,7 +96,7 @@ def test_a_group_needs_permission(target, clients, name):
         assert group.send(FindCoordinatorRequestData(key=name), 3).error_code == group.describe().error_code == denied
 
 
-def test_the_cluster_needs_permission(target, name):
+def test_cluster_requests_without_permission_get_cluster_authorization_failed(target, name):
     group = RawGroup(target, name)
     group.join_alone()
     with (

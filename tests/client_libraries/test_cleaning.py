@@ -88,7 +88,7 @@ def test_compaction_removes_aborted_records_and_stops_at_an_open_transaction(tar
     ]
 
 
-def test_a_tombstone_goes_in_a_later_round(target):
+def test_a_tombstone_is_removed_by_the_second_compaction(target):
     topic = create(target, COMPACTED | {"delete.retention.ms": 0})
     write(target, topic, 9, (b"a", b"0"), (b"a", None), (b"b", b"2"))
     write(target, topic, 6, (b"c", b"3"))
@@ -126,7 +126,7 @@ def test_retention_deletes_the_active_segment_too(target):
     assert stored(target, topic) == [2]
 
 
-def test_retention_leaves_at_least_its_bytes(target):
+def test_size_based_retention_keeps_at_least_retention_bytes(target):
     topic = create(target, {"segment.bytes": 2500, "retention.bytes": 3000})
     for _ in range(7):
         produce(target, topic, batch(b"x" * 1000))

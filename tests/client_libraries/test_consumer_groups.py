@@ -123,7 +123,7 @@ def test_a_static_member_returns_to_its_partitions(clients, group, topic, consum
     assert group.wait_stable(2).group_epoch == epoch
 
 
-def test_a_pattern_takes_in_new_topics(target, clients, name, consume):
+def test_a_regex_subscription_picks_up_new_topics(target, clients, name, consume):
     produce(clients, target.create_topic(name=f"{name}-1"), b"old")
     consumer = consume(topic=f"^{name}-[[:digit:]]")
     eventually(lambda: consumer.values, [b"old"])
@@ -160,7 +160,7 @@ def test_a_group_changes_its_protocol_while_it_consumes(kind, clients, group, to
     assert group.offsets() == {(topic, each): 1 for each in range(4)}
 
 
-def test_the_admin_client_describes_lists_and_deletes(clients, group, topic, consume):
+def test_the_admin_client_describes_lists_and_deletes_a_consumer_group(clients, group, topic, consume):
     from confluent_kafka import ConsumerGroupType, KafkaException
 
     admin, consumer = clients.confluent_admin(), consume()
@@ -199,7 +199,7 @@ def test_a_session_ends_by_the_groups_own_timeout(target, group, topic):
 
 
 @pytest.mark.faults
-def test_a_group_survives_its_coordinator(target, clients, group, topic, consume):
+def test_a_group_survives_the_shutdown_of_its_coordinator(target, clients, group, topic, consume):
     consumers = consume(), consume(topic=f"^{topic}"), consume(group_protocol="classic")
     eventually(lambda: shares(*consumers), ([1, 1, 2], 4))
     before = group.wait_stable(3)
@@ -282,7 +282,7 @@ def test_offsets_expire_unless_a_member_subscribes_to_their_topic(target, group,
 
 @pytest.mark.pykraft_only
 @pytest.mark.faults
-def test_the_protocol_ends_with_its_feature(target, group, topic):
+def test_downgrading_group_version_to_0_disables_the_consumer_protocol(target, group, topic):
     assert not group.enter("m", topic).error_code
     updates = [{"feature": "group.version", "max_version_level": 0, "upgrade_type": 2}]
     assert not group.send(message(ApiKey.UPDATE_FEATURES, feature_updates=updates), 1).error_code
@@ -291,7 +291,9 @@ def test_the_protocol_ends_with_its_feature(target, group, topic):
 
 
 @pytest.mark.oracle
-def test_the_java_consumer_and_kafka_consumer_groups(target, clients, group, topic, consume, tmp_path):
+def test_the_java_consumer_and_kafka_consumer_groups_work_with_the_consumer_protocol(
+    target, clients, group, topic, consume, tmp_path
+):
     jars.ensure(VERSION)
     servers = "--bootstrap-server", target.bootstrap_servers
     produce(clients, topic, b"a", b"b")

@@ -90,7 +90,7 @@ def test_a_later_partition_gets_nothing_rather_than_part_of_its_first_batch(targ
     assert not found[1].records
 
 
-def test_an_incremental_response_has_only_the_news(target, topic, session):
+def test_an_incremental_response_has_only_partitions_with_new_data(target, topic, session):
     assert session.send() == {}
     write(target, topic, 1, b"a")
     for _ in range(2):  # The records come again until the consumer moves on.
@@ -117,7 +117,7 @@ def test_no_partition_of_a_session_starves(target, topic, session):
     assert served == [[0], [1], [2], [0]]
 
 
-def test_the_errors_of_a_session(target, session):
+def test_a_wrong_epoch_a_switch_to_topic_ids_and_a_closed_session_get_session_errors(target, session):
     def error(version=12, **fields):
         return target.send(1, session.request(**fields), version).error_code
 
@@ -146,12 +146,12 @@ def test_a_session_ends_with_its_last_partition(session):
     assert session.id == 0
 
 
-def test_the_request_that_ends_a_session_gets_what_it_lists_and_forgets(session):
+def test_a_fetch_that_forgets_all_partitions_ends_the_session_but_gets_those_it_lists(session):
     assert list(session.send({0: 0}, forget=[0, 1, 2])) == [0]
     assert session.id == 0
 
 
-def test_an_error_is_repeated_until_it_is_gone(target, topic, session):
+def test_a_partition_error_is_repeated_in_incremental_responses_until_it_is_resolved(target, topic, session):
     for offsets in ({0: 5}, {}):
         assert {n: each.error_code for n, each in session.send(offsets).items()} == {0: ErrorCode.OFFSET_OUT_OF_RANGE}
     assert {n: each.error_code for n, each in session.send({0: 0}).items()} == {0: 0}

@@ -39,14 +39,14 @@ def delete_offset(group, topic):
 @pytest.mark.parametrize(
     ("group_id", "partition"), [("a", 1), ("orders-π-😀", 0), ("polygenelubricants", 0), ("billing", 1)]
 )
-def test_the_coordinator_leads_the_partition_of_the_hash(target, group_id, partition):
+def test_the_coordinator_is_the_leader_of_the_partition_that_the_group_id_hashes_to(target, group_id, partition):
     coordinator = RawGroup(target, group_id).coordinator
     assert coordinator == target.partition(OFFSETS_TOPIC, partition).leader_id
     (found,) = target.send(1, FindCoordinatorRequestData(coordinator_keys=[group_id]), 4).coordinators
     assert (found.key, f"{found.host}:{found.port}") == (group_id, target.broker(coordinator).address)
 
 
-def test_another_broker_is_not_the_coordinator(target, group):
+def test_group_requests_to_another_broker_get_not_coordinator(target, group):
     other = next(each for each in target.broker_ids if each != group.coordinator)
     assert target.send(other, HeartbeatRequestData(group.id, 1, "m"), 4).error_code == E.NOT_COORDINATOR
     request = OffsetFetchRequestData(group.id, [OffsetFetchRequestTopic("t", [0])])
@@ -86,7 +86,7 @@ def test_a_bad_join_leaves_the_group_alone(group, fields, error):
     assert group.heartbeat(member.member_id, 1) == E.NONE
 
 
-def test_a_rebalance_step_by_step(target, group):
+def test_requests_get_kafkas_responses_in_each_state_of_a_rebalance(target, group):
     topic, first = target.create_topic(), group.join_alone(protocols=("range", "sticky"))
     one = first.member_id
     joining = in_background(lambda: group.join(protocols=("sticky",)))
@@ -134,7 +134,7 @@ def test_a_restarted_static_leader_skips_the_assignment(group):
     assert group.join(first.member_id, 9, group_instance_id="one").error_code == E.FENCED_INSTANCE_ID
 
 
-def test_offsets_in_every_version(target, group):
+def test_offsets_are_committed_and_fetched_in_every_version(target, group):
     topic = target.create_topic(partitions=2)
     for version in range(1, 10):
         assert group.commit(topic, version, metadata=f"m{version}", version=version) == E.NONE
@@ -151,7 +151,7 @@ def test_offsets_in_every_version(target, group):
     assert [(each.protocol_type, each.group_state) for each in listed if each.group_id == group.id] == [("", "Empty")]
 
 
-def test_rejected_commits(target, group):
+def test_a_commit_with_a_wrong_generation_unknown_partition_or_large_metadata_is_rejected(target, group):
     topic = target.create_topic()
     assert group.commit(topic, 1, member_id="m", generation=1) == E.ILLEGAL_GENERATION
     assert group.commit(MISSING, 1) == group.commit(topic, 1, partition=1) == E.UNKNOWN_TOPIC_OR_PARTITION
@@ -160,7 +160,7 @@ def test_rejected_commits(target, group):
     assert group.commit(topic, 1, metadata="x" * 4096) == E.NONE
 
 
-def test_offsets_go_with_their_topic_and_a_group_with_its_last_offset(target, group):
+def test_offsets_are_deleted_with_their_topic_and_a_group_with_its_last_offset(target, group):
     kept, deleted = target.create_topic(), target.create_topic()
     assert group.commit(kept, 1) == group.commit(deleted, 2) == E.NONE
     target.send(1, DeleteTopicsRequestData(topic_names=[deleted], timeout_ms=30_000), 5)
@@ -172,7 +172,7 @@ def test_offsets_go_with_their_topic_and_a_group_with_its_last_offset(target, gr
 
 
 @pytest.mark.faults
-def test_the_next_coordinator_has_the_members_and_not_what_was_deleted(target, group):
+def test_a_new_coordinator_loads_members_and_offsets_but_no_deleted_offsets(target, group):
     kept, deleted = target.create_topic(), target.create_topic()
     assert group.commit(kept, 1) == group.commit(kept, 2) == group.commit(deleted, 3) == E.NONE
     delete_offset(group, deleted)

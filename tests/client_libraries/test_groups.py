@@ -173,7 +173,7 @@ def test_aiokafka_describes_a_group(clients, group, topic, consume):
 
 @pytest.mark.faults
 @every_client
-def test_a_consumer_and_its_offsets_survive_the_coordinator(kind, target, clients, group, topic, consume):
+def test_a_consumer_and_its_offsets_survive_a_kill_of_the_coordinator(kind, target, clients, group, topic, consume):
     member = consume(kind)
     produce(clients, topic, b"a", b"b")
     eventually(lambda: len(member.values), 2)

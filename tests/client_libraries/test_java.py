@@ -79,7 +79,7 @@ def test_the_admin_client_gets_the_controllers_errors(target, shell, name):
             shell.call("create_topics", topics=[topic])
 
 
-def test_kafka_topics(target, tool, name):
+def test_kafka_topics_creates_describes_alters_and_deletes_a_topic(target, tool, name):
     created = tool(tools.TOPICS, "--create", "--topic", name, "--replica-assignment", "2:3", "--config", "segment.ms=9")
     assert created == f"Created topic {name}."
     target.wait_partition(name, lambda each: each.leader_id == 2)
@@ -93,7 +93,7 @@ def test_kafka_topics(target, tool, name):
     until(lambda: target.partition(name) is None, "the topic is gone", deadline_s=60)
 
 
-def test_kafka_configs(target, tool, name):
+def test_kafka_configs_alters_and_describes_topic_configs_and_quotas(target, tool, name):
     for kind, entity, setting in (
         ("topics", target.create_topic(), "max.message.bytes=5000"),
         ("clients", name, "producer_byte_rate=1024"),
@@ -104,14 +104,14 @@ def test_kafka_configs(target, tool, name):
     assert "broker.rack=b " in tool(tools.CONFIGS, "--broker", 2, "--describe", "--all")
 
 
-def test_kafka_acls(tool, name):
+def test_kafka_acls_adds_lists_and_removes_an_acl(tool, name):
     tool(tools.ACLS, "--add", "--allow-principal", "User:ann", "--operation", "Read", "--topic", name)
     entry = "(principal=User:ann, host=*, operation=READ, permissionType=ALLOW)"
     eventually(lambda: tool(tools.ACLS, "--list", "--topic", name), entry)
     tool(tools.ACLS, "--remove", "--force", "--topic", name)
 
 
-def test_kafka_reassign_partitions_and_leader_election(target, clients, tool, tmp_path):
+def test_kafka_reassign_partitions_moves_a_partition_and_other_tools_see_the_result(target, clients, tool, tmp_path):
     topic = target.create_topic(assignment=[[1, 2]])
     produce(clients, topic, 5)
     plan = tmp_path / "plan.json"
@@ -127,7 +127,7 @@ def test_kafka_reassign_partitions_and_leader_election(target, clients, tool, tm
     assert sizes[2] == sizes[3] > [0]
 
 
-def test_kafka_delete_records(target, clients, tool, tmp_path):
+def test_kafka_delete_records_advances_the_earliest_offset(target, clients, tool, tmp_path):
     topic = target.create_topic()
     produce(clients, topic, 5)
     offsets = tmp_path / "offsets.json"
@@ -136,14 +136,14 @@ def test_kafka_delete_records(target, clients, tool, tmp_path):
     assert tool(f"{TOOLS}.GetOffsetShell", "--topic", topic, "--time", "earliest") == f"{topic}:0:3"
 
 
-def test_the_tools_for_the_cluster(target, tool, shell):
+def test_the_features_quorum_and_cluster_tools_describe_the_cluster(target, tool, shell):
     assert "FinalizedVersionLevel: 3.9-IV0" in tool(tools.FEATURES, "describe")
     assert "LeaderId: 3000" in tool(tools.METADATA_QUORUM, "describe", "--status")
     cluster_id = shell.tool(f"{TOOLS}.ClusterTool", "cluster-id", "--bootstrap-server", target.bootstrap_servers)
     assert cluster_id.strip() == f"Cluster ID: {target.cluster_id}"
 
 
-def test_the_console_clients_and_kafka_consumer_groups(target, tool, name, version):
+def test_kafka_consumer_groups_describes_resets_and_deletes_a_console_consumers_group(target, tool, name, version):
     topic = target.create_topic()
     common = ("--bootstrap-server", target.bootstrap_servers, "--topic", topic)
     tools.run(tools.CONSOLE_PRODUCER, *common, "--compression-codec", "zstd", version=version, stdin="a\nb\nc\n")
@@ -231,7 +231,9 @@ def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, sh
 
 @pytest.mark.nightly
 @pytest.mark.cluster(release="4.4.0")
-def test_only_a_client_of_version_2_gets_an_epoch_for_each_transaction(target, shell, tool, name, version):
+def test_only_a_client_with_transaction_version_2_gets_a_new_epoch_for_each_transaction(
+    target, shell, tool, name, version
+):
     topic = target.create_topic(partitions=3)
     done = shell.run_tool(
         f"{TOOLS}.ProducerPerformance",

@@ -49,7 +49,7 @@ def patched(data, position, replacement):
     return data[:17] + crc32c(data[21:]).to_bytes(4) + data[21:]
 
 
-def test_every_version_of_produce_fetch_and_list_offsets(target, topic):
+def test_produce_fetch_and_list_offsets_work_in_every_version(target, topic):
     written = [b"%d" % version for version in range(3, 12)]
     assert [produce(target, topic, batch(each), version=int(each)).base_offset for each in written] == list(range(9))
     request = fetch_request(topic)
@@ -84,7 +84,7 @@ def test_invalid_batches_are_rejected_and_nothing_is_stored(target, topic):
 
 
 @pytest.mark.parametrize("codec", [0, 3])
-def test_a_compacted_topic_needs_keys_and_keeps_its_start(target, codec):
+def test_a_compacted_topic_rejects_records_without_keys_and_delete_records(target, codec):
     topic = target.create_topic(assignment=[[1]], configs={"cleanup.policy": "compact"})
     result = produce(target, topic, batch(b"a" * 500, b"b", codec=codec))
     assert (result.error_code, [each.batch_index for each in result.record_errors]) == (
@@ -165,7 +165,7 @@ def test_a_fetch_returns_the_first_batch_whole_and_then_obeys_its_limit(target, 
     assert len(values(fetch(target, topic, partition_max_bytes=3 * len(batches[0]) - 1))) == 2
 
 
-def test_requests_to_the_wrong_broker_offset_or_epoch(target, topic):
+def test_requests_with_the_wrong_broker_offset_or_epoch_get_kafkas_errors(target, topic):
     produce(target, topic, batch(b"a"))
     until(lambda: values(fetch(target, topic, via=2)) == [b"a"], "a read from the follower", deadline_s=DEADLINE_S)
     results = {
@@ -198,13 +198,13 @@ def test_requests_to_the_wrong_broker_offset_or_epoch(target, topic):
     )
 
 
-def test_the_largest_timestamp_of_records_without_one(target, topic):
+def test_list_offsets_for_max_timestamp_returns_the_first_offset_if_no_record_has_one(target, topic):
     produce(target, topic, batch(b"a", b"b", timestamps_ms=[-1, -1]))
     found = list_offset(target, topic, -3)
     assert (found.offset, found.timestamp, found.leader_epoch) == (0, -1, 0)
 
 
-def test_the_largest_timestamp_and_the_end_of_an_epoch(target, topic):
+def test_the_offset_of_the_max_timestamp_and_the_end_offset_of_an_epoch_are_found(target, topic):
     assert list_offset(target, topic, -3).offset == -1
     time_ms = time.time_ns() // 1_000_000
     produce(target, topic, batch(b"a", b"b", b"c", timestamps_ms=[time_ms, time_ms + 9, time_ms + 9]))

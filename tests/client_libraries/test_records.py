@@ -83,7 +83,7 @@ def test_log_append_time_replaces_the_timestamp_of_the_producer(target, client):
     ],
     ids=["size", "timestamp"],
 )
-def test_a_record_against_the_configs_of_the_topic_is_rejected(target, client, configs, record, error):
+def test_a_record_that_violates_the_topics_configs_is_rejected(target, client, configs, record, error):
     topic = target.create_topic(configs=configs)
     assert rejection(client.produce, topic, [record]) is error
     assert client.produce(topic, numbered(1)) == [0]

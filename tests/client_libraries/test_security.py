@@ -104,7 +104,7 @@ def acl(kind, name, user, operation):
 
 @integration
 @pytest.mark.parametrize("security", KINDS)
-def test_acls_name_the_user(clusters, clients, name, security):
+def test_acls_apply_to_the_authenticated_user(clusters, clients, name, security):
     c = clusters(security)
     settings = c.client_settings("librdkafka")
     admin, producer = clients.confluent_admin(settings), clients.confluent_producer(settings)
@@ -198,7 +198,7 @@ def output_of(*words, stdin=""):
 @integration
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed")
 @pytest.mark.parametrize("security", ["sasl_ssl", "ssl"])
-def test_kcat_reads_the_file_of_the_command(clients, security):
+def test_kcat_connects_with_the_client_config_file_that_pykraft_cluster_writes(clients, security):
     with command(security) as ready:
         clients.kafka_python_producer(**ready["client_settings"]["kafka-python"]).send("t", b"a").get(WAIT_S)
         kcat = "kcat", "-F", ready["client_files"]["librdkafka"], "-t", "t"
@@ -217,7 +217,7 @@ def test_kcat_reads_the_file_of_the_command(clients, security):
         pytest.param("sasl_plaintext", "3.9.1", marks=pytest.mark.nightly),
     ],
 )
-def test_javas_tools_read_the_file_of_the_command(clients, security, version):
+def test_javas_tools_connect_with_the_client_config_file_that_pykraft_cluster_writes(clients, security, version):
     java = *quick_java(), "-cp", jars.ensure(version)
     with command(security) as ready:
         assert delivered(clients.confluent_producer(ready["client_settings"]["librdkafka"]), "t") is None

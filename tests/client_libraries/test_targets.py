@@ -4,7 +4,7 @@ import pytest
 
 
 @pytest.mark.parametrize("client", ["confluent", "kafka_python", "aiokafka"])
-def test_a_client_produces(target, clients, client):
+def test_each_python_client_can_produce_to_the_test_cluster(target, clients, client):
     topic = target.create_topic()
     producer = getattr(clients, f"{client}_producer")()
     if client == "confluent":
