@@ -1,4 +1,4 @@
-"""The generator: what is on disk is what it writes, and it says so when not."""
+"""Tests of the code generator: the committed files are current, and invalid input is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One schema of two releases: their versions joined, and a stop where they disagree."""
+"""Tests of merging a message's schemas from two Kafka releases, which fails where they disagree."""
 
 from __future__ import annotations
 

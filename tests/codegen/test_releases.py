@@ -1,4 +1,4 @@
-"""The tables of the releases, stored as differences: each release has what its schema says."""
+"""The API tables of the Kafka releases, which are stored as differences, match schemas/releases.json."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The strict reader: what it does not know stops it, with file and key named."""
+"""The schema parser rejects anything unknown, and names the file and the key."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ SCHEMA: dict[str, Any] = {
 
 
 def changed(**place: object) -> dict[str, Any]:
-    """The schema with one change: `at` is the way to an object, the other arguments are set in it (None removes)."""
+    """Return a copy of SCHEMA with the given keys set in the object at the path `at`. None removes a key."""
     schema = copy.deepcopy(SCHEMA)
     spot: Any = schema
     for step in place.pop("at", ()):  # type: ignore[attr-defined]  # `at` is a tuple
