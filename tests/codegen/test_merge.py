@@ -43,18 +43,18 @@ def test_later_versions_are_added() -> None:
     assert shape(merged, 3) == shape(second, 3)
 
 
-def test_the_first_is_kept_where_the_second_adds_nothing() -> None:
+def test_the_first_schema_is_kept_if_the_second_adds_nothing() -> None:
     first = message("0-2", field("A", "0+"))
     assert merge(first, message("1-2", field("A", "1+"))) is first
 
 
-def test_a_field_that_later_versions_drop() -> None:
+def test_a_field_that_later_versions_drop_gets_a_closed_version_range() -> None:
     first = message("0-1", field("A", "0+"), field("B", "0+"))
     merged = merge(first, message("1-2", field("A", "0+"), field("B", "0-1")))
     assert [str(item.versions) for item in merged.fields] == ["0+", "0-1"]
 
 
-def test_nested_and_tagged() -> None:
+def test_a_new_tagged_field_in_a_nested_struct_is_merged() -> None:
     inner = [field("X", "0+")]
     more = [field("X", "0+"), field("Y", "2+", taggedVersions="2+", tag=0)]
     merged = merge(
@@ -78,7 +78,7 @@ def test_nested_and_tagged() -> None:
         message("0-2", field("A", "0+"), field("B", "0+", taggedVersions="0+", tag=1)),
     ],
 )
-def test_stops_where_releases_disagree(second: Message) -> None:
+def test_merging_fails_if_the_releases_disagree_about_a_version(second: Message) -> None:
     first = message("0-1", field("A", "0+"))
     with pytest.raises(SchemaError, match="Thing: the releases disagree about versions"):
         merge(first, second)
@@ -94,12 +94,12 @@ def test_unstable_versions_may_differ() -> None:
     assert merge(first, message("0", field("A", "0+", "int64")), frozenset({0})) is first
 
 
-def test_a_gap_between_the_versions() -> None:
+def test_merging_fails_if_there_is_a_gap_between_the_version_ranges() -> None:
     with pytest.raises(SchemaError, match="there are versions between 0 and 2 that neither has"):
         merge(message("0", field("A", "0+")), message("2", field("A", "0+")))
 
 
-def test_other_names() -> None:
+def test_renamed_fields_and_structs_are_merged_under_their_old_names() -> None:
     second = renamed(
         message("0-1", field("New", "0+", "[]NewPart", fields=[field("X", "0+")])), {"New": "Old", "NewPart": "OldPart"}
     )

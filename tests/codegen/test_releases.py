@@ -31,7 +31,7 @@ def test_a_release_has_its_apis_and_records(name: str) -> None:
     assert dict(api.record_versions(name)) == release.records
 
 
-def test_what_goes_and_comes_again_is_there_again() -> None:
+def test_an_api_that_one_release_removes_can_return_in_the_next() -> None:
     some = RELEASES["3.9.1"]
     without = Release({key: found for key, found in some.apis.items() if key != 4}, some.records)
     text = releases_module_text({"1": some, "2": without, "3": some})

@@ -51,7 +51,7 @@ def changed(**place: object) -> dict[str, Any]:
     return schema
 
 
-def test_reads_what_it_should() -> None:
+def test_a_valid_schema_is_parsed_with_its_structs_and_defaults() -> None:
     message = parse(SCHEMA, "ThingRequest.json")
     assert message.class_name == "ThingRequestData"
     assert [struct.name for struct in message.structs()] == ["Part", "Own"]
@@ -97,7 +97,7 @@ def test_reads_what_it_should() -> None:
         (changed(fields={}), "'fields' must be an array of objects"),
     ],
 )
-def test_stops_at_what_it_does_not_know(schema: dict[str, Any], text: str) -> None:
+def test_an_invalid_schema_is_rejected_with_the_location_of_the_error(schema: dict[str, Any], text: str) -> None:
     with pytest.raises(SchemaError) as caught:
         parse(schema, "Thing.json")
     assert text in str(caught.value)
