@@ -105,7 +105,7 @@ def test_an_invalid_schema_is_rejected_with_the_location_of_the_error(schema: di
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"name": "X"} x'])
-def test_files_that_hold_no_schema(tmp_path: Path, text: str) -> None:
+def test_a_file_that_is_not_a_json_object_is_rejected(tmp_path: Path, text: str) -> None:
     path = tmp_path / "Thing.json"
     path.write_text(text, "utf-8")
     with pytest.raises(SchemaError, match=r"Thing\.json"):
