@@ -1,1 +1,1 @@
-"""Tests of the two promises of docs/stability.md."""
+"""Tests that programs written against a release keep working, and that the data it stored can still be read."""

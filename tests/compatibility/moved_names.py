@@ -40,6 +40,6 @@ def pytest_sessionstart():
 
 
 def pytest_collection_finish():
-    """Complete the release's stand-in for the channels to the brokers, which only records what it is given."""
+    """Add a no-op `pause_from` to the release's `FakeChannels`, because today's controller calls that method."""
     if helpers := sys.modules.get("tests.migration.migrating_controller"):
         helpers.FakeChannels.pause_from = lambda _self, _offset: None

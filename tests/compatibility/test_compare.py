@@ -1,4 +1,4 @@
-"""The comparison of two listings reports what breaks a program, and nothing else."""
+"""The comparison of two listings of the public API reports exactly the changes that break a program."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Programs of a release whose behaviour a listing of names cannot show."""
+"""Tests of released behaviour that the listings of public names cannot capture."""
 
 import json
 import logging

@@ -1,4 +1,4 @@
-"""Everything that a release stored opens whole. `python -m tools.public_api.stored` wrote each release's samples."""
+"""Files that earlier releases wrote can still be read. `python -m tools.public_api.stored` wrote the samples."""
 
 import gzip
 import json
@@ -91,7 +91,7 @@ def test_a_controller_continues_on_the_data_directory(stored, name, host):
 
 
 def includes(new, old):
-    """Whether a JSON value has all of another one, and perhaps more keys."""
+    """Return whether the JSON value `new` equals `old`, apart from additional keys."""
     if isinstance(old, dict):
         return isinstance(new, dict) and all(key in new and includes(new[key], old[key]) for key in old)
     if isinstance(old, list):
@@ -101,7 +101,7 @@ def includes(new, old):
 
 @every_release
 def test_zookeeper_dumps(stored):
-    """pykraft reads only raw dumps. Programs read typed lines, so today's lines must have all that those had."""
+    """pykraft reads only raw dumps. Users' programs read the typed JSON lines, so these must keep all their keys."""
     raw = json.loads((stored / "zk-raw.json").read_text())
     typed = [json.loads(line) for line in (stored / "zk-typed.jsonl").read_text().splitlines()]
     assert raw.keys() == json.loads(TREE.read_text()).keys()
@@ -128,7 +128,7 @@ def test_a_migration_is_rehearsed_with_a_plan_and_a_raw_dump(stored):
 @pytest.mark.integration
 @every_release
 def test_tables(stored):
-    """pykraft does not read tables. Queries do, so today's tables must have the same columns, types and rows."""
+    """Users' queries read the exported Parquet tables, so today's must have the same columns, types and rows."""
     parquet = pytest.importorskip("pyarrow.parquet")
     assert run("log", "export", "--parquet", stored / "again", stored / "data").code == 0
     assert parquet.read_table(stored / "tables" / "topic_record.parquet")["name"].to_pylist() == ["orders"]
@@ -140,7 +140,7 @@ def test_tables(stored):
 
 @every_release
 def test_lab_json(stored):
-    """The process of the sample has ended, so a child of this test takes its place."""
+    """The process that the stored lab.json names has ended, so a child of this test takes its place."""
     state = json.loads((stored / "lab.json").read_text())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         if sys.platform == "linux":  # As the releases computed it.
@@ -331,7 +331,7 @@ def test_the_report_of_an_endpoint(stored):
 @pytest.mark.integration
 @since("0.4.0")
 def test_the_known_failures_of_an_endpoint(stored):
-    """The listing has the exit code 1 for the same run without the file."""
+    """Without the known failures the same run exits with 1, as the listing of the public API records."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
 
@@ -346,7 +346,7 @@ def test_a_schedule_with_rebalances(stored):
 
 @since("0.5.0")
 def test_pseudonyms(stored):
-    """pykraft does not read this file. Programs do, so today's lines must have the same keys and kinds."""
+    """Users' programs read the file of pseudonyms, so today's lines must have the same keys and kinds."""
     run("log", "edit", "--anonymise", "--pseudonyms", stored / "again.jsonl", stored / "data", stored / "again")
     for table, copy in ("pseudonyms.jsonl", "anonymous"), ("again.jsonl", "again"):
         lines = map(json.loads, (stored / table).read_text().splitlines())

@@ -17,7 +17,7 @@ from tools.release_history.releases import RELEASES, since
 ROOT = Path(__file__).parents[2]
 
 FIRST_RELEASE = {"cluster": "0.2.0", "words": "0.2.0", "chaos": "0.3.0", "endpoint": "0.4.0", "launcher": "0.5.0"}
-"""The parts of a listing that earlier releases have nothing for."""
+"""The first release of each part of the public API that did not exist from the start."""
 
 MOVED_FIELDS = {
     "messages.describe_share_group_offsets_response.DescribeShareGroupOffsetsResponsePartition",
@@ -39,12 +39,12 @@ NO_BREAKS = {
     "pykraft log bisect",
     "pykraft log bisect #2",
 }
-"""Differences from f04b79b that no program can notice."""
+"""Entries that differ from release f04b79b in a way that no program can notice."""
 
 NOW_NONE = dict.fromkeys(
     ["pykraft.testing.cluster", "pykraft.testing.async_cluster"], ("brokers=3", "release='3.9-IV0'")
 ) | {"pykraft.testing.kafka_migration": ("brokers=2",)}
-"""Defaults that None now stands for, so that the function can tell them from arguments."""
+"""Released default values that are now spelled None, so that a function can detect whether the caller gave them."""
 
 
 @pytest.mark.integration
@@ -95,6 +95,6 @@ def test_the_table_has_every_release(directory):
 
 
 def test_every_code_for_accept_is_in_use():
-    """Otherwise a check could move to a new code while the table, and so the listing, keeps the old one."""
+    """An unused code could mean that a check has moved to a new one, which the public API listing would not show."""
     paths = [path for package in ("migration_tools", "rehearsal") for path in ROOT.glob(f"pykraft/{package}/**/*.py")]
     assert {name for path in paths for name in re.findall(r"\bCode\.(\w+)", path.read_text())} == {*Code.__members__}

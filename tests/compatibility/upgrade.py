@@ -55,7 +55,7 @@ def count_tests(report):
 
 
 def verdict(subject, exit_code, report):
-    """Return the last line. pytest also exits with 0 if it has skipped every test, or has only collected them."""
+    """Return the PASSED or FAILED summary. A run without tests fails, although pytest may exit with 0 then."""
     ran, skipped, left_out = count_tests(report)
     not_run = f"{skipped} skipped, {left_out} left out for a listed reason"
     if not ran:
