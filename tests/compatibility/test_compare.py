@@ -40,7 +40,7 @@ def test_a_removed_flag_is_reported():
         ("takes 1..1", "takes 1..1 of a", "fewer choices"),
     ],
 )
-def test_narrowing_is_reported(old, new, reason):
+def test_a_change_that_narrows_the_public_api_is_reported(old, new, reason):
     assert reason in breaks({"name": old}, {"name": new})["name"]
 
 
@@ -56,7 +56,7 @@ def test_narrowing_is_reported(old, new, reason):
         ("takes 1..1 of a", "takes 1..1"),
     ],
 )
-def test_widening_is_accepted(old, new):
+def test_a_change_that_only_widens_the_public_api_is_accepted(old, new):
     assert breaks({"name": old}, {"name": new, "added": ""}) == {}
 
 

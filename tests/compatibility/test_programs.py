@@ -21,14 +21,14 @@ def topics(handle):
 
 
 @pytest.mark.parametrize("layout", [".", "1"], ids=["9c3c5b1", "7d269d4d"])
-def test_a_quorum_of_one_finds_its_topics(tmp_path, layout):
+def test_a_single_node_quorum_opens_the_data_directory_layouts_of_earlier_releases(tmp_path, layout):
     with pykraft.testing.controller(data_directory=tmp_path / layout) as c, pykraft.testing.simulated_brokers(c):
         c.create_topic("orders")
     with pykraft.testing.quorum(1, data_directory=tmp_path, seed=5) as q:
         assert (q.cluster_id, topics(q)) == (c.cluster_id, {"orders"})
 
 
-def test_a_test_may_have_several_clusters_until_brokers_must_guess(tmp_path):
+def test_simulated_brokers_needs_the_controller_argument_if_a_test_has_several_clusters(tmp_path):
     (tmp_path / "test_it.py").write_text(
         """
 import pytest
@@ -62,7 +62,7 @@ def test_guess(kraft_controller, kraft_quorum, simulated_brokers):
     assert "5 passed" in result.stdout, result.stdout
 
 
-def test_a_route_that_only_reads_ignores_an_argument(tmp_path):
+def test_a_read_only_http_route_ignores_an_unused_query_parameter(tmp_path):
     with started("controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", tmp_path) as events:
         ready = next(event for event in events if event["event"] == "ready")
         with urllib.request.urlopen(f"http://{ready['control']}/?wait_s=5", timeout=60) as response:
@@ -75,7 +75,7 @@ def test_the_argument_of_inject_is_importable():
     FakeZooKeeper().inject(Fault(next(iter(FaultKind)), on=next(iter(On))))
 
 
-def test_racks_as_one_text_are_its_letters(kraft_controller, simulated_brokers, caplog):
+def test_a_string_for_racks_gives_one_letter_to_each_broker_with_a_warning(kraft_controller, simulated_brokers, caplog):
     simulated_brokers(2, racks="abc")
     assert kraft_controller.read(lambda image: [image.brokers[each].rack for each in (2, 3)]) == ["a", "b"]
     assert any(each.levelno == logging.WARNING and "racks=" in each.message for each in caplog.records)
@@ -104,7 +104,7 @@ def test_lab_up_takes_control_as_an_abbreviation_and_as_a_flag():
     assert (options.controllers, str(options.control)) == (("pykraft",), "127.0.0.1:7")
 
 
-def test_an_acl_without_a_znode_has_its_type_its_problem_and_its_id():
+def test_an_acl_without_a_znode_keeps_its_released_diff_type_and_accept_id():
     authorizer = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:ANONYMOUS",

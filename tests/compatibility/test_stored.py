@@ -72,7 +72,7 @@ def assert_is_the_sample_cluster(image, host):
 
 @every_release
 @pytest.mark.parametrize(("name", "host"), [("data", "broker"), ("edited", "renamed")])
-def test_segments_and_checkpoints(stored, name, host):
+def test_stored_segments_and_checkpoints_are_read_and_verified(stored, name, host):
     (segment,), (checkpoint,) = (list(stored.glob(f"{name}/*/*.{suffix}")) for suffix in ("log", "checkpoint"))
     for path in (stored / name, segment, checkpoint):
         assert_is_the_sample_cluster(pykraft.open_log(path).image(), host)
@@ -100,7 +100,7 @@ def includes(new, old):
 
 
 @every_release
-def test_zookeeper_dumps(stored):
+def test_a_stored_zookeeper_dump_loads_and_new_dumps_keep_its_keys(stored):
     """pykraft reads only raw dumps. Users' programs read the typed JSON lines, so these must keep all their keys."""
     raw = json.loads((stored / "zk-raw.json").read_text())
     typed = [json.loads(line) for line in (stored / "zk-typed.jsonl").read_text().splitlines()]
@@ -127,7 +127,7 @@ def test_a_migration_is_rehearsed_with_a_plan_and_a_raw_dump(stored):
 
 @pytest.mark.integration
 @every_release
-def test_tables(stored):
+def test_exported_parquet_tables_keep_the_columns_and_rows_of_earlier_releases(stored):
     """Users' queries read the exported Parquet tables, so today's must have the same columns, types and rows."""
     parquet = pytest.importorskip("pyarrow.parquet")
     assert run("log", "export", "--parquet", stored / "again", stored / "data").code == 0
@@ -139,7 +139,7 @@ def test_tables(stored):
 
 
 @every_release
-def test_lab_json(stored):
+def test_lab_down_stops_the_processes_in_a_stored_lab_json(stored):
     """The process that the stored lab.json names has ended, so a child of this test takes its place."""
     state = json.loads((stored / "lab.json").read_text())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
@@ -155,7 +155,7 @@ def test_lab_json(stored):
 
 
 @since("9c3c5b1")
-def test_journal(stored):
+def test_a_stored_journal_is_read_with_its_requests_responses_and_faults(stored):
     with (stored / "controller.journal").open("rb") as stream:
         requests = list(read_journal(stream, "sample", on_gap=pytest.fail))
     assert [each.api for each in requests] == ["BrokerRegistration", "BrokerHeartbeat", "CreateTopics", "CreateTopics"]
@@ -166,7 +166,7 @@ def test_journal(stored):
 
 @pytest.mark.integration
 @since("9c3c5b1")
-def test_fault_plan(stored):
+def test_a_controller_applies_a_stored_fault_plan(stored):
     arguments = ("--cluster-id", CLUSTER_ID, "--faults", stored / "faults.toml", "--control", "127.0.0.1:0")
     with started("controller", "--listen", "127.0.0.1:0", "--data", stored / "new", *arguments) as events:
         ready = next(event for event in events if event["event"] == "ready")
@@ -179,7 +179,7 @@ def test_fault_plan(stored):
 @pytest.mark.integration
 @since("9c3c5b1")
 @pytest.mark.parametrize("name", ["report.json", "report.json.gz"])
-def test_conformance_report(stored, name):
+def test_a_stored_conformance_report_can_be_shown_and_replayed(stored, name):
     matrix = run("conformance", "matrix", stored / name, "--json")
     assert re.search(r'"C-PID-01".*?"fail"', matrix.output, re.DOTALL)
     with controller(cluster_id=json.loads((stored / "report.json").read_text())["target"]["cluster_id"]) as c:
@@ -189,7 +189,7 @@ def test_conformance_report(stored, name):
 
 @pytest.mark.integration
 @since("9c3c5b1")
-def test_known_failures_and_junit_xml(stored):
+def test_stored_known_failures_still_apply_and_junit_xml_keeps_its_test_names(stored):
     """pykraft does not read JUnit XML. CI servers do, and identify a test by its class name."""
 
     def tests(path):
@@ -214,14 +214,14 @@ def test_known_failures_and_junit_xml(stored):
 
 
 @since("9c3c5b1")
-def test_files_beside_server_properties(stored):
+def test_stored_migration_state_files_beside_server_properties_are_read(stored):
     properties = NodeFile(stored / "server.properties", Kind.BROKER).read()
     assert (properties.before, properties.is_due) == (PROPERTIES, True)
     assert properties.text == PROPERTIES + "zookeeper.metadata.migration.enable=true\n"
 
 
 @since("9c3c5b1")
-def test_znodes_of_a_migration(stored):
+def test_stored_migration_znodes_are_decoded_and_encoded_without_loss(stored):
     contents = json.loads((stored / "znodes.json").read_text())
     state, owner, report = (
         znodes.decode(path, contents[path].encode(), kind)
@@ -251,7 +251,7 @@ def test_an_exported_page_needs_no_other_file(stored):
 
 @since("0.2.0")
 @pytest.mark.parametrize("name", ["fetched", "recovered"])
-def test_fetched_and_recovered_logs(stored, name):
+def test_stored_fetched_and_recovered_logs_are_read_and_verified(stored, name):
     assert_is_the_sample_cluster(pykraft.open_log(stored / name).image(), "broker")
     assert run("log", "verify", stored / name).code == 0
 
@@ -266,7 +266,7 @@ def test_controllers_continue_on_their_directories(stored, start, name):
 
 
 @since("0.4.0")
-def test_a_recovery_from_a_survey(stored, monkeypatch):
+def test_log_recover_accepts_a_stored_survey(stored, monkeypatch):
     monkeypatch.chdir(stored)
     if not Path("broker.survey").exists():  # 0.4.0 has no surveys, so its directory is surveyed now.
         run("log", "survey", broker_disk(Path("data"), Path("broker")), "--to", "broker.survey")
@@ -276,7 +276,7 @@ def test_a_recovery_from_a_survey(stored, monkeypatch):
 
 
 @since("0.2.0")
-async def test_baseline_of_a_migration(stored):
+async def test_a_stored_migration_baseline_is_read_without_loss(stored):
     znodes = {path: bytes.fromhex(data) for path, data in json.loads((stored / "baseline.json").read_text()).items()}
     port = FakeZooKeeper().connect()
     await port.multi([Create(path, data) for path, data in sorted(znodes.items())])
@@ -297,7 +297,7 @@ def test_a_migration_is_rehearsed_with_generated_files(stored):
 
 @since("0.3.0")
 @pytest.mark.parametrize("origin", ["written", "seeded", "recorded"])
-def test_schedules(stored, origin):
+def test_a_stored_chaos_schedule_loads_without_loss(stored, origin):
     path = stored / f"schedule-{origin}.toml"
     written = tomllib.loads(path.read_text())
     assert len(written["step"]) > 1
@@ -305,14 +305,14 @@ def test_schedules(stored, origin):
 
 
 @since("0.3.0")
-def test_the_text_of_a_dump_is_a_log(stored):
+def test_a_stored_text_dump_opens_as_a_log(stored):
     text, segment = pykraft.open_log(stored / "dump.txt"), pykraft.open_log(next(stored.glob("data/*/*.log")))
     assert_is_the_sample_cluster(text.image(), "broker")
     assert [(each.offset, each.epoch) for each in text] == [(each.offset, each.epoch) for each in segment]
 
 
 @since("0.4.0")
-def test_a_schedule_with_restarts(stored):
+def test_a_stored_schedule_with_application_restarts_loads_without_loss(stored):
     path = stored / "schedule-restarts.toml"
     written = tomllib.loads(path.read_text())
     assert [step["fault"] for step in written["step"]].count("restart_application") == 2
@@ -320,7 +320,7 @@ def test_a_schedule_with_restarts(stored):
 
 
 @since("0.4.0")
-def test_the_report_of_an_endpoint(stored):
+def test_a_stored_endpoint_conformance_report_loads_without_loss(stored):
     path = stored / "endpoint-report.json"
     written = json.loads(path.read_text())
     assert written["causes"]
@@ -330,14 +330,14 @@ def test_the_report_of_an_endpoint(stored):
 
 @pytest.mark.integration
 @since("0.4.0")
-def test_the_known_failures_of_an_endpoint(stored):
+def test_stored_known_failures_of_an_endpoint_still_apply(stored):
     """Without the known failures the same run exits with 1, as the listing of the public API records."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
 
 
 @since("0.5.0")
-def test_a_schedule_with_rebalances(stored):
+def test_a_stored_schedule_with_rebalances_loads_without_loss(stored):
     path = stored / "schedule-rebalances.toml"
     written = tomllib.loads(path.read_text())
     assert {"rebalance", "pause_application"} <= {step["fault"] for step in written["step"]}
@@ -345,7 +345,7 @@ def test_a_schedule_with_rebalances(stored):
 
 
 @since("0.5.0")
-def test_pseudonyms(stored):
+def test_the_pseudonyms_file_keeps_its_released_format(stored):
     """Users' programs read the file of pseudonyms, so today's lines must have the same keys and kinds."""
     run("log", "edit", "--anonymise", "--pseudonyms", stored / "again.jsonl", stored / "data", stored / "again")
     for table, copy in ("pseudonyms.jsonl", "anonymous"), ("again.jsonl", "again"):
@@ -357,13 +357,13 @@ def test_pseudonyms(stored):
 
 
 @since("0.6.0")
-def test_a_schedule_with_a_rule_for_one_partition(stored):
+def test_a_stored_schedule_keeps_its_rule_for_one_partition(stored):
     (step,) = tomllib.loads(load_schedule(stored / "schedule-partition.toml").to_toml())["step"]
     assert (step["topic"], step["partition"]) == ("orders", 1)
 
 
 @since("0.6.0")
-def test_a_report_with_stopped_clients(stored):
+def test_a_stored_report_with_failures_that_stop_clients_loads_without_loss(stored):
     path = stored / "endpoint-stops.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     assert any(ability.get("works_for_some") for ability in written["abilities"])
@@ -373,26 +373,26 @@ def test_a_report_with_stopped_clients(stored):
 
 @since("0.6.0")
 @pytest.mark.parametrize("trust", ["own", "same-id", "unconfirmed", None])
-def test_a_survey_says_whose_settings_it_has(stored, trust):
+def test_a_stored_survey_keeps_its_broker_settings_and_their_origin(stored, trust):
     (disk,) = read_survey(unpack(stored / f"{trust or 'broker'}.survey")).disks
     assert (disk.config_file, disk.settings.get("log.retention.ms")) == (trust, trust and "5000")
 
 
 @since("0.6.0")
-def test_a_voter_with_two_listeners(stored):
+def test_a_controller_starts_on_a_stored_log_whose_voter_has_two_listeners(stored):
     assert "SECOND" in run("log", "dump", stored / "voter").output
     with controller(data_directory=stored / "voter") as c:
         c.read(lambda image: assert_is_the_sample_cluster(image, "broker"))
 
 
 @since("0.7.0")
-def test_a_survey_with_a_renamed_segment(stored):
+def test_a_stored_survey_keeps_its_record_of_a_renamed_segment(stored):
     (disk,) = read_survey(unpack(stored / "renamed.survey")).disks
     assert {replica.name: replica.renamed_before for replica in disk.replicas} == {"orders-0": 1, "orders-1": 0}
 
 
 @since("0.7.0")
-def test_a_report_with_the_note_of_a_passed_case(stored, request):
+def test_a_stored_report_keeps_the_note_of_a_passed_case(stored, request):
     suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6"}[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
@@ -402,7 +402,7 @@ def test_a_report_with_the_note_of_a_passed_case(stored, request):
 
 
 @since("0.8.0")
-def test_a_survey_of_a_damaged_disk(stored):
+def test_a_stored_survey_keeps_the_damage_found_on_a_disk(stored):
     (disk,) = read_survey(unpack(stored / "damaged.survey")).disks
     damaged, cleaned = disk.replicas
     assert (damaged.removed_segments, damaged.lacks_epoch_file, damaged.cleaning_before) == ((3,), True, 0)
@@ -412,7 +412,7 @@ def test_a_survey_of_a_damaged_disk(stored):
 
 @pytest.mark.integration
 @since("0.8.0")
-def test_a_secret_in_gcm_and_client_ids_of_dots_are_copied(stored):
+def test_a_gcm_encrypted_secret_and_client_ids_made_of_dots_are_migrated(stored):
     contents = json.loads((stored / "unusual-configs.json").read_text())
     assert {"/config/clients/%2E", "/config/clients/%2E%2E"} < contents.keys()
     with kafka_migration(simulated=True, **GCM) as m:
@@ -426,7 +426,7 @@ def test_a_secret_in_gcm_and_client_ids_of_dots_are_copied(stored):
 
 @since("0.8.0")
 @pytest.mark.parametrize(("name", "has_numbers"), [("refusal", True), ("refusal-after-claim", False)])
-def test_a_refusal_binds_the_refused_log_only(stored, name, has_numbers):
+def test_a_stored_refusal_znode_blocks_only_the_log_that_was_refused(stored, name, has_numbers):
     contents = json.loads((stored / f"{name}.json").read_text())
     refusal = refused_logs.decode(contents[refused_logs.PATH].encode())
     migration = msgspec.json.decode(contents["/migration"], type=ZkMigrationLeadershipState)
@@ -441,7 +441,7 @@ def test_a_refusal_binds_the_refused_log_only(stored, name, has_numbers):
 
 
 @since("0.9.0")
-def test_a_survey_of_a_segment_that_is_shorter_than_its_index(stored):
+def test_a_stored_survey_marks_a_segment_shorter_than_its_index_as_cut(stored):
     (disk,) = read_survey(unpack(stored / "short.survey")).disks
     assert [(each.is_torn, each.is_cut) for each in disk.replicas[0].segments] == [(False, True)]
 
@@ -449,7 +449,7 @@ def test_a_survey_of_a_segment_that_is_shorter_than_its_index(stored):
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize(("name", "has_previous"), [("first-claim", False), ("second-claim", True)])
-def test_dual_write_resumes_after_a_claim_and_writes_every_spelling(stored, name, has_previous):
+def test_dual_write_resumes_from_a_stored_claim_and_updates_each_encoding_of_a_znode_name(stored, name, has_previous):
     with in_memory_zookeeper(stored / f"{name}.json") as (zookeeper, _):
         claim = claim_record.decode(zookeeper.get(claim_record.PATH))
         assert (claim.previous is not None) == has_previous
@@ -464,7 +464,7 @@ def test_dual_write_resumes_after_a_claim_and_writes_every_spelling(stored, name
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize("is_void", [False, True])
-def test_the_record_of_a_claim_binds_until_another_controller_claims(stored, is_void):
+def test_a_stored_claim_record_blocks_other_logs_until_another_controller_claims_zookeeper(stored, is_void):
     with in_memory_zookeeper(stored / "second-claim.json") as (zookeeper, _):
         claim = json.loads(zookeeper.get(claim_record.PATH))
         claim["claimant"]["first_record"]["timestamp_ms"] += 1  # The record is now that of another log.

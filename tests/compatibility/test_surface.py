@@ -70,7 +70,7 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
     assert not found, "programs written against a release break:\n" + "\n".join(found)
 
 
-def test_the_exceptions_are_exactly_the_differences_between_the_first_two_releases():
+def test_the_allowed_api_breaks_are_exactly_the_differences_between_the_first_two_releases():
     differences = {}
     for part in ("commands", "messages", "names"):
         differences |= breaks(*(listing_of(name, part) for name in ("f04b79b", "9c3c5b1")))
@@ -78,7 +78,7 @@ def test_the_exceptions_are_exactly_the_differences_between_the_first_two_releas
     assert len(MOVED_FIELDS) == 9
 
 
-def test_a_release_stores_only_its_differences_and_is_rebuilt_whole(tmp_path, monkeypatch):
+def test_an_api_listing_is_stored_as_differences_and_rebuilt_in_full(tmp_path, monkeypatch):
     monkeypatch.setattr(stored, "LISTINGS", tmp_path)
     first = {"kept": "", "changed": "(a)", "returns": "= 1"}
     listings = {"f04b79b": first, "9c3c5b1": {"kept": "", "changed": "(a, b=1)", "new": ""}, "7d269d4d": first}
@@ -90,11 +90,11 @@ def test_a_release_stores_only_its_differences_and_is_rebuilt_whole(tmp_path, mo
 
 
 @pytest.mark.parametrize("directory", [LISTINGS, ROOT / "tests" / "data" / "released"], ids=["listings", "samples"])
-def test_the_table_has_every_release(directory):
+def test_every_release_has_api_listings_and_stored_samples(directory):
     assert {path.name for path in directory.iterdir()} == {release.commit for release in RELEASES}
 
 
-def test_every_code_for_accept_is_in_use():
+def test_every_finding_code_that_users_can_accept_is_used_by_a_check():
     """An unused code could mean that a check has moved to a new one, which the public API listing would not show."""
     paths = [path for package in ("migration_tools", "rehearsal") for path in ROOT.glob(f"pykraft/{package}/**/*.py")]
     assert {name for path in paths for name in re.findall(r"\bCode\.(\w+)", path.read_text())} == {*Code.__members__}
