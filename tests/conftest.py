@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 TIERS = ("fast", "integration", "oracle", "kafka")
 NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("ui", "docs/test_site.py")]
-"""These import packages that `tools/setup fast` leaves out, so all their tests are in the tier `integration`."""
+"""Test paths that import packages which `tools/setup fast` leaves out. They belong to the tier `integration`."""
 LONG_TIMEOUT_S = 900
-"""For tests with real Kafka, and for all tests at night, when they try many more examples."""
+"""The timeout of tests with real Kafka, and of all tests in the nightly run, where they try more examples."""
 
 # A slow machine fails no property test, and only the nightly run draws other examples each time.
 settings.register_profile(
@@ -44,13 +44,13 @@ settings.load_profile("pykraft")
 
 
 def tier_of(item: pytest.Item) -> str:
-    """The last tier whose marker the test has, or fast."""
+    """Return the slowest tier whose marker the test has, or `fast` if it has none."""
     return next((tier for tier in reversed(TIERS[1:]) if item.get_closest_marker(tier)), "fast")
 
 
 @cache
 def tier_of_file(path: Path) -> str | None:
-    """The marker that all tests of a file get from its place, if any."""
+    """Return the tier that all tests of a file get from its directory, or None."""
     directories = path.relative_to(Path(__file__).parent).parts[:-1]
     is_frozen = path.parent.name == "frozen"  # Users' tests have none of our marks.
     by_directory = next((tier for tier in ("kafka", "oracle") if tier in directories), None)
@@ -88,7 +88,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Collecting makes millions of objects that stay, and the garbage collector would look at them again and again."""
+    """Disable the garbage collector during test collection, which creates millions of long-lived objects."""
     gc.disable()
     try:
         return (yield)
@@ -140,18 +140,18 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
-    """Count nightly seeds from the first, so that a test has the same name in every run."""
+    """Show nightly seeds in test ids relative to the first seed, so that a test has the same id in every run."""
     return str(val - FIRST_SEED) if argname == "seed" and isinstance(val, int) and val >= FIRST_SEED else None
 
 
 def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
-    """Make the tests of the nightly run one count, instead of a line for each among the skipped tests."""
+    """Report skipped nightly tests in a category of their own, so that they are counted but not listed."""
     return ("nightly", "n", "NIGHTLY") if report.skipped and skip_reason(report) == NIGHTLY_REASON else None
 
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    """Whether scenario files get their traces anew (tests/scenarios/runner.py)."""
+    """Whether `--rewrite` was given, which regenerates the traces in scenario files (tests/scenarios/runner.py)."""
     return bool(request.config.getoption("--rewrite"))
 
 
