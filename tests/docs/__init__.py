@@ -1,1 +1,1 @@
-"""The pages of docs/, tried out."""
+"""Tests that run the examples in the manual and check its statements against the code."""

@@ -18,7 +18,7 @@ _BLOCK: Final = re.compile(r"(?:^`([\w./-]+)`\n\n)?^```(\w+)\n(.*?)^```$", re.DO
 
 
 class Block(NamedTuple):
-    """A block of code of a page, and the file that the line before it names."""
+    """A fenced code block of a Markdown page, with the file that the line before it names."""
 
     file: str | None
     language: str
@@ -38,7 +38,7 @@ def migration_commands() -> list[list[str]]:
 
 
 class Checkout:
-    """A copy in a temporary directory."""
+    """A copy of the repository in a temporary directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -50,18 +50,18 @@ class Checkout:
                 shutil.copy(ROOT / name, folder / name)
 
     def write(self, file: str, text: str) -> None:
-        """A new file, as a page has it."""
+        """Create a file in the copy. The file must not exist yet."""
         path = self.folder / file
         assert not path.exists(), f"{file} is there already"
         path.write_text(text, "utf-8")
 
     def append(self, file: str, text: str) -> None:
-        """Put a function at the end of a module that there is."""
+        """Append a function's source to an existing module."""
         path = self.folder / file
         path.write_text(f"{path.read_text('utf-8')}\n\n{text}", "utf-8")
 
     def change(self, file: str, diff: str) -> None:
-        """Carry out a `diff` block: pieces between empty lines, each with a line or more that the file has once."""
+        """Apply a `diff` block to a file. Empty lines separate its hunks, and each hunk must match exactly once."""
         path = self.folder / file
         text = path.read_text("utf-8")
         for piece in diff.rstrip("\n").split("\n\n"):
@@ -79,7 +79,7 @@ class Checkout:
         path.write_text(json.dumps(releases), "utf-8")
 
     def run(self, command: str) -> str:
-        """Run a command of a page, `python` being this one; gives what it printed. It has to end with 0."""
+        """Run a page's command in the copy with this interpreter, assert that it succeeds, and return its stdout."""
         # The script would first build a .venv in the copy.
         program, *arguments = shlex.split(command.replace("tools/generate", "python -m tools.generators"))
         assert program == "python"

@@ -1,4 +1,4 @@
-"""docs/internals/adding-a-case.md, followed step by step: the case passes, and its mutant is found."""
+"""Follows docs/internals/adding-a-case.md: the new conformance case passes, and detects a faulty controller."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/internals/adding-an-api.md, followed step by step: the made-up API answers."""
+"""Follows docs/internals/adding-an-api.md, and checks that the controller serves the example API."""
 
 from __future__ import annotations
 

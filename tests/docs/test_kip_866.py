@@ -18,7 +18,7 @@ CARRIES = re.compile(r"\bdef test_[cl]\d+_")
 
 
 def table() -> list[tuple[str, str]]:
-    """(row, what pykraft does) of each line of the two tables of rows."""
+    """Return the id and pykraft's behaviour for each requirement in the tables of kip-866.md."""
     cells = [[cell.strip() for cell in line.split("|")] for line in PAGE.read_text().splitlines()]
     return [(line[1], line[-2]) for line in cells if len(line) > 3 and re.fullmatch(r"[CL]-\d+", line[1])]
 
@@ -29,9 +29,9 @@ def named(text: str) -> set[str]:
 
 @cache
 def all_tests() -> frozenset[str]:
-    """Scenario files, and the tests that are functions of a module.
+    """Return the names of the scenario files and of the module-level test functions.
 
-    Modules that neither carry a row nor are among the counterparts are left out.
+    A module counts only if one of its tests has a requirement's id in its name or is named in kafka_tests.md.
     """
     on_page = named(COUNTERPARTS.read_text())
     texts = [path.read_text() for path in TESTS.rglob("test_*.py")]
@@ -48,7 +48,7 @@ def all_tests() -> frozenset[str]:
 
 
 def rows_of(test: str) -> list[str]:
-    """The rows that a test's name carries: C-3 and L-1 for test_c3_l1_some_text or c3_l1_a_story.txt."""
+    """Return the requirement ids in a test's name: C-3 and L-1 for test_c3_l1_some_text or c3_l1_a_story.txt."""
     carried = re.match(r"(?:test_)?((?:[cl]\d+_)*)", test)
     assert carried is not None
     return [f"{part[0].upper()}-{part[1:]}" for part in carried[1].split("_") if part]

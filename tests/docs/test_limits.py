@@ -1,4 +1,4 @@
-"""Both limits.md have the value of each constant that they name, and every limit at which pykraft raises an error."""
+"""The two limits.md pages list every limit at which pykraft raises an error, with the value of its constant."""
 
 import ast
 import re
@@ -14,7 +14,7 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 NOT_ON_INPUT = ("conformance/", "simulator/", "lab/", "protocol/")
 """Packages whose constants bound pykraft's own checks, or are the ranges of Kafka's wire types."""
 RANGES = re.compile(r"(PORT|NODE_ID|EPOCH|INT32|INT64|SHOWN|ATTEMPTS|RESTARTS|LEVEL|_INT|NEXT|SHORT)_MAX|^_|ui\.")
-"""Ranges of a type, lengths of a message and numbers of retries."""
+"""Matches constants that need no entry: ranges of a type, lengths of a message and numbers of retries."""
 
 
 @pytest.mark.integration

@@ -44,7 +44,7 @@ NEEDS: Final = "# needs "
 CONTROL: Final = "127.0.0.1:8080"
 NEEDS_CONTROL: Final = f"# needs a controller with --control {CONTROL}\n"
 LOCAL: Final = ("tools/", "pip ", "python -m codegen")
-"""How a command begins that changes the checkout, or takes minutes."""
+"""The prefixes of commands that are not run, because they change the checkout or take minutes."""
 
 FOREIGN_OPTIONS: Final = {
     "--no-initial-controllers",
@@ -60,10 +60,10 @@ FOREIGN_OPTIONS: Final = {
     "--weeks",
     "--no-snapshots",
 }
-"""Options of Kafka's tools and of tools/ that the pages name by themselves."""
+"""Options that the pages mention but that belong to Kafka's tools or to the scripts in tools/."""
 
 NOTES: Final = ("tests/README.md", "tests/*/README.md", "tests/migration/kip-866.md", "tools/benchmarks/README.md")
-"""The pages for contributors that lie beside what they describe."""
+"""Glob patterns for the contributors' Markdown pages outside docs/."""
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")
     for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.md", "docs/tutorials/*.md", *NOTES)
@@ -80,7 +80,7 @@ def blocks(text: str, language: str) -> list[str]:
 
 
 def with_blocks(language: str, *, needs_kafka: bool = False) -> pytest.MarkDecorator:
-    """The pages that have such blocks."""
+    """Return a mark that parametrizes a test with each page that has a code block in `language`."""
     names = [
         name
         for name, text in PAGES.items()
@@ -91,7 +91,7 @@ def with_blocks(language: str, *, needs_kafka: bool = False) -> pytest.MarkDecor
 
 
 def run_python(page: str, folder: Path, *, needs_kafka: bool) -> None:
-    """Run a page's blocks as one module of tests; blocks without any run when it is imported."""
+    """Run a page's Python blocks as one pytest module. Code outside test functions runs on import."""
     found = [block for block in blocks(PAGES[page], "python") if block.startswith(NEEDS) == needs_kafka]
     (folder / "test_page.py").write_text("\n\n".join([*found, "def test_it_can_be_imported(): pass\n"]))
     shutil.copytree(ROOT / "tests/data/incident", folder / "incident")
@@ -181,7 +181,7 @@ def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
 
 
 def require_events(command: str, shown: list[str], folder: Path) -> None:
-    """A controller prints these events, with other values, and keeps its data where the command says."""
+    """Assert that the command prints the events in `shown`, with the same keys, and creates its data directory."""
     _, *arguments = shlex.split(command.replace(":9093", ":0"))
     with started(*arguments, cwd=folder) as controller:
         printed = [json.loads(controller.line()) for _ in shown]
@@ -203,7 +203,7 @@ def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
 
 @contextmanager
 def controlled(folder: Path) -> Iterator[str]:
-    """The address of the control interface of a controller with a broker 2."""
+    """Run a controller with a simulated broker 2, and yield the address of its HTTP control interface."""
     arguments = ["--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(folder)]
     with started("controller", *arguments) as controller:
         ready = controller.ready

@@ -23,7 +23,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 
 @pytest.mark.integration
 async def test_the_shown_settings(tmp_path: Path) -> None:
-    """A controller with the first file is reached by a client with the second one."""
+    """The page's first properties block configures the controller, and its second configures the client."""
     key_file(tmp_path).rename(tmp_path / "controller.pem")
     trust_file(tmp_path)
     text = PAGE.read_text("utf-8").replace("/etc/kafka", str(tmp_path)).replace("9093", "0")

@@ -12,7 +12,7 @@ from tests.security.certificates import key_file
 from tools.generators.supported import PAGE, REFUSED_FOR_SECURITY
 
 OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "java.security.krb5.", "sasl.oauthbearer.")
-"""tests/security/test_support.py and test_kerberos_settings.py have those of SASL."""
+"""Prefixes of settings not tested on a listener here. tests/security covers those for SASL."""
 
 
 def test_every_known_setting_is_in_exactly_one_table():
