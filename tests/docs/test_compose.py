@@ -23,14 +23,14 @@ BROKERS: Final = ("broker-0", "broker-1", "broker-2")
 
 
 @pytest.mark.integration
-def test_the_linter_has_nothing_to_say() -> None:
+def test_the_compose_file_matches_the_compose_schema() -> None:
     linter = Path(sys.executable).with_name("check-jsonschema")
     command = [str(linter), "--builtin-schema", "vendor.compose-spec", str(FILE)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout
 
 
-def test_the_preflight_finds_no_obstacle() -> None:
+def test_the_migration_preflight_finds_no_blocker_in_the_compose_files_settings() -> None:
     content = YAML(typ="safe").load(FILE)
     variables = content["services"]["pykraft"]["environment"]
     controller = configure(parse(["controller", "--env"]), variables)[0].properties

@@ -54,18 +54,18 @@ def rows_of(test: str) -> list[str]:
     return [f"{part[0].upper()}-{part[1:]}" for part in carried[1].split("_") if part]
 
 
-def test_every_row_is_there_once_and_has_a_test_or_a_reason() -> None:
+def test_every_requirement_is_listed_once_and_has_a_test_or_a_reason() -> None:
     assert [row for row, _ in table()] == ROWS
     tested = {row for test in all_tests() for row in rows_of(test)}
     assert tested == {row for row, does in table() if not does.startswith("not applicable: ")}
 
 
 @pytest.mark.integration
-def test_every_test_that_is_named_exists() -> None:
+def test_every_test_named_in_kafka_tests_md_exists() -> None:
     assert named(COUNTERPARTS.read_text()) - all_tests() == set()
 
 
-def test_a_test_carries_few_rows_and_each_once() -> None:
+def test_a_test_name_has_at_most_three_distinct_requirement_ids() -> None:
     for test in all_tests():
         rows = rows_of(test)
         assert len(set(rows)) == len(rows) <= ROWS_OF_A_TEST_MAX, test

@@ -26,7 +26,7 @@ def run_examples() -> dict[str, Any]:
     return test.globs
 
 
-def test_its_examples_and_its_stable_names() -> None:
+def test_the_library_pages_examples_pass_and_its_stable_names_exist() -> None:
     found = run_examples()
     image: pykraft.MetadataImage = found["image"]
     topic = image.topics_by_name["orders"]

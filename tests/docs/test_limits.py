@@ -18,7 +18,7 @@ RANGES = re.compile(r"(PORT|NODE_ID|EPOCH|INT32|INT64|SHOWN|ATTEMPTS|RESTARTS|LE
 
 
 @pytest.mark.integration
-def test_the_values_are_those_of_the_constants():
+def test_the_documented_limits_equal_their_constants():
     assert len(ROWS) == len(re.findall(r"^\|.*<!-- ", PAGE, re.MULTILINE)) > 50
     stated = {name: int(number.replace(",", "")) * UNITS[unit] for number, unit, name in ROWS}
     parts = {name: name.rpartition(".") for name in stated}

@@ -24,7 +24,7 @@ def test_each_command_has_the_options_shown() -> None:
     assert actions == ["preflight", "plan", "run", "rehearse", "run", "run", "run", "rollback", "agent"]
 
 
-def test_the_parts_of_a_plan_are_right() -> None:
+def test_the_plan_fragments_in_the_migration_guide_can_be_parsed() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     own = written[written.index("[brokers]") : written.index("[brokers.hosts]")]
     *brokers, agents = shown("toml")
@@ -44,7 +44,7 @@ def test_a_controller_with_the_settings_shown_can_migrate() -> None:
     assert [finding for finding in found if finding.severity is Severity.BLOCKER] == []
 
 
-def test_the_commands_shown_are_accepted() -> None:
+def test_the_documented_notify_and_fetch_commands_are_accepted_in_a_plan() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     *notifies, fetch = shown("toml", "reference/migration-plan.md")
     assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]

@@ -18,7 +18,7 @@ def table():
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
-def test_the_page_has_the_table():
+def test_the_documented_table_of_settings_matches_the_code():
     assert table() in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put this table into {PAGE}:\n{table()}"
 
 

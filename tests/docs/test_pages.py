@@ -291,7 +291,7 @@ def test_every_command_exists_with_its_options(page: str) -> None:
             assert {word for word in own if word.startswith("--")} <= options(*command), f"{page}: {line}"
 
 
-def test_every_option_that_stands_alone_exists() -> None:
+def test_every_option_mentioned_without_its_command_exists() -> None:
     commands = [(name, *below) for name in main.COMMANDS for below in [(), *zip(subcommands(name))]]
     known = FOREIGN_OPTIONS.union(*(options(*command) for command in commands))
     manual = {
@@ -302,7 +302,7 @@ def test_every_option_that_stands_alone_exists() -> None:
     assert {each for each in named if each[1] not in known} == set()
 
 
-def test_the_options_of_the_demo_are_those_it_has() -> None:
+def test_the_documented_options_of_lab_migrate_exist() -> None:
     named = set(re.findall(r"^\| `(--[a-z-]+)", PAGES["docs/lab.md"], re.MULTILINE))
     assert len(named) > 5
     assert named <= options("lab", "migrate")
@@ -364,6 +364,6 @@ def test_every_link_leads_somewhere(page: str) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_every_path_it_names_exists(page: str) -> None:
+def test_every_path_that_a_page_names_exists(page: str) -> None:
     named = re.findall(r"`((?:pykraft|tools|schemas|codegen|tests|docs)/[\w/.-]*)`", PAGES[page])
     assert [path for path in named if not (ROOT / path).exists()] == []

@@ -36,7 +36,7 @@ def without_faults(source):
 
 
 @pytest.mark.skipif(shutil.which("go") is None, reason="Go is not installed")
-def test_go(environment, tmp_path):
+def test_the_go_example_passes_with_its_faults_and_fails_without_them(environment, tmp_path):
     project = shutil.copytree(EXAMPLES / "go", tmp_path / "go")
     copy = without_faults(project / "broker_test.go").replace("func Test", "func TestWithoutFault")
     (project / "without_faults_test.go").write_text(copy.replace("startBroker", "startAnotherBroker"))
@@ -58,7 +58,7 @@ def test_go(environment, tmp_path):
 
 
 @pytest.mark.skipif(shutil.which("mvn") is None, reason="Maven is not installed")
-def test_java(environment, tmp_path):
+def test_the_java_example_passes_with_its_faults_and_fails_without_them(environment, tmp_path):
     project = shutil.copytree(EXAMPLES / "java", tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     sources = project / "src/test/java/example"
     copy = without_faults(sources / "BrokerTest.java").replace("class BrokerTest", "class WithoutFaultTest")

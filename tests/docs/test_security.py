@@ -22,7 +22,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 
 
 @pytest.mark.integration
-async def test_the_shown_settings(tmp_path: Path) -> None:
+async def test_a_client_reaches_a_controller_with_the_documented_security_settings(tmp_path: Path) -> None:
     """The page's first properties block configures the controller, and its second configures the client."""
     key_file(tmp_path).rename(tmp_path / "controller.pem")
     trust_file(tmp_path)

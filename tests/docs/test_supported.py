@@ -22,7 +22,7 @@ def test_every_known_setting_is_in_exactly_one_table():
 
 @pytest.mark.integration
 @pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if not key.startswith(OTHER_CONNECTIONS)])
-def test_a_listener_setting_is_refused(key, tmp_path):
+def test_a_listener_setting_documented_as_refused_stops_the_controller(key, tmp_path):
     settings = {
         "listener.security.protocol.map": "CONTROLLER:SASL_SSL",
         "ssl.keystore.type": "PEM",
@@ -35,6 +35,6 @@ def test_a_listener_setting_is_refused(key, tmp_path):
 
 
 @pytest.mark.parametrize("key", [key for key in REFUSED_FOR_SECURITY if key.startswith("zookeeper.")])
-def test_a_zookeeper_setting_is_refused(key):
+def test_a_zookeeper_setting_documented_as_refused_raises_an_error(key):
     with pytest.raises(SecurityError, match=f"{key.removeprefix('zookeeper.')}=true"):
         ZooKeeperSecurity.of({"zookeeper.ssl.client.enable": "true", key: "true"})
