@@ -1,4 +1,4 @@
-"""Keys, tokens and settings of OAUTHBEARER, with the principal that Kafka derives from each; None if it rejects."""
+"""OAUTHBEARER test cases: keys, tokens and settings, each with Kafka's principal, or None if Kafka rejects it."""
 
 import json
 import time
@@ -43,7 +43,7 @@ def public_key(name, **members):
 
 
 def token(key="ec", header=None, payload=None, **claims):
-    """Sign without PyJWT's checks. None removes a member; exp, iat and nbf are relative to now."""
+    """Return a signed JWT, bypassing PyJWT's checks. None removes a field; exp, iat and nbf are relative to now."""
     header = {"alg": FAMILIES.get(key, "HS256"), "kid": key} | (header or {})
     claims = {"sub": "ann", "iat": -1000, "exp": 600} | claims
     claims |= {

@@ -14,18 +14,18 @@ from cryptography.x509 import load_pem_x509_certificate
 HOST = "127.0.0.1"
 LONG_AGO = datetime(2001, 1, 1, tzinfo=UTC)
 STORES = Path(__file__).parent / "stores"
-"""What make.sh there has made with keytool, with another CA than `authority`."""
+"""The directory of key stores that its make.sh has created with keytool. Their CA is not `authority()`."""
 STORE_PASSWORD, KEY_PASSWORD = "store-secret", "key-secret"
 
 
 @cache
 def authority() -> trustme.CA:
-    """The CA of all tests; a new one would take its time for each."""
+    """Return the CA that all tests share, because creating one is slow."""
     return trustme.CA()
 
 
 def client_certificate(name: str, *, expired: bool = False) -> trustme.LeafCert:
-    """The certificate of a client, whose name in it is `CN=name,OU=clients,O=trustme v…`."""
+    """Issue a client certificate with the subject `CN=name,OU=clients,O=trustme v…`."""
     return authority().issue_cert(
         f"{name}.example", common_name=name, organization_unit_name="clients", not_after=LONG_AGO if expired else None
     )

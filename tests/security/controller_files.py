@@ -1,4 +1,4 @@
-"""Controller files laid out as four distributions lay them out, and `pykraft controller FILE` running with each."""
+"""Controller properties files in the styles of four Kafka distributions, and a helper that runs pykraft on one."""
 
 import os
 from contextlib import contextmanager
@@ -22,7 +22,7 @@ LOGIN = f'{PLAIN_MODULE} required username="node" password="tu\\\\lip";'
 
 
 class Shape(NamedTuple):
-    """The text of a file, and how a broker or client reaches its listener."""
+    """The text of a controller's properties file, with the name and security protocol of its listener."""
 
     text: str
     listener: str = "CONTROLLER"
@@ -42,7 +42,10 @@ class Shape(NamedTuple):
 
 
 def download(folder, port):
-    """Long comments, bootstrap servers that name only this node, no protocol map, and settings of brokers."""
+    """Return a properties file in the style of Apache Kafka's download.
+
+    It has long comments, bootstrap servers that name only this node, no protocol map, and broker settings.
+    """
     return Shape(f"""\
 ############ The node ############
 
@@ -65,7 +68,10 @@ log.retention.hours=24
 
 
 def strimzi(folder, port):
-    """Listeners named after their ports, PKCS12 with a password from the environment, and mTLS with ACLs."""
+    """Return a properties file in Strimzi's style.
+
+    It has listeners named after their ports, PKCS12 with a password from the environment, and mTLS with ACLs.
+    """
     (folder / "init").mkdir()
     (folder / "init" / "rack.id").write_text("zone-a")
     (folder / "node.properties").write_text(f"data={folder}/data-0\n")
@@ -113,7 +119,10 @@ listener.name.external-9094.ssl.keystore.key=${{strimzisecrets:kafka/external:tl
 
 
 def bitnami(folder, port):
-    """`log.dir`, SCRAM for clients and PLAIN for controllers, and settings of listeners that this node lacks."""
+    """Return a properties file in Bitnami's style.
+
+    It has `log.dir`, SCRAM for clients, PLAIN for controllers, and settings of listeners that this node lacks.
+    """
     text = f"""\
 # Listeners
 listeners=CONTROLLER://:{port}
@@ -138,7 +147,10 @@ listener.name.internal.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.se
 
 
 def cp_ansible(folder, port):
-    """Sorted keys, a vendor's settings, and JKS stores given twice, whose passwords come from a file."""
+    """Return a properties file in cp-ansible's style.
+
+    It has sorted keys, Confluent's settings, and JKS stores given twice, whose passwords come from a file.
+    """
     secrets = folder / "secrets.properties"
     secrets.write_text(properties_text({"store": STORE_PASSWORD, "key": KEY_PASSWORD, "node": "tu\\\\lip"}))
     stores = [

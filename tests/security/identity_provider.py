@@ -16,7 +16,7 @@ LIFETIME_S: Final = 600
 
 
 class IdentityProvider:
-    """Its keys are in `folder`; `url` is where, as for sasl.oauthbearer.jwks.endpoint.url."""
+    """Signs tokens, and writes its JWKS file to `folder`. `url` is the value for sasl.oauthbearer.jwks.endpoint.url."""
 
     def __init__(self, folder: Path) -> None:
         self._key = generate_private_key(SECP256R1())

@@ -105,5 +105,5 @@ def running_kdc(directory):
 
 
 def with_keytab(principal, keytab, more=""):
-    """Return a JAAS line as brokers have it."""
+    """Return a JAAS line that logs in with a keytab, as brokers do."""
     return f'{KERBEROS_MODULE} required useKeyTab=true storeKey=true keyTab="{keytab}" principal="{principal}" {more};'

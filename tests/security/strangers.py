@@ -1,4 +1,4 @@
-"""What somebody without certificate and password can do at a listener of pykraft's controller, and of Kafka's."""
+"""Probes which requests an unauthenticated client gets a response to, at pykraft's controller and at Kafka's."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ LISTENERS: Final[Mapping[str, tuple[str, str]]] = {
     "LOGIN": ("SASL_PLAINTEXT", "SASL_PLAINTEXT"),
     "BOTH": ("SASL_SSL", "SASL_SSL"),
 }
-"""Of one controller: protocol, and the row in docs/security.md, by the listener's name."""
+"""Maps each listener's name to its security protocol and the title of its row in docs/security.md."""
 
 
 def settings(folder: Path) -> dict[str, object]:
-    """Kafka's settings of a controller with all these listeners."""
+    """Return the settings of a controller that has every listener in LISTENERS."""
     return {
         "controller.listener.names": ",".join(LISTENERS),
         "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name, (protocol, _) in LISTENERS.items()),
@@ -52,12 +52,12 @@ def settings(folder: Path) -> dict[str, object]:
 
 
 async def answers(ports: Mapping[str, int], folder: Path) -> dict[str, str]:
-    """What a stranger gets an answer to, by row, as docs/security.md has it."""
+    """Return the APIs that each listener serves without authentication, formatted as in docs/security.md."""
     return {row: await _answered(ports[name], folder, protocol) for name, (protocol, row) in LISTENERS.items()}
 
 
 async def _answered(port: int, folder: Path, protocol: str) -> str:
-    """Each request comes on a connection of its own."""
+    """Send each request on a new unauthenticated connection, and return the names of those that get a response."""
     security = None
     if "SSL" in protocol:
         trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(trust_file(folder))}
@@ -74,7 +74,7 @@ async def _answered(port: int, folder: Path, protocol: str) -> str:
 
 
 def documented(column: int) -> dict[str, str]:
-    """A column of the table: 1 is pykraft's, 2 Kafka's."""
+    """Return a column of the manual's table of unauthenticated access: 1 for pykraft, 2 for Kafka."""
     rows = {row for _, row in LISTENERS.values()}
     cells = [[cell.strip() for cell in line.strip("|").split("|")] for line in PAGE.read_text("utf-8").splitlines()]
     return {row[0].strip("`"): row[column] for row in cells if row[0].strip("`") in rows}

@@ -81,7 +81,7 @@ async def test_a_closed_port():
 
 @pytest.mark.parametrize(("reminder_s", "warnings"), [(600, 1), (0, 7)])
 async def test_an_outage_has_one_warning_then_reminders_and_an_end(nursery, caplog, monkeypatch, reminder_s, warnings):
-    """The connection breaks, and six attempts fail."""
+    """The connection to ZooKeeper breaks, and six attempts to reconnect fail."""
     server = StubServer({})
     await nursery.start(server.serve)
     caplog.set_level(logging.INFO)

@@ -64,7 +64,7 @@ def test_generated_texts_are_parsed_or_refused():
 @pytest.mark.integration
 @pytest.mark.parametrize("piece", ["/* ", "\\\\", "${{"])
 def test_a_long_file_is_read_in_one_pass(tmp_path, piece):
-    """Quadratic time would take hours."""
+    """A parser that needs quadratic time would take hours for this file."""
     path = tmp_path / "jaas.conf"
     path.write_text(f'A {{ a.B required a="{piece * 300_000}"; }}; /* {piece * 300_000}')
     assert len(file_context(KafkaConfig.of({LOGIN_FILE: str(path)}), "A").options("a.B")["a"]) >= 300_000

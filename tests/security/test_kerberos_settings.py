@@ -1,4 +1,4 @@
-"""What Kerberos settings mean, and which are refused. These tests need neither a KDC nor the extra."""
+"""Tests of reading and validating Kerberos settings. They need neither a KDC nor the gssapi package."""
 
 import socket
 
@@ -27,7 +27,7 @@ def files(tmp_path, monkeypatch):
 
 @pytest.fixture
 def dns(monkeypatch):
-    """10.0.0.1 is node1.example.test. The reverse record of 10.0.0.2 claims that name too, and 10.0.0.3 has none."""
+    """Fake DNS: 10.0.0.1 is node1.example.test, 10.0.0.2 falsely claims that name, 10.0.0.3 has no reverse record."""
 
     def reverse(address, flags):
         if address[0] == "10.0.0.3":

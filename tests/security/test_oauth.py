@@ -1,4 +1,4 @@
-"""What peers that nobody knows yet, and the identity provider, can send a listener with OAUTHBEARER."""
+"""Tests of how an OAUTHBEARER listener handles input from unauthenticated clients and from the identity provider."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def test_keys_that_cannot_be_read_change_nothing(
     monkeypatch: pytest.MonkeyPatch,
     content: str,
 ) -> None:
-    """Whatever the provider sends while it has a problem."""
+    """An identity provider that is failing may return any content instead of its key set."""
     monkeypatch.setattr(provider_keys, "RETRY_S", 0)
     provider = IdentityProvider(tmp_path)
     keys = ProviderKeys(SecuritySettings(KafkaConfig.of({URL_KEY: provider.url}), "CONTROLLER"), {})

@@ -1,4 +1,4 @@
-"""A certificate with the subject of its CA: the error names that cause, and both of its remedies work."""
+"""Tests of a certificate that has the same subject as its CA: the error names the cause, and its advice works."""
 
 from datetime import UTC, datetime, timedelta
 

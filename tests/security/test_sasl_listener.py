@@ -52,7 +52,7 @@ async def logged_in(node: Node, settings: Mapping[str, str]) -> AsyncIterator[Co
 
 
 async def create_topic(connection: Connection) -> int:
-    """What becomes of a topic; INVALID_REPLICATION_FACTOR when only brokers are missing."""
+    """Send CreateTopics and return its error code. INVALID_REPLICATION_FACTOR means authorized, but no brokers."""
     answer = await connection.ask(create("topic"), 7, CreateTopicsResponseData)
     return answer.topics[0].error_code
 
@@ -112,7 +112,7 @@ async def test_each_mechanism_gives_its_users_their_rights(
 async def test_logins_that_fail(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, settings: dict[str, str], told: str, reason: str
 ) -> None:
-    """The client hears nothing that helps to guess; the log says what is wrong, without the password."""
+    """The client's error gives no hint for guessing. The controller's log has the reason, but no password."""
     caplog.set_level(logging.DEBUG)
     node = await serve_controller(nursery, **sasl())
     await add_alice(node)
@@ -150,7 +150,7 @@ async def test_a_client_that_does_not_log_in(
 
 
 async def test_a_delegation_token(nursery: trio.Nursery) -> None:
-    """Its owner gets it over a login, and others act as the owner with it, but get no tokens."""
+    """The token's owner creates it on a connection that is authenticated with PLAIN."""
     node = await serve_controller(nursery, **sasl(delegation_token_secret_key="secret of the cluster"))
     async with logged_in(node, ADMIN) as admin:
         token = await admin.ask(CreateDelegationTokenRequestData(), 3, CreateDelegationTokenResponseData)
@@ -165,7 +165,7 @@ async def test_a_delegation_token(nursery: trio.Nursery) -> None:
 
 @pytest.mark.integration
 async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """Only those that the provider has signed, for this cluster, and until they expire."""
+    """A token must be signed by the identity provider, name this cluster as its audience, and not have expired."""
     provider = IdentityProvider(tmp_path)
     node = await serve_controller(
         nursery,
@@ -202,7 +202,7 @@ async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pyte
 
 @pytest.mark.integration
 async def test_logging_in_again(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
-    """KIP-368. The answer says when; whoever does not is cut off, and nobody becomes somebody else."""
+    """KIP-368: the response has the session lifetime, after which a client without a new login is disconnected."""
 
     async def again(connection: Connection, user: str) -> int:
         assert not (await connection.ask(SaslHandshakeRequestData("PLAIN"), 1, SaslHandshakeResponseData)).error_code

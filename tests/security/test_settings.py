@@ -1,4 +1,4 @@
-"""Settings that cannot be used: each is refused at the start, with the key and what to do, and without its secret."""
+"""Unusable security settings are refused at startup. The error has the key and advice, but no secret."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ JAAS = "listener.name.controller.plain.sasl.jaas.config"
 
 
 def refusal(protocol: str, settings: dict[str, object]) -> str:
-    """Why a controller with these settings does not start."""
+    """Return the error message with which a controller refuses these settings, and assert that it has no secret."""
     properties = {
         "listener.security.protocol.map": f"CONTROLLER:{protocol}",
         **{k: str(v) for k, v in settings.items()},
@@ -89,5 +89,5 @@ async def test_mechanisms() -> None:
 
 
 def test_keys_in_the_settings_belong_to_no_file() -> None:
-    """Otherwise the certificate would seem to change with the directory that the controller was started in."""
+    """An empty path would mean the working directory, whose changes would then look like a new certificate."""
     assert _versions(SecuritySettings(KafkaConfig.of({"ssl.keystore.key": "key"}), "CONTROLLER")) == [0, 0]

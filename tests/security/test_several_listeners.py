@@ -19,7 +19,7 @@ from pykraft.transport import connect
 from tests.security.certificates import HOST, key_file, trust_file
 
 CONTROLLERS: Final = 2
-"""The endpoint type of KIP-919."""
+"""The DescribeCluster endpoint type for controllers (KIP-919)."""
 
 
 async def test_each_listener_has_its_own_protocol(nursery: trio.Nursery, tmp_path: Path) -> None:

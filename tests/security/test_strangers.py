@@ -1,4 +1,4 @@
-"""docs/security.md says what each listener lets a stranger do."""
+"""docs/security.md correctly lists the APIs that each kind of listener serves without authentication."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from tests.security.certificates import STORES, key_file, trust_file
 
 PROVIDER = {"config.providers": "vault", "config.providers.vault.class": "org.example.Vault"}
 OF_NODE = ("authorizer.class.name", "security.inter.broker.protocol", "jute.maxbuffer")
-"""Read with the node's other settings."""
+"""Security settings that are read with the node's general settings, not when a connection is set up."""
 
 
 @pytest.fixture
@@ -77,7 +77,7 @@ def test_each_setting_is_in_one_part_of_the_table():
 
 @pytest.mark.integration
 def test_every_setting_is_read_unless_it_has_no_effect(start):
-    """A value that no provider can supply stops whoever reads it."""
+    """Each setting is given an unresolvable config provider reference, so reading it raises an error."""
 
     def is_read(name):
         changes = {key_of(name): "${vault:a:b}"}

@@ -1,4 +1,4 @@
-"""A controller whose listener has TLS, asked by clients of Python's ssl."""
+"""Tests of a controller's TLS listener, with clients that use Python's ssl module."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ async def test_a_client_that_refuses_the_controllers_certificate(
 
 
 async def served_certificate(node: Node) -> bytes:
-    """What a new connection is shown."""
+    """Return the certificate that the controller presents to a new connection."""
     async with await trio.open_tcp_stream(HOST, node.services.endpoint.port) as stream:
         inside = await connect_tls(stream, trusting(), HOST)
         certificate: bytes = inside.getpeercert(binary_form=True)
@@ -169,7 +169,7 @@ async def alter_keystore(client: Client, path: Path) -> None:
 
 
 async def alter(client: Client, name: str, value: str) -> None:
-    """As kafka-configs does it for one node."""
+    """Set a dynamic config of node 1, as kafka-configs does."""
     config = AlterableConfig(name=name, value=value)
     resource = AlterConfigsResource(resource_type=4, resource_name="1", configs=[config])
     answer = await client.ask(IncrementalAlterConfigsRequestData(resources=[resource]))
@@ -179,7 +179,7 @@ async def alter(client: Client, name: str, value: str) -> None:
 async def test_certificates_change_while_it_runs(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
-    """A file that is written anew, one that cannot be used, and another one by a dynamic config. Connections stay."""
+    """The key store is rewritten, then damaged, then replaced by a dynamic config. Open connections stay open."""
     path = key_file(tmp_path)
     node = await serve_controller(nursery, **tls(tmp_path, ssl_keystore_location=path))
 
@@ -204,7 +204,7 @@ async def test_certificates_change_while_it_runs(
 async def test_settings_that_no_check_expects_do_not_end_the_controller(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Whoever may alter configs can write anything there: a path with a null character, a password of any length."""
+    """A dynamic config may hold any value, such as a path with a null character or a very long password."""
     node = await serve_controller(nursery, **tls(tmp_path))
     async with secured(node, trusting()) as client:
         served = await served_certificate(node)
@@ -218,7 +218,7 @@ async def test_settings_that_no_check_expects_do_not_end_the_controller(
 async def test_many_unfinished_handshakes_hold_up_nobody(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
-    """Heartbeats are answered meanwhile, and after ten seconds the connections are closed."""
+    """Heartbeats get responses while the handshakes are pending, and those connections are closed after ten seconds."""
     node = await serve_controller(nursery, **tls(tmp_path))
     async with secured(node, trusting()) as client, AsyncExitStack() as stack:
         epoch = await register(client, node)

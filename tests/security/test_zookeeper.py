@@ -1,4 +1,4 @@
-"""Settings for ZooKeeper: which name a migrating node has there, and what is refused at the start."""
+"""Tests of ZooKeeper security settings: the identity of a migrating node, and the settings refused at startup."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_the_login(login_file: dict[str, str]) -> None:
 
 @pytest.mark.parametrize("sets_acl", [True, False])
 def test_what_a_command_creates_is_its_own(monkeypatch: pytest.MonkeyPatch, sets_acl: bool) -> None:
-    """The agents of a migration restart nodes when a znode says so."""
+    """The znodes need ACLs, because the agents of a migration restart nodes when a znode says so."""
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
     survey.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))

@@ -10,7 +10,7 @@ DEADLINE_S = 10.0
 
 
 async def logged(caplog: pytest.LogCaptureFixture, text: str) -> str:
-    """The one line about a closed connection that has `text`."""
+    """Wait for the only log line about a closed connection, assert that it contains `text`, and return it."""
     with trio.fail_after(DEADLINE_S):
         while not (found := [line for line in caplog.messages if "connection closed" in line]):  # noqa: ASYNC110  a log gives no event
             await trio.sleep(0.01)
@@ -21,7 +21,7 @@ async def logged(caplog: pytest.LogCaptureFixture, text: str) -> str:
 
 
 async def reported(caplog: pytest.LogCaptureFixture, text: str) -> None:
-    """Wait until the log has a text, and forget it."""
+    """Wait until the captured log contains `text`, then clear the log."""
     with trio.fail_after(DEADLINE_S):
         while text not in caplog.text:
             await trio.testing.wait_all_tasks_blocked(0.01)
