@@ -13,7 +13,7 @@ from tests.server.client import create
 
 @pytest.mark.integration
 @pytest.mark.parametrize("write", SHAPES)
-async def test_a_file_starts_and_its_user_is_authorized(write, tmp_path):
+async def test_a_controller_starts_with_each_distributions_file_and_authorizes_its_user(write, tmp_path):
     port = free_port()
     shape = write(tmp_path, port)
     with running(shape, tmp_path):

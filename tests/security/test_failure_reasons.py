@@ -49,7 +49,9 @@ async def tls_server(nursery, issuer):
         (True, "TLS_AES_128_GCM_SHA256", r"not in zookeeper\.ssl\.cipher\.suites"),
     ],
 )
-async def test_a_tls_failure_at_zookeeper_beside_a_server_that_is_down(nursery, tmp_path, is_trusted, suites, reason):
+async def test_a_zookeeper_tls_failure_is_reported_even_if_another_server_is_down(
+    nursery, tmp_path, is_trusted, suites, reason
+):
     address = await tls_server(nursery, authority() if is_trusted else trustme.CA())
     settings = {"client.enable": "true", "truststore.location": str(trust_file(tmp_path)), "cipher.suites": suites}
     security = ZooKeeperSecurity.of({f"zookeeper.ssl.{key}": value for key, value in settings.items()})
@@ -60,7 +62,7 @@ async def test_a_tls_failure_at_zookeeper_beside_a_server_that_is_down(nursery, 
 
 
 @pytest.mark.parametrize("protocol", ["SSL", "SASL_SSL"])
-async def test_a_certificate_that_is_rejected_after_the_handshake(nursery, tmp_path, protocol):
+async def test_a_client_certificate_rejected_after_the_handshake_is_reported_as_such(nursery, tmp_path, protocol):
     settings = {
         "security.protocol": protocol,
         "ssl.truststore.type": "PEM",
@@ -73,14 +75,16 @@ async def test_a_certificate_that_is_rejected_after_the_handshake(nursery, tmp_p
             pass
 
 
-async def test_a_closed_port():
+async def test_a_closed_port_is_reported_as_connection_refused():
     with pytest.raises(NodeRequestError, match="Connection refused"):
         async with connected(f"{HOST}:{free_port()}", 30):
             pass
 
 
 @pytest.mark.parametrize(("reminder_s", "warnings"), [(600, 1), (0, 7)])
-async def test_an_outage_has_one_warning_then_reminders_and_an_end(nursery, caplog, monkeypatch, reminder_s, warnings):
+async def test_a_zookeeper_outage_logs_one_warning_then_reminders_and_its_end(
+    nursery, caplog, monkeypatch, reminder_s, warnings
+):
     """The connection to ZooKeeper breaks, and six attempts to reconnect fail."""
     server = StubServer({})
     await nursery.start(server.serve)

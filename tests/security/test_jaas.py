@@ -30,7 +30,7 @@ from tests.security import jaas_texts
         ("required user_ann=old user_ann=tulip-1.0;", "tulip-1.0"),
     ],
 )
-def test_spellings_of_a_line(text, password):
+def test_each_valid_spelling_of_a_jaas_line_is_parsed(text, password):
     assert parse_jaas(f"a.B {text}", "key") == ("a.B", {"user_ann": password})
 
 
@@ -95,7 +95,7 @@ def accepts(settings, listener, user, password):
     return server.identity is not None
 
 
-def test_the_line_precedes_the_listeners_section_and_that_precedes_kafkaserver(with_file):
+def test_sasl_jaas_config_overrides_the_listeners_section_which_overrides_kafkaserver(with_file):
     def passwords(settings, listener):
         return [each for each in ("line", "own", "general") if accepts(with_file | settings, listener, "ann", each)]
 
@@ -107,7 +107,7 @@ def test_the_line_precedes_the_listeners_section_and_that_precedes_kafkaserver(w
     assert not accepts(with_file, "OTHER", "eve", "")
 
 
-def test_properties_in_a_file_are_settings(with_file):
+def test_property_references_in_a_jaas_file_are_resolved_from_the_settings(with_file):
     assert accepts(with_file, "OTHER", "bob", "rose")
     del with_file["my.password"]
     assert accepts(with_file, "CONTROLLER", "ann", "own")
@@ -115,7 +115,7 @@ def test_properties_in_a_file_are_settings(with_file):
         accepts(with_file, "OTHER", "bob", "${my.password}")
 
 
-def test_the_sections_of_clients(with_file):
+def test_tools_nodes_and_the_zookeeper_client_each_use_their_own_jaas_section(with_file):
     tool = ClientSecurity.of_client(with_file | {"security.protocol": "sasl_plaintext", "sasl.mechanism": "PLAIN"})
     assert next(tool.log_in("localhost", "127.0.0.1")) == b"\0tool\0moss"
     node = ClientSecurity.of_node(with_file | {"key": "PLAIN"}, "OTHER", tool.protocol, "key")
@@ -123,7 +123,7 @@ def test_the_sections_of_clients(with_file):
     assert ZooKeeperSecurity.of(with_file).login == ("kafka", "tu\\lip")
 
 
-def test_a_password_from_a_provider(monkeypatch):
+def test_a_password_in_a_jaas_line_is_resolved_by_a_config_provider(monkeypatch):
     monkeypatch.setenv("ANN", "tulip")
     settings = {
         "config.providers": "env",

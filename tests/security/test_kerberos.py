@@ -67,7 +67,7 @@ def test_one_login_serves_all_connections(kdc):
     assert not (kdc.directory / "default-cache").exists()
 
 
-def test_the_setting_selects_krb5_conf(kdc, monkeypatch):
+def test_java_security_krb5_conf_selects_the_kerberos_configuration(kdc, monkeypatch):
     monkeypatch.delenv("KRB5_CONFIG")
     security = client(with_keytab(f"bea@{REALM}", f"file:{kdc.add('bea')}"), **{KRB5_FILE: kdc.krb5})
     assert os.path.samefile(os.environ["KRB5_CONFIG"], kdc.krb5)
@@ -178,7 +178,7 @@ def test_a_wrong_key_is_not_tried_for_every_connection(kdc, monkeypatch):
     assert len(requests) == 1
 
 
-def test_a_silent_kdc_and_one_that_is_down(kdc, tmp_path, monkeypatch):
+def test_a_silent_or_unreachable_kdc_is_reported(kdc, tmp_path, monkeypatch):
     jaas = with_keytab("ned", kdc.add("ned"))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         (tmp_path / "krb5.conf").write_text(krb5_text(silent.getsockname()[1]))
@@ -191,7 +191,7 @@ def test_a_silent_kdc_and_one_that_is_down(kdc, tmp_path, monkeypatch):
         authenticate(kdc, client(jaas))
 
 
-async def test_steps_run_beside_the_event_loop(kdc):
+async def test_gssapi_steps_run_in_a_thread_outside_the_event_loop(kdc):
     def messages():
         yield trio.from_thread.run_sync(bytes, b"from a thread")  # Raises on the event loop.
 

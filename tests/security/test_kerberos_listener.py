@@ -104,7 +104,7 @@ def test_settings_that_admit_nobody_are_refused_at_the_start(keytabs, wrong):
 
 
 @pytest.mark.parametrize(("prefix", "is_read"), [("", True), ("controller.", True), ("controller.gssapi.", False)])
-def test_name_rules_are_read_only_from_kafkas_keys(keytabs, caplog, prefix, is_read):
+def test_principal_to_local_rules_are_read_only_with_the_prefixes_that_kafka_accepts(keytabs, caplog, prefix, is_read):
     key = f"listener.name.{prefix}{LOCAL_RULES_KEY}" if prefix else LOCAL_RULES_KEY
     server, client = new_server(listener(keytabs) | {key: "RULE:[1:admin]"}), client_of_ann(keytabs)
     offer = client.unwrap(server.answer(client.step())).message

@@ -68,7 +68,7 @@ def zookeeper(files, more):
         ("", {"sasl.jaas.config": f"{PLAIN_MODULE} required;", "sasl.mechanism": "GSSAPI"}, "give .*Krb5LoginModule"),
     ],
 )
-def test_what_is_refused(files, options, more, reason):
+def test_unusable_kerberos_settings_are_refused_with_the_reason(files, options, more, reason):
     with pytest.raises(SecurityError, match=reason):
         client(options, more)
 
@@ -78,7 +78,7 @@ def test_options_that_java_ignores_get_a_warning(files, caplog):
     assert [line.split(" in ")[0] for line in caplog.messages] == ["keyTab", "The option useKeytab"]
 
 
-def test_the_missing_extra_is_named(monkeypatch):
+def test_without_gssapi_the_error_names_the_kerberos_extra(monkeypatch):
     monkeypatch.setattr(errors, "find_spec", lambda name: None)
     with pytest.raises(errors.MissingExtraError, match=r"the extra \[kerberos\]"):
         client(BY_CACHE)
@@ -94,7 +94,7 @@ def test_the_missing_extra_is_named(monkeypatch):
         ("node3", "10.0.0.3", "node3"),
     ],
 )
-def test_the_host_in_a_brokers_principal(dns, host, address, expected):
+def test_the_host_of_a_service_principal_is_derived_from_the_host_name_and_dns(dns, host, address, expected):
     assert service_host(host, address) == expected
 
 
@@ -107,7 +107,7 @@ def test_the_host_in_a_brokers_principal(dns, host, address, expected):
         ({"server.principal": "zk/all@S", "server.realm": "R"}, ("zk", "all", "S")),
     ],
 )
-def test_zookeepers_principal(files, dns, more, expected):
+def test_the_zookeeper_server_principal_is_derived_from_the_settings_and_dns(files, dns, more, expected):
     assert zookeeper(files, more).login.server("alias", "10.0.0.1") == expected
 
 
@@ -116,7 +116,7 @@ def test_zookeepers_principal_needs_a_host(files):
         zookeeper(files, {"server.principal": "zk"})
 
 
-def test_the_ids_of_a_principal_in_acls(files):
+def test_a_zookeeper_acl_matches_a_principal_with_or_without_its_host_and_realm(files):
     security = zookeeper(files, {"set.acl": "true"})
     own = ["kafka", "kafka@R", "kafka/node1", "kafka/node1@R"]
     assert [name for name in [*own, "kafka/node2@R", "kafka@S", ""] if security.is_named("sasl", name)] == own

@@ -49,7 +49,7 @@ def test_a_message_without_a_token_is_refused_at_once(sent: bytes) -> None:
 
 
 @pytest.mark.parametrize("content", ["<html>", "null", "[]", "{}"])
-async def test_keys_that_cannot_be_read_change_nothing(
+async def test_an_unreadable_key_set_leaves_the_current_keys_in_place(
     nursery: trio.Nursery,
     tmp_path: Path,
     caplog: pytest.LogCaptureFixture,
@@ -84,7 +84,7 @@ def test_tokens_are_validated_as_in_kafka(tmp_path):
     ],
     ids=["nesting", "digits"],
 )
-def test_claims_and_key_sets_have_the_limits_of_all_json(tmp_path, within, beyond):
+def test_claims_and_key_sets_beyond_the_json_limits_are_rejected(tmp_path, within, beyond):
     settings = bearer_cases.listener_settings(tmp_path, {}, [public_key("ec")])
     assert principal_of(settings, message(token(extra=json.loads(within)))) == "ann"
     assert principal_of(settings, message(token(extra=json.loads(beyond)))) is None
@@ -94,7 +94,7 @@ def test_claims_and_key_sets_have_the_limits_of_all_json(tmp_path, within, beyon
         ProviderKeys(SecuritySettings(KafkaConfig.of({URL_KEY: path.as_uri()}), "CONTROLLER"), {})
 
 
-def test_unverified_claims(tmp_path):
+def test_the_allow_unverified_settings_control_the_audience_and_issuer_checks(tmp_path):
     def principal(settings):
         given = bearer_cases.listener_settings(tmp_path, settings, [public_key("ec")])
         return principal_of(given, message(token(aud="wiki", iss="me")))

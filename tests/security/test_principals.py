@@ -18,7 +18,7 @@ from pykraft.security.settings import SecurityError
         (r"CN=(.*)/$1/", "CN=a\u2028b", None),
     ],
 )
-def test_rules(rule, name, principal):
+def test_a_mapping_rule_turns_a_distinguished_name_into_a_principal(rule, name, principal):
     assert principal_rules(f"RULE:{rule}")[0](name) == principal
 
 
@@ -37,7 +37,7 @@ def test_rules(rule, name, principal):
     ],
     ids=lambda text: text[:30],
 )
-def test_what_cannot_be_translated_is_refused(rule, reason):
+def test_a_rule_with_unsupported_java_regex_syntax_is_refused(rule, reason):
     with pytest.raises(SecurityError) as refused:
         principal_rules(f"RULE:{rule}")
     assert reason in str(refused.value)

@@ -47,11 +47,13 @@ async def api_versions(settings):
             return await connection.ask(ApiVersionsRequestData(), 0, ApiVersionsResponseData)
 
 
-async def test_the_error_names_the_subject(tmp_path):
+async def test_a_certificate_with_its_cas_subject_fails_with_an_error_about_the_subject(tmp_path):
     with pytest.raises(HandshakeError, match="subject"):
         await api_versions(stores(tmp_path, "test", trusts_itself=False))
 
 
 @pytest.mark.parametrize(("subject", "trusts_itself"), [("other", False), ("test", True)])
-async def test_a_remedy(tmp_path, subject, trusts_itself):
+async def test_the_handshake_succeeds_with_another_subject_or_a_directly_trusted_certificate(
+    tmp_path, subject, trusts_itself
+):
     assert (await api_versions(stores(tmp_path, subject, trusts_itself=trusts_itself))).api_keys

@@ -109,7 +109,7 @@ async def test_each_mechanism_gives_its_users_their_rights(
     ],
     ids=["PLAIN password", "PLAIN user", "SCRAM password", "SCRAM user"],
 )
-async def test_logins_that_fail(
+async def test_a_failed_login_is_explained_in_the_log_but_not_to_the_client(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, settings: dict[str, str], told: str, reason: str
 ) -> None:
     """The client's error gives no hint for guessing. The controller's log has the reason, but no password."""
@@ -124,7 +124,9 @@ async def test_logins_that_fail(
     assert ADMINS not in caplog.text
 
 
-async def test_a_mechanism_that_is_not_enabled(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_mechanism_that_is_not_enabled_is_rejected_with_the_enabled_ones(
+    nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
+) -> None:
     node = await serve_controller(nursery, **sasl(sasl_enabled_mechanisms="PLAIN"))
     with pytest.raises(HandshakeError, match="has no SASL mechanism SCRAM-SHA-256, but PLAIN"):
         async with logged_in(node, login("SCRAM-SHA-256", "alice", ALICES)):
@@ -132,7 +134,7 @@ async def test_a_mechanism_that_is_not_enabled(nursery: trio.Nursery, caplog: py
     await logged(caplog, "the client requested the SASL mechanism SCRAM-SHA-256")
 
 
-async def test_a_client_that_does_not_log_in(
+async def test_a_client_that_does_not_authenticate_is_disconnected(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
     node = await serve_controller(nursery, **sasl())
@@ -149,7 +151,7 @@ async def test_a_client_that_does_not_log_in(
     await logged(caplog, "has not authenticated within 10 s")
 
 
-async def test_a_delegation_token(nursery: trio.Nursery) -> None:
+async def test_a_delegation_token_has_its_owners_rights_but_cannot_create_tokens(nursery: trio.Nursery) -> None:
     """The token's owner creates it on a connection that is authenticated with PLAIN."""
     node = await serve_controller(nursery, **sasl(delegation_token_secret_key="secret of the cluster"))
     async with logged_in(node, ADMIN) as admin:
@@ -164,7 +166,9 @@ async def test_a_delegation_token(nursery: trio.Nursery) -> None:
 
 
 @pytest.mark.integration
-async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_only_valid_bearer_tokens_are_accepted(
+    nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """A token must be signed by the identity provider, name this cluster as its audience, and not have expired."""
     provider = IdentityProvider(tmp_path)
     node = await serve_controller(
@@ -201,7 +205,9 @@ async def test_bearer_tokens(nursery: trio.Nursery, tmp_path: Path, caplog: pyte
 
 
 @pytest.mark.integration
-async def test_logging_in_again(nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_client_must_reauthenticate_in_time_and_as_the_same_user(
+    nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
+) -> None:
     """KIP-368: the response has the session lifetime, after which a client without a new login is disconnected."""
 
     async def again(connection: Connection, user: str) -> int:
@@ -231,7 +237,7 @@ async def test_logging_in_again(nursery: trio.Nursery, caplog: pytest.LogCapture
                     await create_topic(admin)
 
 
-async def test_a_server_that_never_answers_a_login(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_login_at_a_server_that_never_responds_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport, "CONNECT_S_MAX", 0.1)
     [silent] = await trio.open_tcp_listeners(0, host=HOST)
     async with silent:

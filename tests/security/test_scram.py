@@ -12,7 +12,7 @@ PASSWORD = "5µm-tulip"  # SASLprep would turn the micro sign into a Greek lette
 
 
 @pytest.mark.parametrize(("variation", "is_accepted"), VARIATIONS, ids=str)
-def test_clients(variation, is_accepted):
+def test_the_server_accepts_the_same_client_messages_as_kafka(variation, is_accepted):
     server = server_of(MECHANISM, "ann", PASSWORD, b"8 bytes!")
     try:
         assert exchange(lambda text: server.answer(text.encode()).decode(), MECHANISM, PASSWORD, **variation)
@@ -29,7 +29,7 @@ def run_client(change_challenge=bytes, change_final=bytes):
     return server.identity.principal
 
 
-def test_the_client_uses_the_bytes_of_its_password():
+def test_the_client_does_not_normalize_its_password():
     assert run_client() == "User:a,b"
 
 
@@ -43,6 +43,6 @@ def test_the_client_uses_the_bytes_of_its_password():
         ({"change_final": lambda _: b"e=other-error"}, "signature for a,b is wrong"),
     ],
 )
-def test_the_client_checks_the_server(changes, reason):
+def test_the_client_rejects_invalid_server_messages(changes, reason):
     with pytest.raises(HandshakeError, match=reason):
         run_client(**changes)

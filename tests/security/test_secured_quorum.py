@@ -31,7 +31,7 @@ KEYS: dict[str, Any] = {"ssl_keystore_type": "PEM", "ssl_truststore_type": "PEM"
     ids=["certificates", "passwords"],
 )
 @pytest.mark.expiry
-def test_another_leader_is_elected(tmp_path: Path, settings: dict[str, Any]) -> None:
+def test_a_secured_quorum_elects_a_new_leader_after_a_kill(tmp_path: Path, settings: dict[str, Any]) -> None:
     files: dict[str, Any] = {
         "ssl_keystore_location": key_file(tmp_path),
         "ssl_truststore_location": trust_file(tmp_path),
@@ -41,7 +41,7 @@ def test_another_leader_is_elected(tmp_path: Path, settings: dict[str, Any]) -> 
         assert q.wait_leader(other_than=killed).is_active
 
 
-def test_scram_needs_a_leader_first() -> None:
+def test_scram_between_controllers_is_refused_at_startup() -> None:
     protocols: dict[str, Any] = {"listener_security_protocol_map": "CONTROLLER:SASL_PLAINTEXT"}
     module = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="a" password="secret";'
     mechanisms: dict[str, Any] = {

@@ -29,7 +29,7 @@ def refusal(protocol: str, settings: dict[str, object]) -> str:
     return str(refused.value)
 
 
-async def test_key_stores(tmp_path: Path) -> None:
+async def test_an_unusable_key_store_is_refused_with_the_reason(tmp_path: Path) -> None:
     pem, store = key_file(tmp_path), pkcs12_file(tmp_path, "right")
     old = tmp_path / "old.jks"
     old.write_bytes(bytes.fromhex("feedfeed00000002"))
@@ -48,7 +48,7 @@ async def test_key_stores(tmp_path: Path) -> None:
         assert reason in refusal("SSL", settings), reason
 
 
-async def test_all_else_of_tls(tmp_path: Path) -> None:
+async def test_invalid_tls_settings_are_refused_with_the_reason(tmp_path: Path) -> None:
     keys = {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_file(tmp_path)}
     cases: dict[str, dict[str, object]] = {
         "pykraft uses OpenSSL": {"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256"},
@@ -73,7 +73,7 @@ async def test_all_else_of_tls(tmp_path: Path) -> None:
         assert reason in refusal("SSL", {**keys, **settings}), reason
 
 
-async def test_mechanisms() -> None:
+async def test_unusable_sasl_mechanism_settings_are_refused_with_the_reason() -> None:
     cases: dict[str, dict[str, object]] = {
         "GSSAPI is not supported": {},
         "write one line, as": {"sasl.enabled.mechanisms": "PLAIN", JAAS: f'{PLAIN} required user_a="{SECRET}"'},
@@ -88,6 +88,6 @@ async def test_mechanisms() -> None:
         assert reason in refusal("SASL_PLAINTEXT", settings), reason
 
 
-def test_keys_in_the_settings_belong_to_no_file() -> None:
+def test_no_file_is_watched_for_a_key_that_is_given_inline() -> None:
     """An empty path would mean the working directory, whose changes would then look like a new certificate."""
     assert _versions(SecuritySettings(KafkaConfig.of({"ssl.keystore.key": "key"}), "CONTROLLER")) == [0, 0]

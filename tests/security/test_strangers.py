@@ -14,7 +14,9 @@ from tests.security.certificates import HOST
 
 
 @pytest.mark.integration
-async def test_what_a_stranger_can_do(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_an_unauthenticated_client_gets_responses_only_to_the_documented_apis(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     properties = {key: str(value) for key, value in strangers.settings(tmp_path).items()}
     further = tuple(AdditionalListener(name, HOST, 0) for name in list(strangers.LISTENERS)[1:])
     settings = NodeSettings(tmp_path / "data", port=0, additional_listeners=further)

@@ -95,7 +95,7 @@ def test_every_setting_is_read_unless_it_has_no_effect(start):
 
 
 @pytest.mark.parametrize("name", support.JAVA_CODE)
-def test_java_code_is_refused_unless_pykraft_has_its_equivalent(start, name):
+def test_a_setting_that_names_a_java_class_is_refused_unless_pykraft_has_an_equivalent(start, name):
     start({key_of(name): next(iter(support.JAVA_CODE[name].values), "")})
     for key in {key_of(name), key_of(name) if key_of(name) != name else LISTENER + name}:
         with pytest.raises(SecurityError, match=f"{key}=org.example.Mine selects Java code"):
@@ -103,18 +103,18 @@ def test_java_code_is_refused_unless_pykraft_has_its_equivalent(start, name):
     start({f"listener.name.unused.{name}": "org.example.Mine"})
 
 
-def test_a_handler_is_known_by_its_whole_name(start):
+def test_a_callback_handler_is_recognized_only_by_its_fully_qualified_class_name(start):
     start({key_of(support.HANDLER): support.PLAIN_HANDLER})
     with pytest.raises(SecurityError, match="pykraft cannot run it"):
         start({OWN + support.HANDLER: "org.example.OAuthBearerValidatorCallbackHandler"})
 
 
-def test_an_unknown_password_is_refused_by_its_key(start):
+def test_an_unresolvable_password_is_refused_with_the_name_of_its_setting(start):
     with pytest.raises(UnknownValueError, match=key_of("sasl.jaas.config")):
         start({key_of("sasl.jaas.config"): f'{PLAIN_MODULE} required user_ann="${{vault:a:b}}";'})
 
 
-def test_a_principal_builder_stops_a_plaintext_listener_too():
+def test_a_custom_principal_builder_is_refused_even_on_a_plaintext_listener():
     with pytest.raises(pykraft.testing.ControllerError, match=r"principal\.builder\.class=org\.example\.Mine"):
         pykraft.testing.controller(principal_builder_class="org.example.Mine").__enter__()
 

@@ -58,12 +58,12 @@ def store(kind, name, type_):
     ],
     ids=["JKS", "each under the other's name", "keystore as truststore", "one file"],
 )
-def test_stores_of_keytool(changes):
+def test_stores_created_by_keytool_work_in_a_handshake(changes):
     assert (("commonName", "node"),) in handshake(JKS | changes).getpeercert()["subject"]
 
 
 @pytest.mark.integration
-def test_the_chain_of_a_key_is_not_trusted():
+def test_a_truststore_does_not_trust_the_ca_chain_of_a_private_key_entry():
     def trusted(name):
         found = key_stores.trusted_certificates(view(store("truststore", name, "PKCS12")))
         return [x509.load_der_x509_certificate(each).subject.rfc4514_string() for each in found]
@@ -74,7 +74,7 @@ def test_the_chain_of_a_key_is_not_trusted():
 
 @pytest.mark.parametrize("line_end", [" ", "\r\n", ""])
 @pytest.mark.parametrize("password", ["", "tulip"])
-def test_pem_in_settings(line_end, password):
+def test_inline_pem_keys_and_certificates_work_with_any_line_ending(line_end, password):
     issued = authority().issue_cert(HOST)
     encryption = serialization.BestAvailableEncryption(b"tulip") if password else serialization.NoEncryption()
     key = serialization.load_pem_private_key(issued.private_key_pem.bytes(), None)
@@ -115,7 +115,7 @@ def test_a_key_is_loaded_without_dev_fd(monkeypatch):
         ({"ssl.endpoint.identification.algorithm": "none"}, "use https, or an empty value"),
     ],
 )
-def test_what_is_refused(changes, reason):
+def test_invalid_tls_settings_are_refused_without_revealing_passwords(changes, reason):
     with pytest.raises(SecurityError) as refused:
         handshake(JKS | changes)
     assert reason in str(refused.value)
@@ -149,7 +149,7 @@ def test_old_protocols_are_left_out(caplog):
         (TLS13, "TLS_AES_256_GCM_SHA384"),
     ],
 )
-def test_cipher_suites(suites, chosen):
+def test_ssl_cipher_suites_selects_the_negotiated_cipher(suites, chosen):
     assert handshake(JKS | {"ssl.cipher.suites": suites}, JKS).cipher()[0] == chosen
 
 
@@ -159,20 +159,20 @@ def test_suites_of_tls13_alone_exclude_tls12():
 
 
 @pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
-def test_the_protocol_towards_zookeeper(protocol):
+def test_zookeeper_ssl_protocol_selects_the_tls_version(protocol):
     settings = {"ssl.client.enable": "TRUE", "ssl.truststore.location": STORES / "trust.jks", "ssl.protocol": protocol}
     context = ZooKeeperSecurity.of({f"zookeeper.{key}": str(value) for key, value in settings.items()}).tls
     assert handshake(JKS | {"ssl.client.auth": "none"}, context).version() == protocol
 
 
-def test_only_its_own_setting_makes_a_sasl_listener_ask_for_certificates(caplog):
+def test_a_sasl_listener_requires_certificates_only_with_a_listener_prefixed_client_auth(caplog):
     assert server_context(view(JKS), SecurityProtocol.SASL_SSL).context.verify_mode == ssl.CERT_NONE
     assert "applies only to SSL listeners" in caplog.text
     own = view(JKS | {"listener.name.controller.ssl.client.auth": "required"})
     assert server_context(own, SecurityProtocol.SASL_SSL).context.verify_mode == ssl.CERT_REQUIRED
 
 
-def test_names_that_a_rotation_must_keep(tmp_path):
+def test_a_new_certificate_must_keep_its_dn_and_sans_if_changes_are_disallowed(tmp_path):
     def context(*names):
         settings = {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_file(tmp_path, *names)}
         return server_context(view(settings), SecurityProtocol.SSL)
@@ -194,7 +194,7 @@ def test_a_client_with_two_suites_of_tls13_accepts_only_those():
         handshake(JKS, JKS | {"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256,TLS_CHACHA20_POLY1305_SHA256"})
 
 
-def test_a_weak_certificate_is_called_that(tmp_path):
+def test_a_certificate_with_a_short_rsa_key_is_refused_as_too_weak(tmp_path):
     key = rsa.generate_private_key(65537, 1024)
     name = x509.Name.from_rfc4514_string("CN=weak")
     certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, LONG_AGO, LONG_AGO).sign(

@@ -58,14 +58,14 @@ async def secured(node: Node, context: ssl.SSLContext) -> AsyncIterator[Client]:
         yield Client(await connect_tls(stream, context, HOST), node.services.apis)
 
 
-async def test_a_broker_registers(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_broker_registers_over_tls(nursery: trio.Nursery, tmp_path: Path) -> None:
     node = await serve_controller(nursery, **tls(tmp_path))
     async with secured(node, trusting()) as client:
         assert await register(client, node) >= 0
     assert node.services.endpoint.security_protocol == 1
 
 
-async def test_keys_in_pkcs12_and_in_the_settings(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_listener_takes_its_key_from_pkcs12_or_from_inline_pem(nursery: trio.Nursery, tmp_path: Path) -> None:
     password = "a secret of the store"
     in_file = {"ssl_keystore_location": pkcs12_file(tmp_path, password), "ssl_keystore_password": password}
     issued = authority().issue_cert(HOST)
@@ -80,7 +80,7 @@ async def test_keys_in_pkcs12_and_in_the_settings(nursery: trio.Nursery, tmp_pat
             assert (await client.ask(HELLO)).error_code == ErrorCode.NONE
 
 
-async def test_a_listeners_own_settings_come_first(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_listener_prefixed_settings_override_the_general_ones(nursery: trio.Nursery, tmp_path: Path) -> None:
     settings = {"listener_name_controller_ssl_keystore_location": key_file(tmp_path), "ssl_keystore_location": "absent"}
     node = await serve_controller(nursery, **tls(tmp_path, **settings))
     async with secured(node, trusting()) as client:
@@ -104,7 +104,9 @@ async def test_the_name_in_a_certificate_decides_what_its_owner_may_do(nursery: 
     assert answers == {"Admin": ErrorCode.INVALID_REPLICATION_FACTOR, "Guest": ErrorCode.TOPIC_AUTHORIZATION_FAILED}
 
 
-async def test_a_client_without_tls(nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_client_without_tls_is_disconnected_and_logged(
+    nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     node = await serve_controller(nursery, **tls(tmp_path))
     async with connected(node) as client:
         with pytest.raises(EOFError):
@@ -112,7 +114,7 @@ async def test_a_client_without_tls(nursery: trio.Nursery, tmp_path: Path, caplo
     await logged(caplog, "does not use TLS")
 
 
-async def test_checks_of_the_port_are_not_reported(
+async def test_a_connection_that_closes_without_sending_anything_is_not_logged(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await serve_controller(nursery, **tls(tmp_path))
@@ -131,7 +133,7 @@ async def test_checks_of_the_port_are_not_reported(
     ],
     ids=["none", "expired", "of another CA"],
 )
-async def test_certificates_that_are_refused(
+async def test_a_missing_or_invalid_client_certificate_is_refused_and_logged(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, certificate: Any, reason: str
 ) -> None:
     node = await serve_controller(nursery, **tls(tmp_path, ssl_client_auth="required"))
@@ -145,7 +147,7 @@ async def test_certificates_that_are_refused(
 
 
 @pytest.mark.parametrize("names", [(HOST,), ("elsewhere.example",)], ids=["unknown CA", "another host"])
-async def test_a_client_that_refuses_the_controllers_certificate(
+async def test_a_clients_rejection_of_the_controllers_certificate_is_logged(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, names: tuple[str]
 ) -> None:
     node = await serve_controller(nursery, **tls(tmp_path, ssl_keystore_location=key_file(tmp_path, *names)))
@@ -176,7 +178,7 @@ async def alter(client: Client, name: str, value: str) -> None:
     assert answer.responses[0].error_code == ErrorCode.NONE
 
 
-async def test_certificates_change_while_it_runs(
+async def test_a_running_controller_reloads_its_certificate(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
     """The key store is rewritten, then damaged, then replaced by a dynamic config. Open connections stay open."""
@@ -201,7 +203,7 @@ async def test_certificates_change_while_it_runs(
         assert third not in (first, second)
 
 
-async def test_settings_that_no_check_expects_do_not_end_the_controller(
+async def test_malformed_dynamic_tls_configs_keep_the_previous_certificate(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A dynamic config may hold any value, such as a path with a null character or a very long password."""

@@ -44,6 +44,6 @@ def test_a_wrong_token_is_rejected(claims, options):
         validated(claims, options)
 
 
-def test_a_signed_token_is_not_taken_unchecked():
+def test_the_validator_for_unsigned_tokens_rejects_a_signed_token():
     with pytest.raises(LoginError):
         validated({}, {}, "k" * 32, "HS256")

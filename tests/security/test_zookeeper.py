@@ -37,7 +37,7 @@ def login_file(tmp_path: Path) -> dict[str, str]:
     return {LOGIN_FILE: str(path)}
 
 
-def test_the_login(login_file: dict[str, str]) -> None:
+def test_the_digest_login_is_read_from_the_client_section_of_the_jaas_file(login_file: dict[str, str]) -> None:
     security = ZooKeeperSecurity.of({**login_file, "zookeeper.set.acl": "true"})
     assert security.sets_acl
     login = security.login
@@ -47,7 +47,7 @@ def test_the_login(login_file: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize("sets_acl", [True, False])
-def test_what_a_command_creates_is_its_own(monkeypatch: pytest.MonkeyPatch, sets_acl: bool) -> None:
+def test_a_command_passes_zookeeper_set_acl_to_its_connection(monkeypatch: pytest.MonkeyPatch, sets_acl: bool) -> None:
     """The znodes need ACLs, because the agents of a migration restart nodes when a znode says so."""
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
@@ -55,13 +55,15 @@ def test_what_a_command_creates_is_its_own(monkeypatch: pytest.MonkeyPatch, sets
     assert [config.set_acl for config in used] == [sets_acl]
 
 
-def test_who_does_not_log_in(login_file: dict[str, str]) -> None:
+def test_there_is_no_login_without_a_jaas_section_or_with_sasl_disabled(login_file: dict[str, str]) -> None:
     assert ZooKeeperSecurity.of({}) == IN_PLAINTEXT
     assert ZooKeeperSecurity.of({**login_file, "zookeeper.sasl.client": "false"}) == IN_PLAINTEXT
     assert ZooKeeperSecurity.of({**login_file, "zookeeper.sasl.clientconfig": "Absent"}) == IN_PLAINTEXT
 
 
-def test_what_is_refused(login_file: dict[str, str], tmp_path: Path) -> None:
+def test_invalid_zookeeper_settings_are_refused_without_revealing_secrets(
+    login_file: dict[str, str], tmp_path: Path
+) -> None:
     broken = tmp_path / "broken.jaas"
     broken.write_text(f"{FILE}Broken {{ {DIGEST} required password={SECRET} }};")
     cases = {
@@ -82,7 +84,7 @@ def test_what_is_refused(login_file: dict[str, str], tmp_path: Path) -> None:
         assert SECRET not in str(refused.value)
 
 
-async def test_a_certificate_is_a_name(tmp_path: Path) -> None:
+async def test_a_client_certificate_is_enough_authentication_for_zookeeper_set_acl(tmp_path: Path) -> None:
     settings = {
         "zookeeper.ssl.client.enable": "true",
         "zookeeper.ssl.truststore.location": str(trust_file(tmp_path)),
