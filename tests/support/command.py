@@ -1,4 +1,4 @@
-"""How tests start the `pykraft` command as a process. Tests of signals and closed streams have their own Popen."""
+"""Helpers that run the `pykraft` command as a subprocess. Tests of signals and closed streams use Popen directly."""
 
 import json
 import subprocess
@@ -66,7 +66,7 @@ def started(*words, exit_code=0, program=PYKRAFT, **options):
 
 
 def send(ready, method, path, body=None):
-    """Return the status and the decoded response of the control interface that the event `ready` names."""
+    """Send an HTTP request to the control interface in the `ready` event, and return the status and the JSON body."""
     with closing(HTTPConnection(ready["control"], timeout=2 * DEADLINE_S)) as connection:
         content = None if body is None else json.dumps(body)
         connection.request(method, path, content, {"Content-Type": "application/json"})

@@ -22,9 +22,9 @@ HOME: Final = Path(__file__).parents[2]
 KINDS: Final = ("lowest", "newest")
 PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
 LINTERS: Final = ("import-linter",)
-"""No test runs it."""
+"""Development tools that are not installed, because no test runs them."""
 INSTALLED_LAST: Final = ("rich==",)
-"""schemathesis declares a later rich than pykraft does, but needs it only for its own command line."""
+"""Requirements installed in a second step: schemathesis declares a later rich, which only its command line needs."""
 
 
 def requirements(kind: str) -> list[str]:

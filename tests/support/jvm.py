@@ -4,5 +4,5 @@ from pykraft.lab import jars
 
 
 def quick_java():
-    """Return the start of its command. Such a program ends before the optimizing compiler has paid off."""
+    """Return the `java` command for short programs, which end before the optimizing compiler would pay off."""
     return [jars.java(), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]

@@ -1,4 +1,4 @@
-"""What stands for `ssh` and `systemctl` in the plan of a migration: commands that a test carries out itself."""
+"""Replaces `ssh` and `systemctl` in a migration plan with curl commands that call back into the test."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ CONTROLLER: Final = (*BROKER, "stop", "format")
 
 @contextmanager
 def operated(act: Callable[[str, int], bool]) -> Iterator[str]:
-    """Calls `act` with one of CONTROLLER and the id of a node, as for /restart/0; gives the address to ask.
+    """Run an HTTP server that calls `act(action, node_id)` for a path such as /restart/0, and yield its URL.
 
-    A command fails when `act` returns False.
+    The action is one of CONTROLLER. The request fails if `act` returns False.
     """
 
     class Handler(BaseHTTPRequestHandler):
@@ -27,7 +27,7 @@ def operated(act: Callable[[str, int], bool]) -> Iterator[str]:
             self.end_headers()
 
         def log_message(self, *arguments: object) -> None:
-            """Nothing: pytest shows stderr."""
+            """Suppress the request log, which would clutter pytest's output."""
 
     with ThreadingHTTPServer((HOST, 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -38,7 +38,7 @@ def operated(act: Callable[[str, int], bool]) -> Iterator[str]:
 
 
 def nodes(address: str, properties: str, actions: tuple[str, ...], *node_ids: int) -> str:
-    """The lines of a plan for nodes of one kind, in the table that stands before them."""
+    """Return the TOML lines for the `[brokers]` or `[controllers]` table of a migration plan."""
     hosts = ", ".join(f'{node_id} = "{HOST}"' for node_id in node_ids)
     return "\n".join(
         [

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import is_hypothesis_test
 
 CORE = {Path(__file__).parents[1] / name for name in ("controller", "image", "log", "migration", "raft", "zookeeper")}
-"""The directories in which every test of Hypothesis needs the mark."""
+"""The directories in which every Hypothesis test needs the mark `reaches`."""
 
 _counts = Counter()
 

@@ -12,7 +12,7 @@ from pykraft.testing import quorum_handle, start
 
 LONG_MS = 120_000
 ELECTION = {"controller_quorum_election_timeout_ms": 1000}
-"""A quorum's start waits for this once, and an election that takes longer is only repeated."""
+"""A short election timeout. A quorum's start waits for it once, and a slower election is simply repeated."""
 STEADY = ELECTION | {"controller_quorum_fetch_timeout_ms": LONG_MS}
 FAILOVER = ELECTION | {"controller_quorum_fetch_timeout_ms": 3000}
 TESTS = Path(__file__).parents[1]
@@ -22,7 +22,7 @@ AS_SHIPPED = "compatibility", "docs", "with_kafka/kafka", "with_kafka/oracle"
 
 @contextmanager
 def timeouts_of(item):
-    """Give a test and its fixtures their timeouts until the end of the block."""
+    """Patch the default session and quorum timeouts for a test and its fixtures, until the end of the block."""
     if any(item.path.is_relative_to(TESTS / directory) for directory in AS_SHIPPED):
         yield
     elif item.get_closest_marker("expiry"):

@@ -1,4 +1,4 @@
-"""Waiting in tests, never for luck: until a condition holds, or until a deadline, and then with what did not come."""
+"""Helpers that poll until a condition holds, and fail the test at a deadline."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def until(
     deadline_s: float,
     poll_s: float = POLL_S,
 ) -> T:
-    """Return the first true result of the condition, or fail after `deadline_s`; `why` then tells how things stand."""
+    """Return the first true result of `condition`. After `deadline_s`, fail with `what` and the text of `why()`."""
     end = time.monotonic() + deadline_s
     while not (found := condition()):
         assert time.monotonic() < end, f"not within {deadline_s:.0f} s: {what}; {why()}".removesuffix("; ")

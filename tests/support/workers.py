@@ -1,4 +1,4 @@
-"""Prints how many tests `tools/test` runs at a time: quick, without a JVM and with one."""
+"""Prints the numbers of pytest workers for `tools/test`: for quick tests, tests without a JVM and tests with one."""
 
 import math
 import os
@@ -9,9 +9,9 @@ from typing import NamedTuple
 GIB = 1024**3
 WORKER_BYTES = GIB
 JVM_WORKER_BYTES = 4 * GIB
-"""For the JVMs of a cluster: ZooKeeper, brokers, controllers and clients."""
+"""The memory that one worker needs for the JVMs of a cluster: ZooKeeper, brokers, controllers and clients."""
 WORKERS_MAX = 16
-"""Each worker collects all tests before it runs one."""
+"""The most pytest workers to start, since each one collects all tests before it runs any."""
 
 
 class Machine(NamedTuple):

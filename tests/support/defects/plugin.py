@@ -1,4 +1,4 @@
-"""Fails a test during which pykraft catches a defect of its own, in any thread or subprocess.
+"""Fails a test during which pykraft catches and logs an internal error (a defect), in any thread or subprocess.
 
 A test that provokes a defect has the mark `defect(PATTERN)`, and fails unless a logged message or traceback matches.
 """

@@ -59,7 +59,7 @@ def _parser():
 
 
 def selected(entries, words):
-    """Return the entries that a word selects, each with its whole sequence."""
+    """Return the entries whose tier or name matches one of `words`, plus the tests that share a cluster with them."""
     tiers, parts = set(words) & set(TIERS), set(words) - set(TIERS)
     wanted = {
         each.sequence or each.name

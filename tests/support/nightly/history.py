@@ -19,7 +19,7 @@ def current_commit_id():
 
 
 class LastRun(NamedTuple):
-    """What is known of a test. `tried_s` is when it last began, in seconds since 1970, even if it was interrupted."""
+    """A test's latest result. `tried_s` is the Unix time at which it last began, even if it was interrupted."""
 
     outcome: str = NOT_RUN
     tried_s: float = 0.0

@@ -7,7 +7,7 @@ from tests.support.nightly.history import LastRun
 from tests.support.results import FAILED
 
 JOB_S_MAX = 180.0
-"""Only a single test or a sequence makes a longer job."""
+"""The longest expected duration of a job. Only a single test, or tests that share a cluster, may exceed it."""
 GUESSED_S = {
     "kafka": 20,
     "dependencies": 900,

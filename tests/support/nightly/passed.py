@@ -11,7 +11,7 @@ from tests.support.results import PASSED
 
 
 def note_passed(found, history, commit_id):
-    """Store the passes of tests that no nightly run has tried. They stay the oldest, as they had no new seeds."""
+    """Record the passed tests that no nightly run has tried. They still count as oldest, having had no new seeds."""
     untried = (each.name for each in found if each.outcome == PASSED and not history[each.name].tried_s)
     history.save(dict.fromkeys(untried, LastRun(PASSED, commit_id=commit_id)))
 

@@ -77,7 +77,10 @@ def _unreported(job, found, code, command, begun_s):
 
 
 def _last_runs(job, found, history, seed, commit_id, begun_s):
-    """An interrupted test keeps its outcome, but waits for its next turn, and for a budget that is large enough."""
+    """Return the new `LastRun` of each test of a job.
+
+    An interrupted test keeps its outcome, but waits for its next turn and for a large enough time budget.
+    """
     runs = {
         name: LastRun(each.outcome, each.begun_s, each.ended_s - each.begun_s, commit_id, seed, each.detail)
         for name, each in found.items()
