@@ -33,7 +33,7 @@ def output_of(*command):
 
 @pytest.fixture
 def buildah(tmp_path, monkeypatch):
-    """The command, with a store of its own."""
+    """The buildah command line, with an image store in the test's temporary directory."""
     if missing := [program for program in ("buildah", "debootstrap", "ip") if shutil.which(program) is None]:
         pytest.skip(f"needs {', '.join(missing)}")
     if subprocess.run(["unshare", "--mount", "--net", "true"], capture_output=True).returncode:

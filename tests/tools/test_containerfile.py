@@ -1,4 +1,4 @@
-"""The recipe for a container image: its linter, and what it runs, without a container."""
+"""Lints the Containerfile, and runs its entry point and health check without a container."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The benchmark of the large cluster has the cluster that it names, and its goals can be missed."""
+"""The large-cluster benchmark builds a cluster of the stated size, and reports missed goals."""
 
 from collections import Counter
 from random import Random

@@ -1,4 +1,4 @@
-"""The benchmark of a rollback's poll notices if the orchestrator does not take its brokers for healthy ones."""
+"""The benchmark of polling during a rollback detects brokers that the orchestrator does not treat as healthy."""
 
 import pytest
 

@@ -25,7 +25,7 @@ def pip(*arguments):
 
 @pytest.fixture(scope="module")
 def newest():
-    """pip prefers the source of the newest version to the wheel of an older one, so only the newest counts."""
+    """The newest version of each dependency. pip prefers its source archive to the wheel of an older version."""
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))["project"]
     report = json.loads(pip("install", "--dry-run", "--ignore-installed", "--report", "-", *project["dependencies"]))
     return ["{name}=={version}".format(**each["metadata"]) for each in report["install"]]
