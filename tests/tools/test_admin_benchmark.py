@@ -52,7 +52,7 @@ def update_metadata(*partitions: int) -> bytes:
     return sent(UpdateMetadataRequestData(topic_states=[UpdateMetadataTopicState("t", partition_states=states)]), 8)
 
 
-def test_records_are_done_when_every_broker_has_the_last_one() -> None:
+def test_an_operation_is_done_when_every_broker_has_fetched_its_last_record() -> None:
     progress = Progress(3, brokers=(1, 2), rpc_brokers=())
     arrivals = [(1, 1.0, records(10, 0, 1)), (2, 2.0, records(10, 0, 1)), (0, 3.0, records(10, 0, 1, 2))]
     arrivals += [(1, 4.0, records(13, 2)), (2, 5.0, records(13, 2)), (2, 6.0, records(15))]
@@ -65,7 +65,7 @@ def test_records_are_done_when_every_broker_has_the_last_one() -> None:
     assert math.isnan(progress.rpcs_s)
 
 
-def test_requests_are_done_when_every_broker_got_every_partition_in_both() -> None:
+def test_rpcs_are_done_when_every_broker_got_all_partitions_in_both_request_types() -> None:
     progress = Progress(2, brokers=(), rpc_brokers=(1, 2))
     for broker, at, key, data in [
         (1, 1.0, ApiKey.LEADER_AND_ISR, leader_and_isr(0, 1)),
@@ -89,7 +89,7 @@ def test_the_end_is_the_latest_of_all_measurements() -> None:
 
 
 @pytest.mark.parametrize(("costs", "good"), [((10, 11, 11.9), True), ((10, 13, 9), False), ((10, 6, 5), True)])
-def test_what_counts_as_flat(costs: tuple[float, ...], good: bool) -> None:
+def test_costs_count_as_flat_only_if_they_barely_grow_with_the_cluster(costs: tuple[float, ...], good: bool) -> None:
     sizes = admin.Sizes("KRaft", (1_000, 10_000, 100_000))
     for (load, size), figure in sizes.figures.items():
         figure.values["pykraft"] = [costs[sizes.sizes.index(size)] if load == admin.LOST else 5.0]
@@ -121,7 +121,7 @@ def test_an_unknown_part_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.integration
-def test_a_small_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_run_measures_every_operation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin, "TOPIC_PARTITIONS", 5)
     monkeypatch.setattr(admin, "LED_PARTITIONS", 10)
     monkeypatch.setattr(admin_cluster, "QUIET_S", 0.02)

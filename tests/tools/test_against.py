@@ -17,6 +17,6 @@ def test_only_the_figures_of_pykraft_are_read() -> None:
     assert figures({"figures": [figure.to_json()], "notes": {}}) == {"start, s": 0.3}
 
 
-def test_times_that_have_no_peer_are_compared_too() -> None:
+def test_durations_in_the_notes_of_a_report_are_compared_too() -> None:
     notes = {"append": "0.07 s (crc 1%)", "growth": 1.06, "not counted before": "10 rounds", "kept": "3 segments"}
     assert figures({"figures": [], "notes": notes}) == {"append, s": 0.07}

@@ -28,7 +28,7 @@ RECIPE = ROOT / "Containerfile"
 TIMEOUT_S = 60
 
 
-def test_the_linter_has_nothing_to_say() -> None:
+def test_hadolint_accepts_the_containerfile() -> None:
     hadolint = Path(sys.executable).with_name("hadolint")
     done = subprocess.run([hadolint, RECIPE], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, done.stdout) == (0, "")
@@ -81,14 +81,16 @@ def test_the_controller_starts_and_is_healthy(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_the_variables_of_apache(tmp_path: Path) -> None:
+def test_the_environment_variables_of_the_apache_image_configure_the_controller(tmp_path: Path) -> None:
     with container(tmp_path, APACHE | {"KAFKA_LOG_DIRS": str(tmp_path / "logs")}) as ready:
         assert (ready["node_id"], ready["cluster_id"]) == (3, CLUSTER_ID)
     assert (tmp_path / "logs/meta.properties").exists()
 
 
 @pytest.mark.integration
-def test_the_variables_of_bitnami(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_environment_variables_of_the_bitnami_image_configure_the_controller(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "client.properties"
     with container(tmp_path, BITNAMI) as ready:
         assert (ready["node_id"], ready["cluster_id"]) == (3, CLUSTER_ID)

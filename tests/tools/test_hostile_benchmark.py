@@ -11,7 +11,7 @@ from tools.benchmarks.hostile import BROKERS, PROBE_INTERVAL_S, ROWS, cluster, f
 VERSION = "3.9.1"
 
 
-def test_a_long_delay_counts_for_all_heartbeats_that_it_would_have_met() -> None:
+def test_a_long_delay_counts_once_for_each_heartbeat_that_was_due_during_it() -> None:
     interval_ms = PROBE_INTERVAL_S * 1000
     delays = [1.0] * 90 + [10 * interval_ms]
     assert percentile(delays, 0.89) == 1.0
@@ -20,7 +20,7 @@ def test_a_long_delay_counts_for_all_heartbeats_that_it_would_have_met() -> None
 
 
 @pytest.mark.integration
-def test_a_small_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_run_measures_delays_and_memory_for_every_request(monkeypatch: pytest.MonkeyPatch) -> None:
     small = {"PARTITIONS": 10, "REQUEST_PARTITIONS": 5, "REQUEST_BYTES": 40_000, "SILENT": 5, "READERS": 3}
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 40_000)
     for name, value in (small | {"SETTLE_S": 0.01, "FAILURE_INTERVAL_S": 0.01}).items():

@@ -18,7 +18,7 @@ from tools.benchmarks.large_cluster import ReceivedMetadata
 SMALL = large_tree.Size("small", brokers=12, topics=4, acls=15, users=2, kafka_heap_mb=0)
 
 
-async def test_the_tree_has_the_records_of_its_size():
+async def test_the_generated_znode_tree_yields_the_expected_number_of_records():
     server = FakeZooKeeper()
     make(server, {path: data.decode() or None for path, data in large_tree.nodes(SMALL)})
     contents = await read_contents(server.connect(), PlainPasswords(), strict=True)
@@ -35,7 +35,7 @@ async def test_the_tree_has_the_records_of_its_size():
 
 
 @pytest.mark.parametrize("last", [ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR])
-def test_a_broker_has_its_metadata_with_the_last_topic(last):
+def test_a_brokers_metadata_counts_as_complete_only_after_the_last_topic(last):
     broker_id, hosted = large_tree.hosted_topics(SMALL).most_common(1)[0]
     received, name = ReceivedMetadata(SMALL), large_tree.topic_name(0).encode()
     for key, count in (ApiKey.UPDATE_METADATA, SMALL.topics), (ApiKey.LEADER_AND_ISR, hosted):
@@ -54,7 +54,7 @@ def test_a_broker_has_its_metadata_with_the_last_topic(last):
         ("failover until all brokers have metadata", 130, False),
     ],
 )
-def test_only_full_metadata_may_grow_with_the_brokers_too(row, times, is_good):
+def test_only_the_cost_of_full_metadata_may_also_grow_with_the_broker_count(row, times, is_good):
     tenth, whole = map(large.Results, large_tree.SIZES.values())
     for results, cost in (tenth, 1), (whole, times):
         results.processor[row] = Figure(row, "ms", values={"pykraft": [cost]})

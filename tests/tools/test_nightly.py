@@ -72,7 +72,7 @@ def test_failures_come_first_then_new_functions_then_new_parameters_then_the_old
     assert names(plan(entries, history)) == [["e::failed"], ["c::x[1]"], ["d::y"], ["c::x[2]"], ["b::old"], ["a::new"]]
 
 
-def test_a_long_file_is_split_unless_its_tests_are_a_sequence(history):
+def test_a_long_file_is_split_into_jobs_unless_its_tests_share_a_cluster(history):
     entries = [Entry("kafka", f"{file}::{test}", file * (file == "b")) for file in "ab" for test in "xyz"]
     history.save({each.name: LastRun("passed", 1, duration_s=80) for each in entries})
     assert names(plan(entries, history)) == [["a::x", "a::y"], ["a::z"], ["b::x", "b::y", "b::z"]]

@@ -60,7 +60,7 @@ async def test_the_requests_of_a_poll_show_which_broker_is_not_healthy(nursery, 
 
 
 @pytest.mark.integration
-def test_a_command_with_a_problem_gives_no_figure(tmp_path):
+def test_a_benchmarked_command_that_reports_a_problem_records_no_measurement(tmp_path):
     command = orchestrator.Command("help", {"pykraft": ROOT})
     with pytest.raises(SystemExit, match="2"):
         command.measure(tmp_path, ["--help"], lambda: "has a problem")

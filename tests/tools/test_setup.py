@@ -51,7 +51,7 @@ def test_a_missing_java_is_reported_before_anything_is_installed(run, command):
 
 
 @pytest.mark.parametrize("apt_exit_code", [0, 100])
-def test_root_leaves_no_new_service_and_touches_no_other(run, apt_exit_code):
+def test_setup_as_root_disables_newly_installed_services_and_leaves_others_alone(run, apt_exit_code):
     apt_get = f'[ "$2" = update ] && exit; : >installed; exit {apt_exit_code}'
     recorded = dict.fromkeys(["invoke-rc.d", "update-rc.d", "systemctl", "find"], "")
     _, calls = run("tools/setup", {"id": "echo 0", "apt-get": apt_get, "dpkg-query": DPKG_QUERY, **recorded})

@@ -19,7 +19,7 @@ SMALL = Machine(2, 8 * GIB)
         (64, 256, (16, 16, 16)),
     ],
 )
-def test_the_scarcer_of_cores_and_memory_decides(cores, memory_gib, expected):
+def test_the_worker_count_is_limited_by_both_cores_and_memory(cores, memory_gib, expected):
     assert workers(Machine(cores, int(memory_gib * GIB))) == expected
 
 
