@@ -1,1 +1,1 @@
-"""What a user's type checkers make of the public types."""
+"""Tests of the public types with mypy, pyright and editor completion."""

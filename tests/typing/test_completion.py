@@ -1,4 +1,4 @@
-"""What an editor that uses Jedi offers."""
+"""Tests of the completions that an editor with Jedi offers for pykraft."""
 
 import json
 import subprocess
@@ -35,7 +35,7 @@ project, environment = jedi.Project(".", added_sys_path=sys.argv[1:]), jedi.Inte
 scripts = (jedi.Script(text, path="t.py", project=project, environment=environment) for text in json.load(sys.stdin))
 print(json.dumps([[each.name for each in script.complete()] for script in scripts]))
 """
-"""A process of its own, because Jedi cannot read the plugins that pytest has rewritten."""
+"""A program that prints Jedi's completions. It runs apart, as Jedi cannot read plugins that pytest has rewritten."""
 
 
 def test_completions(tmp_path):

@@ -1,4 +1,4 @@
-"""The examples from a user's side: a folder outside the checkout, the package as it is installed, strict checkers."""
+"""Checks examples.py as a user would: outside the checkout, against the installed package, in strict mode."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PYRIGHT_CONFIG: Final = {
 
 
 def checked(command: list[str], folder: Path) -> str:
-    """What a checker says of a copy of the examples in the folder; fails unless it finds nothing."""
+    """Run a type checker on a copy of examples.py in `folder`, assert that it succeeds, and return its output."""
     shutil.copy(EXAMPLES, folder / "examples.py")
     environment = {name: value for name, value in os.environ.items() if name not in ("MYPYPATH", "PYTHONPATH")}
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
