@@ -38,7 +38,7 @@ print(json.dumps([[each.name for each in script.complete()] for script in script
 """A program that prints Jedi's completions. It runs apart, as Jedi cannot read plugins that pytest has rewritten."""
 
 
-def test_completions(tmp_path):
+def test_jedi_completes_public_names_arguments_and_message_fields(tmp_path):
     command = [sys.executable, "-c", EDITOR, Path(__file__).parents[2]]
     texts = json.dumps([IMPORTS + typed for typed in OFFERED])
     offered = json.loads(subprocess.check_output(command, input=texts, cwd=tmp_path, text=True))

@@ -33,14 +33,14 @@ def checked(command: list[str], folder: Path) -> str:
     return done.stdout
 
 
-def test_mypy_strict(tmp_path: Path) -> None:
+def test_the_examples_pass_mypy_in_strict_mode(tmp_path: Path) -> None:
     said = checked(
         [sys.executable, "-m", "mypy", "--strict", "--python-executable", sys.executable, "examples.py"], tmp_path
     )
     assert "Success: no issues found in 1 source file" in said
 
 
-def test_pyright_strict(tmp_path: Path) -> None:
+def test_the_examples_pass_pyright_in_strict_mode(tmp_path: Path) -> None:
     pyright = shutil.which("pyright", path=os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]]))
     if pyright is None:
         pytest.skip("there is no pyright: pip install 'pyright[nodejs]'")
@@ -49,5 +49,5 @@ def test_pyright_strict(tmp_path: Path) -> None:
     assert "0 errors, 0 warnings" in said
 
 
-def test_they_run() -> None:
+def test_the_typing_examples_run_without_errors() -> None:
     subprocess.run([sys.executable, str(EXAMPLES)], check=True)
