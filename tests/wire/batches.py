@@ -59,7 +59,7 @@ FLAWS = (
 
 
 def generate(rng, now_ms, producer):
-    """Return the records of a partition, and what is special about them. Half of them have a flaw."""
+    """Return a random record batch and a description of its codec and flaw. Half of the batches have a flaw."""
     flaw = rng.choice(FLAWS) if rng.random() < 0.5 else None
     codecs = WRONG_CODECS if flaw == "wrong codec" else CODECS
     codec = "none" if codecs is CODECS and rng.random() < 0.4 else rng.choice(list(codecs))

@@ -1,4 +1,4 @@
-"""Sends a recorded episode to pykraft, and compares each response with Kafka's."""
+"""Replays requests that were recorded on Kafka against pykraft, and compares each response with Kafka's."""
 
 import re
 from typing import Any, NamedTuple
@@ -46,7 +46,7 @@ SETTINGS_OF_THE_LAB = {
     "transaction.state.log.num.partitions",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms",
 }
-"""The lab gives these to Kafka's broker; pykraft's has other addresses, and no need of the rest."""
+"""Broker configs that are not compared: the lab sets them for Kafka, and pykraft has other values or none."""
 CHANGE_STATE = CHANGE_METADATA | {
     K.PRODUCE,
     K.DELETE_RECORDS,
@@ -61,7 +61,10 @@ _MEMBER_ID = re.compile(r"\w+-[0-9a-f-]{36}")
 
 
 class Difference(NamedTuple):
-    """A field of a response, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
+    """A response field, such as `topics.partitions.offset`, in which Kafka and pykraft differ.
+
+    `where` has the keys of the list entries on the path to the field.
+    """
 
     api: str
     version: int
@@ -82,7 +85,10 @@ class Difference(NamedTuple):
 
     @property
     def splits_states(self):
-        """Whether only one of the clusters may have made a change. No other response depends on a logger's level."""
+        """Whether the difference may leave the two clusters in different states.
+
+        Logger levels do not count as state.
+        """
         is_of_loggers = self.api == "IncrementalAlterConfigs" and self.where.startswith("/8 ")
         return not self.field or ("NONE" in (self.kafka, self.pykraft) and not is_of_loggers)
 
@@ -99,7 +105,7 @@ def _has_error(value):
 
 
 class Replay:
-    """Sends one episode to pykraft. A theme extends the attributes and the methods for what its requests add."""
+    """Replays one recorded request sequence on pykraft. Subclasses extend it for other kinds of requests."""
 
     chosen = CHOSEN
     change_state = CHANGE_STATE
@@ -107,7 +113,7 @@ class Replay:
     def __init__(self, side, episode):
         self.side, self.episode = side, episode
         self.ids = {}
-        """Kafka's values of the `chosen` fields, and pykraft's for them."""
+        """Maps each random id that Kafka has chosen, such as a topic id, to pykraft's corresponding id."""
 
     def __iter__(self):
         """Yield each step and its differences. It ends early once the two clusters may be in different states."""
@@ -143,7 +149,7 @@ class Replay:
         return mapped(struct, lambda _, field, old: self.ids.get(old, old) if field.attr in self.chosen else old)
 
     def learn(self, kafkas, own):
-        """Pair the ids that the two responses have."""
+        """Record in `ids` which random ids in Kafka's response correspond to which in pykraft's."""
         ids = self.ids
         if kafkas.API_KEY == K.DESCRIBE_GROUPS:
             for group in kafkas.groups:
@@ -162,7 +168,7 @@ class Replay:
             }
 
     def normal(self, step, response, ids):
-        """Return what is compared of a response; `ids` turn its ids into Kafka's."""
+        """Return a response normalized for comparison; `ids` maps its random ids to Kafka's."""
         return Normal(self.episode, step, ids, self.chosen).of(response)
 
 
@@ -220,7 +226,10 @@ class Normal:
         return bytes(value) if field.kind == "bytes" else value
 
     def _is_compared(self, entry):
-        """Leave out what other episodes and the harness have left behind."""
+        """Return whether to compare a list entry.
+
+        Leftovers of other request sequences and of the harness are ignored.
+        """
         if self._key == K.LIST_GROUPS:
             return entry.group_id.startswith(self._episode.prefix)
         if self._key in (K.LIST_CLIENT_METRICS_RESOURCES, K.METADATA) and re.match(
@@ -235,7 +244,7 @@ class Normal:
         return "(the log append time)" if AGE_MS / 2 < time_ms - self._episode.now_ms < 10**8 else time_ms
 
     def _batches(self, data):
-        """A batch that a broker has built anew has other bytes, so its header and its records are compared."""
+        """Return the headers and records of the batches in `data`, since the bytes of a rebuilt batch may differ."""
         batches = list(split_batches(data))
         found = [
             (

@@ -1,6 +1,7 @@
-"""Records the generator's episodes on Apache Kafka, with the requests that only a cluster of our own may get.
+"""Records episodes, which are seeded sequences of requests, with Apache Kafka's responses.
 
-An episode has topics and groups of its own, and removes what it can of them at its end.
+They include requests that are safe only on a disposable cluster. An episode has topics and groups of its own, and
+removes what it can of them at its end.
 """
 
 from typing import NamedTuple
@@ -18,7 +19,7 @@ from tests.wire.sides import MARKER
 K = ApiKey
 LENGTH = 200
 LOGINS = {K.SASL_HANDSHAKE, K.SASL_AUTHENTICATE}
-"""The listener has no SASL, so these change nothing: an episode ends with one of each."""
+"""The SASL APIs. The listener has no SASL, so they change nothing; each is sent once at the end of a sequence."""
 GENERATED = LOGINS | {
     K.PRODUCE, K.FETCH, K.LIST_OFFSETS, K.METADATA, K.OFFSET_COMMIT, K.OFFSET_FETCH, K.FIND_COORDINATOR, K.JOIN_GROUP,
     K.HEARTBEAT, K.LEAVE_GROUP, K.SYNC_GROUP, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.API_VERSIONS, K.CREATE_TOPICS,
@@ -31,7 +32,7 @@ GENERATED = LOGINS | {
     K.UPDATE_FEATURES, K.DESCRIBE_CLUSTER, K.DESCRIBE_PRODUCERS, K.UNREGISTER_BROKER, K.LIST_CLIENT_METRICS_RESOURCES,
     K.DESCRIBE_TOPIC_PARTITIONS, K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.UNREGISTER_CONTROLLER,
 }  # fmt: skip
-"""The APIs of the general episodes. It is fixed, so that a seed keeps its requests when pykraft serves another API."""
+"""The APIs for which requests are generated. It is fixed, so that a seed keeps its requests when APIs are added."""
 CHANGE_METADATA = {
     K.CREATE_TOPICS,
     K.DELETE_TOPICS,
@@ -50,7 +51,7 @@ WEIGHTS = {
     K.DESCRIBE_PRODUCERS: 2, K.DESCRIBE_TOPIC_PARTITIONS: 2, K.FIND_COORDINATOR: 2,
     K.INCREMENTAL_ALTER_CONFIGS: 2,
 }  # fmt: skip
-"""Every other API has 1."""
+"""The relative frequency of each API among the generated requests. Every other API has the weight 1."""
 
 
 class Episode(NamedTuple):
@@ -61,9 +62,10 @@ class Episode(NamedTuple):
 
 
 class Recorder(episodes.Recorder):
-    """Runs one episode on Kafka, with those of its `apis` and their versions that both Kafka and pykraft have `served`.
+    """Sends one generated request sequence to Kafka, and records the responses.
 
-    A theme with other requests overrides `apis`, `builder_class` and `generate`, and extends `on_response`.
+    It uses the versions of its `apis` that both Kafka and pykraft serve. A subclass with other requests overrides
+    `apis`, `builder_class` and `generate`, and extends `on_response`.
     """
 
     apis = GENERATED
@@ -104,7 +106,7 @@ class Recorder(episodes.Recorder):
         return response
 
     def look_up_topics(self):
-        """The request is a step, from which the replay learns the topics' ids."""
+        """Look up the topic ids with a recorded Metadata request, from which the replay learns them too."""
         listed = self.send(message(K.METADATA, topics=None), 12).topics
         self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
@@ -117,7 +119,7 @@ class Recorder(episodes.Recorder):
 
 
 class General(Recorder):
-    """Records, classic groups and administration."""
+    """Generates requests for records, classic groups and administration."""
 
     weights = dict.fromkeys(sorted(GENERATED - LOGINS), 1) | WEIGHTS
 
@@ -138,7 +140,7 @@ class General(Recorder):
 
 
 def end(side, clean_up):
-    """Remove what an episode has left, so that a difference in it does not show in the next."""
+    """Remove what a request sequence has created, so that a difference in it does not affect the next sequence."""
     side.abandon_episode()
     quotas = [
         {

@@ -6,7 +6,7 @@ from tools.generators.broker_differences import differences
 
 
 def listed(difference, release):
-    """Return the entry of the list that covers a difference from a release of Kafka's, or None."""
+    """Return the entry of broker_differences.toml that allows a difference from a Kafka release, or None."""
     found = {
         "api": difference.api,
         "field": difference.field,

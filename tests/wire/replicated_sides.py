@@ -23,9 +23,10 @@ SETTINGS = {"replica.lag.time.max.ms": "600000", "replica.fetch.wait.max.ms": "1
 
 
 class ReplicatedSide(Side):
-    """While it is in a `state`, it asserts that state after each request.
+    """A client of a replicated cluster that can keep the cluster's partitions from committing.
 
-    `freeze`, `raise_minimum` and `heal` are steps of an episode, so each ends with a request.
+    While `state` is set, it asserts that state after each request. `freeze`, `raise_minimum` and `heal` are recorded as
+    steps, so each ends with a request.
     """
 
     def __init__(self, address, pause, resume, *, is_kafka):

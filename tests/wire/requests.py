@@ -24,7 +24,7 @@ _BROKER_CONFIGS = [
     ("log.cleaner.backoff.ms", None),
 ]
 _CONFIG_RESOURCES = (2, 4, 8, 16)
-"""The types that every release knows."""
+"""The config resource types that every Kafka release knows."""
 _LOGGERS = [
     ("kafka.server.KafkaApis", "WARN"),
     ("kafka.server.KafkaApis", "LOUD"),
@@ -43,7 +43,9 @@ class AnyRequests(RequestBuilder):
         self.values = RequestBuilder.values | _VALUES
         self.groups, self.producers = [f"{prefix}group-{each}" for each in range(4)], [0, 1]
         self.sessions = {}
-        """The open fetch sessions by id: the next epoch, whether it has topic ids, and whether only `plain`."""
+        """For each open fetch session: its next epoch, whether it uses topic ids, and whether it reads only topic
+        `plain`.
+        """
 
     def topic(self, *, spare=False):
         names = ["spare", "other"] if spare else [*self.topics, "plain"]
@@ -100,7 +102,7 @@ class AnyRequests(RequestBuilder):
     # -- fields of many APIs; `...` leaves a field to the general rules ------------------------------------------
 
     def value_in_api(self, cls, name):
-        """A method `API__FIELD` replaces the suite's rule for that field."""
+        """Return a value for a field, from the method `API__FIELD` if there is one, or else from the base class."""
         own = getattr(self, f"{self.key.name.lower()}__{name}", None)
         return own(cls) if own else super().value_in_api(cls, name)
 
@@ -200,7 +202,7 @@ class AnyRequests(RequestBuilder):
         return self.pick([-1], 0, 1)
 
     def create_topics__assignments(self, cls):
-        """Without assignments the controller would place the replicas at random."""
+        """Return an explicit assignment, because the controller would otherwise place the replicas at random."""
         assignment = next(each for each in layout(cls) if each.attr == "assignments").struct
         return [assignment(0, self.pick([[1]], [9], [1, 1], []))]
 
@@ -213,7 +215,10 @@ class AnyRequests(RequestBuilder):
         return self.pick([None, cursor(self.current.get("name", "a"), self.pick([0, 1, 2], -1, 7))])
 
     def alter_partition_reassignments__replicas(self, _):
-        """Never other brokers: Kafka's broker 2 does not replicate."""
+        """Return no replicas or invalid ones.
+
+        A real move would not finish, as broker 2 on Kafka's side is simulated.
+        """
         return self.pick([None, [9], [], [1, 1]])
 
     def alter_client_quotas__key(self, _):
@@ -296,4 +301,4 @@ _VALUES = {
     "principal_type": (["User"],),
     "principal_name": (["alice"],),
 }
-"""The usual values of a field, and then the wrong ones."""
+"""For each field name, a list of its usual values, followed by its invalid values."""

@@ -9,7 +9,7 @@ from pykraft.transport import BlockingConnection
 
 STEPS_MAX = 5
 HANDSHAKES_MAX = 2
-"""Kafka allows one re-authentication a second, so the response to a third handshake depends on the time."""
+"""The most SaslHandshakes in a sequence. Kafka allows one re-authentication a second, so a third would be racy."""
 CLOSED = "closed"
 LISTENERS = ("LASTING", "EXPIRING")
 SETTINGS = {

@@ -1,4 +1,4 @@
-"""The two clusters that get the same requests: a controller and brokers 1 and 2, of which the first gets them all."""
+"""Starts the Kafka and pykraft clusters to compare. Each has a controller and two brokers; broker 1 gets requests."""
 
 import select
 from contextlib import contextmanager
@@ -90,7 +90,7 @@ class Connection:
 
 
 class Side:
-    """Broker 1 of a cluster. A JoinGroup that has to wait for another member gets a connection of its own."""
+    """A client of broker 1 of either cluster. A JoinGroup that waits for another member gets its own connection."""
 
     state = None
     """What keeps the partitions from committing, if anything."""
@@ -187,7 +187,9 @@ class Side:
         self.exchange(message(ApiKey.DELETE_GROUPS, groups_names=list(UNUSED_GROUPS)), 2)
 
     def prepare(self):
-        """Create the topic of the groups, of which broker 2 coordinates a quarter."""
+        """Create `__consumer_offsets`, of which broker 2 leads a quarter, and wait for coordinators
+        and producer ids.
+        """
         self.create_topic("__consumer_offsets", [1, 1, 1, 2], {"cleanup.policy": "compact"})
         first_id = message(ApiKey.INIT_PRODUCER_ID, transactional_id=None)
         until(lambda: not self.exchange(first_id, 0).error_code, "a block of producer ids", deadline_s=DEADLINE_S)
@@ -235,7 +237,7 @@ def kafka_cluster(directory, brokers, release, settings):
 
 @contextmanager
 def kafka_side(directory, release, settings=()):
-    """Broker 2 gets no request, so a simulated broker spares a JVM."""
+    """Start the Kafka cluster and yield its `Side`. Broker 2 gets no requests, so it is simulated to save a JVM."""
     with kafka_cluster(directory, 1, release, settings) as ([node], second), running([second]):
         second.wait_unfenced(DEADLINE_S)
         with _side(node.address, is_kafka=True) as side:

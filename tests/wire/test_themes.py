@@ -1,4 +1,4 @@
-"""What the comparison with Kafka covers, and what it does not let pass; without a JVM."""
+"""Tests of the comparison with Kafka that need no JVM: its coverage of APIs, and how it classifies differences."""
 
 import pytest
 

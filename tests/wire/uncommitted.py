@@ -32,7 +32,7 @@ TIMEOUTS = {
 
 
 def _call(method, side, request, version):
-    """Run a step that changes the cluster's state with a method of its side."""
+    """Call the named method of `side`, such as `freeze`, which changes the cluster's state and sends the request."""
     return getattr(side, method)(request, version)
 
 
@@ -41,7 +41,7 @@ class OverloadError(Exception):
 
 
 class Phases:
-    """Takes a recorder's turns before and in the state `failure`."""
+    """A recorder mixin that sends requests to a healthy cluster, then in the state `failure`, then after healing."""
 
     failure = None
 
@@ -78,7 +78,10 @@ class Phases:
         return response
 
     def stall(self, index):
-        """In Kafka 4, nothing shows now whether a JoinGroup would wait. After this write, such a join times out."""
+        """Leave an uncommitted write in a partition of `__consumer_offsets`, so that a waiting JoinGroup times out.
+
+        In Kafka 4, nothing shows whether a join would wait while the partition cannot commit.
+        """
         if index < len(UNUSED_GROUPS) and index not in self.stalled:
             self.stalled.add(index)
             topics = [{"name": PROBE, "partitions": [{}]}]
@@ -109,7 +112,10 @@ class General(Phases, episodes.General):
 
 
 class Transactions(Phases, transactions.Transactions):
-    """A producer whose write has timed out sends it once more, and then only reads: pykraft stands by that write."""
+    """Generates transactional requests while partitions cannot commit.
+
+    A producer whose write has timed out resends it once and then only reads, since pykraft keeps that write pending.
+    """
 
     def set_up(self):
         super().set_up()
@@ -132,7 +138,7 @@ class Transactions(Phases, transactions.Transactions):
                     self.send(step.request, step.version)
 
     def init_producer_id(self):
-        """A transaction's timeout is also that of its coordinator's writes."""
+        """Return InitProducerId fields with a short transaction timeout, which also limits the coordinator's writes."""
         fields = super().init_producer_id()
         is_valid = fields["transaction_timeout_ms"] in (TIMEOUT_MS, transactions.HASTY_MS)
         return fields | ({"transaction_timeout_ms": TRANSACTION_TIMEOUT_MS} if is_valid else {})
@@ -143,7 +149,10 @@ class Transactions(Phases, transactions.Transactions):
 
 
 class ConsumerGroups(Phases, consumer_groups.ConsumerGroupRecorder):
-    """While descriptions are outdated, the replay cannot take over Kafka's choices, so the assignor is `range`."""
+    """Generates KIP-848 group requests while partitions cannot commit.
+
+    The assignor is `range`, because the replay cannot copy Kafka's assignments from outdated group descriptions.
+    """
 
     def set_up(self):
         self.has_patterns = False
@@ -155,7 +164,7 @@ class ConsumerGroups(Phases, consumer_groups.ConsumerGroupRecorder):
         return super().joining() | {"member_id": f"m{next(self.numbers)}"}
 
     def change_topics(self):
-        """The topics stay: a new one would have no follower."""
+        """Leave the topics unchanged, because a new topic would have no follower."""
 
 
 KINDS = (
@@ -164,7 +173,7 @@ KINDS = (
     (General, Replay),
     (ConsumerGroups, consumer_groups.ConsumerGroupReplay),
 )
-"""The recorder and the replay of the seeds in turn. Before release 4, general episodes take the place of the last."""
+"""The recorder and replay classes that seeds use in rotation. Before Kafka 4, the first pair replaces the last."""
 
 
 def _kind(side, seed):
@@ -173,7 +182,7 @@ def _kind(side, seed):
 
 
 def theme(state):
-    """Return the theme of one of the two states."""
+    """Return the `Theme` whose partitions stop committing because of `state`, which is FROZEN or TOO_FEW."""
 
     def recorder(kafka, served, seed):
         made = _kind(kafka, seed)[0](kafka, served, seed)

@@ -7,14 +7,14 @@ from tests.wire.listed import listed
 
 
 class Verdict:
-    """What the episodes of one release have shown so far."""
+    """The counts of compared requests, and the unexpected differences, for one Kafka release."""
 
     def __init__(self, release):
         self.release, self.problems, self.keys = release, [], set()
         self.sent = self.compared = self.listed = self.failing = 0
 
     def add(self, seed, replay):
-        """Run a `comparison.Replay`."""
+        """Run a `comparison.Replay`, count its requests, and collect its unexpected differences."""
         self.sent += len(replay.episode.steps)
         for position, (step, differences) in enumerate(replay):
             self.compared += 1

@@ -1,4 +1,4 @@
-"""Each module here has a THEME: one kind of episodes, which run on clusters of their own."""
+"""Each module here defines a THEME: one kind of generated request sequences, which run on their own clusters."""
 
 from collections.abc import Callable
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""Every broker config with every operation, and values around the ends of the ranges."""
+"""Generates changes of every broker config, with every operation and with values near the ends of the ranges."""
 
 from pykraft.config.values import ConfigType
 from pykraft.conformance.endpoint.messages import message
@@ -15,14 +15,14 @@ NUMBERS += tuple((1 << bits) - less for bits in (19, 20, 31) for less in (0, 1))
 TEXTS = ("", "a", "a,", "a,a", "a:1", "a:b", "*", "true", "0.5", "1.5", " 1 ", "compact", "delete", "lz4", "required")
 DEFINITIONS = {name: each for release in RELEASES for name, each in broker_definitions(release).items()}
 OF_CLASSES = {name for name, each in DEFINITIONS.items() if each.type is ConfigType.CLASS} | {"metric.reporters"}
-"""pykraft cannot know which classes a broker would find."""
+"""Configs that name Java classes. They are skipped, as pykraft cannot know which classes a broker would find."""
 NAMES = sorted(DEFINITIONS.keys() - OF_CLASSES)
 DYNAMIC = [name for name in NAMES if DEFINITIONS[name].update_mode is not UpdateMode.READ_ONLY]
 OTHERS = [*NAMES, "unknown", "listener.name.plaintext.max.connections", "listener.name.plaintext.ssl.cipher.suites"]
 
 
 class ConfigRecorder(Recorder):
-    """Only validates, so Kafka's broker keeps its configs."""
+    """Generates IncrementalAlterConfigs requests with `validate_only`, so Kafka's broker keeps its configs."""
 
     apis = frozenset({K.INCREMENTAL_ALTER_CONFIGS})
 

@@ -45,7 +45,7 @@ MEMBER_ID_REQUIRED = 79
 
 
 def settings(release):
-    """One release has each policy of migration that is not the default."""
+    """Return the broker settings for a release. Two releases get a group migration policy other than the default."""
     known = {
         "group.max.size": "3",
         "group.consumer.max.size": "4",
@@ -64,8 +64,11 @@ def _versioned(embedded, version):
 
 
 class ConsumerGroupRecorder(Recorder, ConsumerGroups):
-    """Odd seeds have regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time, and
-    these episodes create no topics."""
+    """Generates and records requests for KIP-848 consumer groups.
+
+    Odd seeds subscribe with regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time,
+    and these seeds create no topics.
+    """
 
     length = 150
     apis = frozenset(
@@ -108,17 +111,20 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         return [self.builder.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
 
     def with_topic(self, names):
-        """A member without topics begins no epoch. If it joins while an assignment is due, Kafka takes all members for
-        alike, and may give them all its own empty subscription."""
+        """Return `names`, or one topic if `names` is empty while the group's assignment is due.
+
+        A member without topics does not bump the epoch. If it joins while an assignment is due, Kafka treats the
+        subscriptions as homogeneous, and may apply the empty one to all members.
+        """
         is_due = getattr(self.described[self.group], "group_state", None) == "Assigning"
         return [self.builder.prefix + "plain"] if is_due and not names else names
 
     def assignor(self):
-        """The members of a group agree, because Kafka breaks a tie by the order in a hash table."""
+        """Return the one assignor that all members of the group name, because Kafka breaks a tie by hash order."""
         return self.assignors.setdefault(self.group, self.rng.choice(["range", "range", "uniform"]))
 
     def subscribed(self, names):
-        """The member keeps its pattern."""
+        """Return the heartbeat fields that subscribe to `names` and leave the member's regular expression unchanged."""
         return {"subscribed_topic_names": names}
 
     def subscription(self):
@@ -213,7 +219,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         return [{"name": each, "metadata": metadata} for each in offered]
 
     def classic_join(self):
-        """A classic group gets a JoinGroup only if it would not wait for another member."""
+        """Send JoinGroup, and usually SyncGroup, as a classic member, unless the join would wait for another member."""
         member = self.pick([None, *self.members(is_classic=True), *self.members(is_classic=True)])
         identity = {"member_id": "", "group_instance_id": self.pick([None, None, "i1", "i2"])}
         if member is not None:
@@ -329,8 +335,11 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
 
 
 class ConsumerGroupReplay(Replay):
-    """Which of several equally good assignments Kafka takes depends on the hashes of random ids. So pykraft gets
-    Kafka's assignment if its own is as even. tests/with_kafka/oracle/test_consumer_groups.py compares them exactly."""
+    """Replays consumer group requests, and makes pykraft use Kafka's assignment if its own is equally balanced.
+
+    Kafka chooses among equally good assignments by the hashes of random ids.
+    tests/with_kafka/oracle/test_consumer_groups.py compares the assignors exactly.
+    """
 
     change_state = Replay.change_state | {K.CONSUMER_GROUP_HEARTBEAT}
 

@@ -1,4 +1,4 @@
-"""Records, classic groups and administration."""
+"""Generated requests for records, classic groups and administration."""
 
 from tests.wire.themes import Theme
 

@@ -23,7 +23,7 @@ from tests.wire.themes import Theme
 
 K = ApiKey
 HASTY_MS = 1
-"""A transaction with this timeout counts as settled once the coordinator has aborted it."""
+"""A transaction timeout that expires at once. The comparison waits until the coordinator has aborted it."""
 UNKNOWN_ID = 10**6
 """A producer id that no coordinator has given out."""
 CHANGES = transactions.CHANGES | {K.WRITE_TXN_MARKERS: 3, K.DELETE_RECORDS: 1}
@@ -84,7 +84,7 @@ class Transactions(Recorder, transactions.Transactions):
             self.wait_stable()
 
     def wait_stable(self):
-        """Kafka 3 applies a marker to the group a little later."""
+        """Wait until the group's offsets are stable, because Kafka 3 applies a transaction marker with a delay."""
         offsets = message(K.OFFSET_FETCH, group_id=self.groups[self.id], topics=None, require_stable=True)
         until(
             lambda: not any(p.error_code for t in self.kafka.exchange(offsets, 7).topics for p in t.partitions),
@@ -267,7 +267,7 @@ def _described(state):
 
 
 def prepare(side):
-    """Create the coordinators' topic, of which broker 2 leads a quarter."""
+    """Create `__transaction_state`, of which broker 2 leads a quarter, and wait for the coordinators to load."""
     side.create_topic("__transaction_state", [1, 1, 1, 2])
     request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=["d", "e", "f"])  # Of partitions 0, 1 and 2.
     until(
