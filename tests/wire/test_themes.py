@@ -11,7 +11,7 @@ from tests.wire.themes import themes
 
 @pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.9.1", "4.4.0"])
-def test_some_theme_generates_each_api_that_a_broker_serves(release):
+def test_requests_are_generated_for_every_api_that_a_broker_serves(release):
     generated = {key for each in themes().values() for key in each.recorder.apis}
     with pykraft_side(release) as side:
         assert side.versions.keys() - generated == (REJECTED_APIS.keys() if release == "4.4.0" else set())
@@ -27,5 +27,5 @@ def test_some_theme_generates_each_api_that_a_broker_serves(release):
         ("", CLOSED, {"error_code": "NONE"}, True),
     ],
 )
-def test_a_false_pass_is_recognized(field, kafka, pykraft, expected):
+def test_accepting_a_request_that_kafka_rejects_is_classified_as_a_false_pass(field, kafka, pykraft, expected):
     assert Difference("Produce", 9, field, kafka, pykraft).is_false_pass is expected
