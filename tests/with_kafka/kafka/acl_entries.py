@@ -1,4 +1,4 @@
-"""ACL entries, their filters, and the codes in both."""
+"""Builders for ACL entries and ACL filters, and Kafka's numeric codes for their fields."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quotas, features, the cluster's description, producer ids, and requests that would write too many records."""
+"""Requests to compare with Kafka: quotas, features, DescribeCluster, producer ids, and too many records."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _quotas(
 
 
 def quota_cases() -> Iterator[Case]:
-    """Entities, keys and values of quotas."""
+    """Yield AlterClientQuotas requests with valid and invalid entities, keys and values."""
     rate = [("producer_byte_rate", 1000.0)]
     entities: tuple[Sequence[tuple[str, str | None]], ...] = (
         [],
@@ -98,7 +98,7 @@ def _features(*updates: tuple[str, int, int], validate_only: bool = False) -> Me
 
 
 def feature_cases(metadata_version: int) -> Iterator[Case]:
-    """Changes of feature levels from the cluster's current ones."""
+    """Yield UpdateFeatures requests for a cluster at `metadata_version`."""
     for level in range(-1, 26):
         for upgrade_type in range(-1, 5):
             update = ("metadata.version", level, upgrade_type)
@@ -118,7 +118,7 @@ def feature_cases(metadata_version: int) -> Iterator[Case]:
 
 
 def feature_move_cases(current: int) -> Iterator[Case]:
-    """Downgrades that lose no metadata, and the upgrades back."""
+    """Yield UpdateFeatures requests that downgrade without losing metadata, and then upgrade again."""
     yield Case("downgrade", _features(("metadata.version", 17, 2)), 1)
     yield from feature_cases(17)
     yield Case("downgrade again", _features(("metadata.version", 17, 3)), 1)
@@ -126,7 +126,7 @@ def feature_move_cases(current: int) -> Iterator[Case]:
 
 
 def cluster_cases() -> Iterator[Case]:
-    """Which endpoints are described, and which operations are allowed on a cluster."""
+    """Yield DescribeCluster requests for each endpoint type, with and without authorized operations."""
     for with_operations in (False, True):
         yield Case(
             f"cluster v0 {with_operations}",
@@ -141,7 +141,7 @@ def cluster_cases() -> Iterator[Case]:
 
 
 def size_cases() -> Iterator[Case]:
-    """One record more than a request may write."""
+    """Yield requests that would each write one record more than the limit for one operation."""
     count = RECORDS_PER_USER_OPERATION_MAX + 1
     for validate_only in (False, True):
         changes = [(f"unknown.{number}", SET, "1") for number in range(count)]
@@ -157,7 +157,7 @@ def size_cases() -> Iterator[Case]:
 
 
 def producer_id_cases() -> Iterator[Case]:
-    """Blocks of producer ids for the registered broker, and refusals."""
+    """Yield AllocateProducerIds requests with valid and invalid broker ids and epochs."""
     for index, (broker_id, epoch_change) in enumerate(
         (
             (BROKER_ID, 0),

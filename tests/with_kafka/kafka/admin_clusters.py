@@ -42,7 +42,7 @@ FOLLOWS_3_9: Final = {
     "risky topic": "a topic's unclean.leader.election.enable counts; the controllers of 3.6 leave it alone",
     "alter partition v3: risky alone": "as above",
 }
-"""Cases in which pykraft, running as release 3.6, answers as 3.9 does, and why: they are left out with 3.6."""
+"""The cases that are compared only for release 3.9, because pykraft follows 3.9 where 3.6 differs, with reasons."""
 POLL_S: Final = 0.02
 
 
@@ -58,7 +58,7 @@ class Release:
 
     @property
     def of_pykraft(self) -> releases.Release:
-        """What pykraft knows of it."""
+        """pykraft's own description of this release."""
         return releases.Release.from_text(self.name)
 
     @property
@@ -67,7 +67,7 @@ class Release:
         return self.of_pykraft.metadata_versions[-1]
 
     def latest(self, key: ApiKey) -> int:
-        """The highest version of an API that its brokers and controllers have finished."""
+        """Return the highest stable version of an API in this release."""
         spec = release_apis(self.version)[key]
         return spec.max_version - spec.latest_version_unstable
 
@@ -121,7 +121,10 @@ class Clusters:
         return None if difference is None else f"{case.name}: {difference}"
 
     def _compared(self, case: Case, theirs: Message | None, ours: Message | None) -> str | None:
-        """How the answers differ. Error messages of pykraft are those of 3.9, whatever release it runs as."""
+        """Describe how the responses differ, or return None.
+
+        Error messages count only for 3.9, which pykraft's follow.
+        """
         answers = [None if answer is None else to_json(answer, case.version) for answer in (theirs, ours)]
         shown = [None if answer is None else comparable(answer, case.left_out) for answer in answers]
         if shown[0] != shown[1]:
@@ -138,7 +141,7 @@ class Clusters:
         return answer
 
     def record_differences(self) -> list[str]:
-        """One line for each sequence of batches that the two wrote differently."""
+        """Return one line for each run of batches that differs between Kafka's and pykraft's metadata log."""
         theirs = self.kafka.log.batches(self.kafka.written_before)
         ours = self.pykraft.log.batches(self.pykraft.written_before)
         found = []
@@ -164,13 +167,13 @@ class Clusters:
 
 
 def _is_of_a_cache(answer: Message | None) -> bool:
-    """Whether it comes from a cache that follows the log, so that the request may be repeated."""
+    """Return whether a response comes from a cache that may lag behind the log, so the request may be repeated."""
     return type(answer).__name__.startswith(("Describe", "Metadata"))
 
 
 @contextmanager
 def start(folder: Path, version: str, settings: Mapping[str, object]) -> Iterator[Clusters]:
-    """Both clusters of a release, with an unfenced broker and the topics of `case.TOPICS`."""
+    """Start Kafka's and pykraft's cluster, each with an unfenced broker and the topics of `case.TOPICS`."""
     jars.ensure(version)
     release, cluster_id = Release(version), new_cluster_id()
     with ExitStack() as stack:
@@ -197,7 +200,7 @@ def start(folder: Path, version: str, settings: Mapping[str, object]) -> Iterato
 
 @contextmanager
 def start_bare(folder: Path, level: str, settings: Mapping[str, object]) -> Iterator[Clusters]:
-    """Both controllers of the default release at an older metadata.version, with a simulated broker."""
+    """Start Kafka's and pykraft's controller at the metadata.version `level`, and register a broker by requests."""
     cluster_id = new_cluster_id()
     # The release stays 3.9, like Kafka's: only the metadata.version is older.
     ours = {**settings, "inter.broker.protocol.version": level}

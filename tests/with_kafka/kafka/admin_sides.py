@@ -1,4 +1,4 @@
-"""The sides of the comparison: a controller behind its listener, and the broker that forwards to it."""
+"""Sends the requests of a differential test to a controller, directly or through a broker that forwards them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ANSWER_TIMEOUT_S: Final = 40.0
 SCRAM_SALT: Final = b"salt of the users"
 SCRAM_ITERATIONS: Final = 4_096
 LOG_IN_DEADLINE_S: Final = 30.0
-"""A broker follows the log, and with it the credentials, with a delay."""
+"""How long to retry a login, since a broker learns new credentials from the metadata log with a delay."""
 POLL_S: Final = 0.05
 _LENGTH: Final = struct.Struct(">i")
 _HOST: Final = bytes((127, 0, 0, 1))
@@ -53,7 +53,7 @@ def salted(password: str) -> bytes:
 
 
 def _log_in(connection: Connection, user: str) -> bool:
-    """Whether the broker accepted the user's credential (SCRAM-SHA-256, RFC 5802 and 7677)."""
+    """Log in with SCRAM-SHA-256 (RFC 5802 and 7677), and return whether the broker has accepted the credential."""
     handshake = connection.ask(SaslHandshakeRequestData(mechanism="SCRAM-SHA-256"), 1, SaslHandshakeResponseData)
     assert handshake.error_code == ErrorCode.NONE
     nonce = secrets.token_hex(12)
@@ -78,9 +78,9 @@ def _mac(key: bytes, text: str) -> bytes:
 
 
 class ServedSide:
-    """A controller behind its listener, Apache Kafka's or pykraft's, and the broker that has it for a controller.
+    """A client of one cluster, which sends requests to its controller (Kafka's or pykraft's) or to its broker.
 
-    At `sasl_port` users log in at the broker.
+    Users log in at the broker's `sasl_port`.
     """
 
     def __init__(self, port: int, broker_port: int | None = None, sasl_port: int | None = None) -> None:
@@ -97,7 +97,10 @@ class ServedSide:
             connection.close()
 
     def _connect(self, *, through_broker: bool, principal: str | None = None) -> Connection:
-        """A connection of its own to the controller, or to the broker, where a principal logs in."""
+        """Open a new connection to the controller or the broker.
+
+        At the broker, log in as `principal` if one is given.
+        """
         if through_broker and principal is not None:
             return self._logged_in(principal.removeprefix("User:"))
         port = self._ports[through_broker]
@@ -116,7 +119,7 @@ class ServedSide:
             time.sleep(POLL_S)
 
     def ask(self, case: Case) -> Message | None:
-        """The answer, or None when the connection was closed."""
+        """Send a case's request, and return the response, or None if the connection was closed."""
         request = case.made(self.answers)
         key = case.through_broker, case.principal if case.through_broker else None
         if key not in self._connections:
@@ -133,7 +136,7 @@ class ServedSide:
         return answer
 
     def ask_at_once(self, runs: Sequence[Sequence[Case]]) -> list[tuple[Case, Message]]:
-        """Each case with its answer; every run has its own connection and sends all requests before reading answers."""
+        """Send each run of cases on its own connection before reading any response. Return (case, response) pairs."""
         with ExitStack() as stack:
             sent = []
             for run in runs:

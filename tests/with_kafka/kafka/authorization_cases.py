@@ -83,11 +83,11 @@ from tests.with_kafka.kafka.acl_entries import (
 from tests.with_kafka.kafka.case import BROKER_ID, Answers, Case
 
 PRINCIPALS = ("User:alice", "User:bob", "User:denied", "User:operator", "User:root", "Group:alice")
-"""Some rights on topics; none; rights that are denied again; rights on the cluster; a super user; no user at all."""
+"""The principals, in order: with topic rights, with none, with DENY ACLs, with cluster rights, super user, group."""
 TOPICS = ("orders", "payments", "shared", "open", "hosted", "hosted6")
-"""Their entries are in ACLS; `open` has none."""
+"""The topics that ACLS refers to, and `open`, which has no ACL."""
 OWN_TOPICS = ("a-by-id", "a-by-name", "open-by-id", "open-by-name")
-"""Each principal has one of each, to delete."""
+"""Name prefixes of the topics that each principal tries to delete."""
 CREATED = "creation of the topics"
 
 BROKER_CONFIG, BROKER_LOGGER, CLIENT_METRICS, GROUP_CONFIG = 4, 8, 16, 32
@@ -134,7 +134,7 @@ def create_acls(creations: tuple[AclCreation, ...]) -> CreateAclsRequestData:
 
 
 def probe_acl(number: int) -> AclCreation:
-    """An entry with which `probe` finds out whether the entries created with it are in force."""
+    """Return an ACL with which `probe` detects that the ACLs created along with it are in force."""
     return entry("User:probe", ALTER, name=f"probe-{number}", permission=DENY)
 
 
@@ -316,7 +316,7 @@ def delete_anonymous() -> DeleteAclsRequestData:
 
 
 def heartbeat() -> Case:
-    """The request that shows whether CLUSTER_ACTION is lost."""
+    """Return a BrokerHeartbeat whose response shows whether the sender still has the CLUSTER_ACTION permission."""
     return Case("heartbeat probe", BrokerHeartbeatRequestData(broker_id=99), 1)
 
 

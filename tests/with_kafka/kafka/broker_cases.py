@@ -49,9 +49,9 @@ from tests.with_kafka.kafka.topic_cases import STRANGER, TIMEOUT_MS, UNKNOWN_ID,
 
 STAND_INS = (6, 7)
 FENCED, NEWCOMER = 8, 9
-"""Stand-ins that stay fenced; the second has no replicas."""
+"""The ids of two registered brokers without a process that stay fenced. NEWCOMER has no replicas."""
 FAR = 1 << 40
-"""An offset that a caught-up broker may be at."""
+"""A metadata offset so high that a broker which reports it counts as caught up."""
 PLACED = "topics on several brokers"
 PREFERRED, UNCLEAN = 0, 1
 DIRECTORIES_SINCE = 2
@@ -161,7 +161,7 @@ def heartbeat(
 
 
 def heartbeat_cases(release: Release) -> Iterator[Case]:
-    """STAND_INS become unfenced."""
+    """Yield valid and invalid heartbeats, after which the brokers in STAND_INS are unfenced."""
     version = release.latest(ApiKey.BROKER_HEARTBEAT)
     first, second = STAND_INS
     beats = {
@@ -182,7 +182,7 @@ def heartbeat_cases(release: Release) -> Iterator[Case]:
 
 
 def placement_cases() -> Iterator[Case]:
-    """Topics on the real broker and on stand-ins."""
+    """Yield CreateTopics requests that place replicas on the real broker and on the brokers without a process."""
     first, second = STAND_INS
     pairs = [(0, [first, second]), (1, [second, first]), (2, [BROKER_ID, first]), (3, [FENCED, first])]
     triples = [(0, [BROKER_ID, first, second]), (1, [first, second, BROKER_ID]), (2, [second, BROKER_ID, first])]
@@ -233,7 +233,7 @@ def _alter(
 
 
 def alter_partition_cases() -> Iterator[Case]:
-    """What a leader may change, in the versions with names, with ids, and with the members' epochs."""
+    """Yield valid and invalid AlterPartition requests in versions 0 to 3."""
     first, second = STAND_INS
     for version in range(4):
         yield _alter("older broker epoch", first, 0, [first], epoch_change=-1, version=version)
@@ -269,7 +269,7 @@ def elect_all(kind: int) -> Message:
 
 
 def election_cases(release: Release) -> Iterator[Case]:
-    """Leaders move by fencing and by elections, clean and unclean."""
+    """Yield requests that move leaders by fencing, and by preferred and unclean elections."""
     version = release.latest(ApiKey.BROKER_HEARTBEAT)
     first, second = STAND_INS
     for kind in (PREFERRED, UNCLEAN, 2, -1):
@@ -316,7 +316,7 @@ def _listed(*partitions: tuple[str, Sequence[int]]) -> Message:
 
 
 def reassignment_cases() -> Iterator[Case]:
-    """Replicas move: refused, begun, changed, listed, cancelled, completed."""
+    """Yield requests that begin, change, list, cancel and complete reassignments, and invalid ones."""
     first, second = STAND_INS
     everything = ListPartitionReassignmentsRequestData(topics=None, timeout_ms=TIMEOUT_MS)
     for number, request in enumerate(
@@ -353,7 +353,7 @@ def reassignment_cases() -> Iterator[Case]:
 
 
 def directory_cases(release: Release) -> Iterator[Case]:
-    """Replicas of a broker with two directories are assigned to them, and one of the two fails."""
+    """Yield requests that assign replicas to a broker's two log directories, and then report one as failed."""
     version = release.latest(ApiKey.BROKER_HEARTBEAT)
     first, second = STAND_INS
 
@@ -395,7 +395,7 @@ def directory_cases(release: Release) -> Iterator[Case]:
 
 
 def farewell_cases(release: Release) -> Iterator[Case]:
-    """Stand-ins shut down, with and without a controlled shutdown, and are unregistered."""
+    """Yield requests that unregister the brokers without a process, one of them after a controlled shutdown."""
     version = release.latest(ApiKey.BROKER_HEARTBEAT)
     first, second = STAND_INS
     yield Case("leaves", heartbeat(second, shut_down=True), version, until=_may_go)
@@ -421,7 +421,7 @@ def _may_go(answer: Message) -> bool:
 
 
 def seen_by_brokers(when: str) -> Iterator[Case]:
-    """The metadata that the real broker sends to clients; it names a random broker as controller."""
+    """Yield Metadata and DescribeCluster requests to the real broker. Their random controller id is not compared."""
     left_out = LEFT_OUT | {"controllerId"}
     every_topic = MetadataRequestData(topics=None, allow_auto_topic_creation=False)
     yield Case(f"metadata {when}", every_topic, 12, through_broker=True, left_out=left_out)
@@ -430,7 +430,7 @@ def seen_by_brokers(when: str) -> Iterator[Case]:
 
 
 def by_turns(group: Iterator[Case]) -> Iterator[Case]:
-    """Sends every second case to the broker, of those that a client may send to a broker."""
+    """Yield the cases, with every second one routed through the broker if a client may send it there."""
     for number, case in enumerate(group):
         if number % 2 and not case.through_broker and isinstance(case.request, CLIENT_REQUESTS):
             yield replace(case, name=THROUGH_BROKER + case.name, through_broker=True)

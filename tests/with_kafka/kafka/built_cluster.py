@@ -1,4 +1,4 @@
-"""A blueprint as a cluster of real Kafka: its hosts, its administrator, and probes of its behaviour under faults."""
+"""Runs a generated cluster description (a blueprint) on real Kafka, administers it, and probes it under faults."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ DEADLINE_S = 150.0
 ELECTION_S = 4.0
 """How long a partition without a leader is watched after its last replica of the ISR has left the cluster."""
 PROBED = "probed"
-"""The topic of the probes, which an unclean election may truncate."""
+"""The topic on which failover is probed. An unclean election may truncate it."""
 MESSAGES = 20
 QUICK_START = ("-Xms256m", "-XX:-UsePerfData")
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.25)
@@ -50,7 +50,7 @@ class UnderFaults(NamedTuple):
 
 
 class BuiltCluster:
-    """Starts ZooKeeper and the brokers of a blueprint. `operate` executes the commands of an adopted plan."""
+    """Starts ZooKeeper and the brokers of a generated cluster. `operate` executes the migration plan's commands."""
 
     def __init__(self, lab, blueprint):
         self.lab, self.blueprint, self.written = lab, blueprint, 0
@@ -164,12 +164,12 @@ class BuiltCluster:
         self.wait_in_sync()
 
     def add_stray_znodes(self):
-        """No broker starts while these exist."""
+        """Create the blueprint's stray broker config znode, if it has one. No broker can start while that exists."""
         if "named-broker" in self.blueprint.changes:
             self._in_zookeeper(lambda client: client.create(NAMED_BROKER, b'{"version":1,"config":{}}'))
 
     def repair(self):
-        """Follow the remedies of the dry run."""
+        """Change the brokers' files, dynamic configs and znodes as the migration's dry run advises."""
         self.blueprint = self.blueprint.repaired()
         for id_ in BROKERS:
             for path in (self.file(id_), self.copy_of(id_)):

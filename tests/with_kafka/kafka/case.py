@@ -25,7 +25,7 @@ TOPICS = ("t1", "t2")
 REGISTRATION, CREATION = "registration", "creation of topics"
 
 Answers = Mapping[str, Message]
-"""What one side answered so far, by the name of the case."""
+"""The responses that one cluster has given so far, by the name of the case."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class Case:
     until: Callable[[Message], bool] | None = None
 
     def made(self, answers: Answers) -> Message:
-        """The request itself."""
+        """Return the request, building it from the earlier responses if `request` is a function."""
         return self.request if isinstance(self.request, Message) else self.request(answers)
 
     @property
@@ -61,7 +61,7 @@ class Case:
 
 
 def setting_up(cluster_id: str) -> tuple[Case, ...]:
-    """A registered, unfenced broker and two topics on it; for sides behind a socket."""
+    """Return the requests that register and unfence a broker, and create two topics on it."""
     features = [
         Feature(name=feature.name, min_supported_version=feature.min_version, max_supported_version=feature.max_version)
         for feature in DEFAULT_RELEASE.features
@@ -87,18 +87,18 @@ def _heartbeat(answers: Answers) -> Message:
 
 
 def creation() -> Case:
-    """The topics that most cases are about."""
+    """Return the request that creates TOPICS, which most cases use."""
     topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in TOPICS]
     return Case(CREATION, CreateTopicsRequestData(topics=topics, timeout_ms=30_000), 7)
 
 
 THROUGH_BROKER = "through the broker: "
 UNANSWERED_BY_BROKERS = frozenset({"legacy twice"})
-"""A broker fails on the answer when it forwards the rest of such a request, and does not answer."""
+"""The cases that are not sent through a broker, because Kafka's broker would not respond to them."""
 
 
 def through_broker(group: Iterator[Case]) -> Iterator[Case]:
-    """The cases that a client may send to a broker, sent to it; those with a principal by a client that logs in."""
+    """Yield the cases, routed through the broker. A case with a principal is sent by a client that logs in."""
     for case in group:
         if case.name in UNANSWERED_BY_BROKERS:
             continue

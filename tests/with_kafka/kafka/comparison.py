@@ -1,4 +1,4 @@
-"""Compares two answers; random ids, times, and the order of hash maps may differ. Error messages begin alike."""
+"""Compares Kafka's and pykraft's responses, ignoring random ids, times and the order of hash maps."""
 
 from __future__ import annotations
 
@@ -36,8 +36,10 @@ UNKNOWN_SERVER_ERROR, pykraft's is its own too."""
 
 
 def comparable(value: Any, left_out: AbstractSet[str] = LEFT_OUT) -> Any:
-    """The value without what may differ, in an order that does not depend on Java's hash maps. Lists of plain values
-    keep their order: that of replicas has a meaning."""
+    """Return a JSON value without the fields that may differ, and with its lists of objects sorted.
+
+    Lists of plain values keep their order, which matters for replicas.
+    """
     if isinstance(value, dict):
         return {key: comparable(part, left_out) for key, part in value.items() if key not in left_out}
     if isinstance(value, list):

@@ -135,11 +135,11 @@ VALUES = (
     "LogAppendTime",
     "createtime",
 )
-"""Texts on both sides of every limit of every topic config."""
+"""Config values just inside and just outside the limits of every topic config."""
 
 
 def topic_value_cases() -> Iterator[Case]:
-    """Every topic config with every value, checked but not set."""
+    """Yield a validate-only change of every topic config to every value in VALUES."""
     for name in (*topic_configs(DEFAULT_RELEASE), "no.such.config", ""):
         for value in VALUES:
             yield Case(
@@ -148,7 +148,7 @@ def topic_value_cases() -> Iterator[Case]:
 
 
 def topic_combination_cases() -> Iterator[Case]:
-    """Topic configs against each other and against the broker's defaults."""
+    """Yield requests with topic configs that may conflict with each other or with the broker's defaults."""
     combinations: tuple[Mapping[str, str], ...] = (
         {"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "9"},
         {"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "10"},
@@ -206,7 +206,7 @@ RESOURCES = (
 
 
 def resource_cases() -> Iterator[Case]:
-    """Which resources may be altered and described."""
+    """Yield requests that alter and describe the configs of valid and invalid resources."""
     for resource_type, name in RESOURCES:
         shown = f"{resource_type} {name[:9]!r} {len(name)}"
         resource = (resource_type, name)

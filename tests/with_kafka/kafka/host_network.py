@@ -66,7 +66,7 @@ class HostNetwork:
         self.processes[host] = Process(host, command, self._directory / host).start()
 
     def power_off(self, host):
-        """The host closes no connection, and its name no longer resolves."""
+        """Simulate a power loss: the host closes no connection, and its name no longer resolves."""
         run(f"ip link set cable{self._numbers.pop(host)} nomaster")
         self._write_names()
         self.processes.pop(host).kill()

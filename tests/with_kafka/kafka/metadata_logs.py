@@ -27,7 +27,7 @@ from tests.with_kafka.kafka.comparison import comparable, key_text
 
 SEGMENT: Final = Path("data", "__cluster_metadata-0", "00000000000000000000.log")
 LEFT_OUT: Final = frozenset({"brokerEpoch", "epoch", "port", "offset"})
-"""The epoch of a registration is its offset, which depends on the number of NoOp records before it."""
+"""Fields that are not compared. A broker epoch is an offset, so it depends on the number of earlier NoOp records."""
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class WrittenLog:
             position += batch.header.size
 
     def _names(self) -> dict[str, str]:
-        """What each id in the log belongs to."""
+        """Return a stable name, such as `topic orders`, for each random id in the log."""
         names: dict[str, str] = {}
         alike: Counter[str] = Counter()
         for _, records in self._records():

@@ -1,4 +1,4 @@
-"""Questions to the cluster of `operators_cluster`, through librdkafka and with real changes, and the responses."""
+"""Probes the behaviour of an `OperatorsCluster` with librdkafka, and states the expected result of each probe."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ ACLS = [
 
 
 class Questions:
-    """Fills a new cluster with topics, users and settings. `ask` may then be called any number of times."""
+    """Fills a new cluster with topics, users and configs. `ask` then probes its behaviour, any number of times."""
 
     def __init__(self, cluster: OperatorsCluster) -> None:
         self._cluster, self._round = cluster, 0
@@ -91,7 +91,7 @@ class Questions:
         )
 
     def ask(self) -> dict[str, object]:
-        """Return the response to each question."""
+        """Run every probe, and return the results by the probe's name."""
         self._round += 1
         self._connect()
         admin, alice, mallory = self.admin, self._alice, self._mallory
@@ -132,7 +132,7 @@ class Questions:
         return {name: outcome(question) for name, question in questions.items()}
 
     def expected(self) -> dict[str, object]:
-        """Return the responses that follow from the brokers' files."""
+        """Return the results that `ask` should have, given the brokers' properties files."""
         brokers = self._cluster.brokers.items()
         return {
             "a topic with defaults": (4, 3),

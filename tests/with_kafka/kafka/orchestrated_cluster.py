@@ -42,7 +42,7 @@ class Cluster:
     def __init__(
         self, lab: Lab, *, brokers: int = 2, replication: int = 2, controllers: int = 1, pykraft: bool = False
     ) -> None:
-        """With `pykraft` the controllers are its own, otherwise those of the lab's release of Kafka."""
+        """Start ZooKeeper and the brokers. The controllers will be pykraft's if `pykraft` is set, or else Kafka's."""
         self.lab, self._replication = lab, replication
         self.on_restart: Callable[[int], None] = lambda _: None
         self.formats: list[int] = []
@@ -69,13 +69,13 @@ class Cluster:
         self.admin.create_topics([NewTopic(topic, PARTITIONS, self._replication)])[topic].result(DEADLINE_S)
 
     def start_clients(self) -> Workload:
-        """They count every message."""
+        """Start a producer and a consumer that account for every message."""
         workload = Workload(self.lab.folder, self.bootstrap, TOPIC, PARTITIONS, rate=RATE, version=self.lab.version)
         self.lab.own(workload.process)
         return workload.start()
 
     def write_plan(self, path: Path, operator: str) -> None:
-        """`operator` is the address that `operating.operated` gives."""
+        """Write a migration plan whose commands call `operator`, the URL that `operating.operated` yields."""
         brokers, controllers = self.nodes.plan.brokers, self.nodes.plan.controllers
         path.write_text(
             "\n".join(

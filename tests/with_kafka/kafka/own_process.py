@@ -1,4 +1,4 @@
-"""A pykraft controller in the test's own process, with the release to run as for each Kafka release, and a broker."""
+"""Helpers for tests that run a real broker against a pykraft controller in the test's own process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TOPIC = "orders"
 LEVELS = {version: Release.from_text(jars.release(version)).metadata_versions[-1] for version in api.releases()}
 """The highest metadata.version of each release of Kafka."""
 NIGHTLY_ONLY = frozenset({"4.2.2", "4.3.2"})
-"""Releases between two that every build compares with Kafka's classes; PYKRAFT_PROFILE=nightly compares them too."""
+"""The releases that are compared with Kafka's classes only when PYKRAFT_PROFILE=nightly."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
 

@@ -1,4 +1,4 @@
-"""Several controllers, pykraft's and Apache Kafka's, with a broker, of which one after the other is killed."""
+"""A quorum of pykraft's and Apache Kafka's controllers with one broker, for tests that kill the leader."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 def create_topic(broker: Node, name: str) -> None:
-    """As a client does, again until it succeeds; two partitions."""
+    """Create a topic with two partitions through a broker, and retry until that succeeds."""
     request = CreateTopicsRequestData(topics=[CreatableTopic(name, 2, 1)], timeout_ms=10_000)
     errors: list[str] = []
 
@@ -52,7 +52,7 @@ def create_topic(broker: Node, name: str) -> None:
 
 
 def facts_when(controllers: list[str], what: str, holds: Callable[[ClusterFacts], bool] = bool) -> ClusterFacts:
-    """The cluster as its leader sees it, once there is one and the condition holds."""
+    """Wait until the quorum has a leader whose view of the cluster satisfies `holds`, and return that view."""
     seen: list[ClusterFacts] = []
 
     def look() -> bool:
@@ -71,7 +71,7 @@ def is_in_dual_write(facts: ClusterFacts) -> bool:
 
 
 class Cluster:
-    """Controllers with the `makes` of a `pykraft.lab.quorum`, and a broker; with `zookeeper` they migrate it."""
+    """A quorum and a broker. `makes` names each controller's implementation. With `zookeeper`, it is in dual write."""
 
     def __init__(self, lab: Lab, makes: Sequence[str], release: str, zookeeper: str | None = None) -> None:
         self.quorum = Quorum(lab, makes, release=release, zookeeper=zookeeper)
@@ -87,17 +87,17 @@ class Cluster:
 
     @property
     def controllers(self) -> list[str]:
-        """The address of each."""
+        """The address of each controller."""
         return [node.address for node in self.quorum.nodes.values()]
 
     def kill_leader(self) -> None:
-        """End the active controller, have another one work, and bring it back until it has caught up."""
+        """Kill the active controller, create a topic without it, and restart it until it has caught up."""
         killed = self.quorum.kill_leader()
         self.create_topic(f"without-{killed}-{time.monotonic_ns()}")
         self.quorum.restart(killed)
 
     def elect(self, make: str) -> None:
-        """Have a controller of that make lead, in a quorum of three.
+        """Make a controller of the implementation `make` the leader of a quorum of three.
 
         Killing the leader is not enough, since either follower can win. So the rivals fall behind first.
         """

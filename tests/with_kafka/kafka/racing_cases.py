@@ -53,7 +53,7 @@ RACER = 30
 """The id of a broker that only races use."""
 
 Shown = Any
-"""An answer as JSON, without what may differ."""
+"""A response as JSON, without the fields that may differ between clusters."""
 Outcomes = list[tuple[Case, Shown]]
 
 
@@ -97,7 +97,7 @@ def _delete(name: str) -> tuple[Message, int]:
 
 
 def _grow(name: str, more: int) -> tuple[Message, int]:
-    """From one partition."""
+    """Return a CreatePartitions request and its version, which adds `more` partitions to a topic that has one."""
     placed = [CreatePartitionsAssignment(broker_ids=[BROKER_ID]) for _ in range(more)]
     topics = [CreatePartitionsTopic(name=name, count=1 + more, assignments=placed)]
     return CreatePartitionsRequestData(topics=topics, timeout_ms=TIMEOUT_MS), 3
@@ -136,8 +136,10 @@ def topic_races() -> Iterator[Race]:
 
 
 GONE = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
-"""Kafka looks up a name and deletes the id in two steps, and the topic may be deleted in between; pykraft does both
-in one step."""
+"""The errors for deleting a topic that is already deleted.
+
+Kafka looks up the name and deletes the id in two steps, so it may return either; pykraft does both in one step.
+"""
 
 
 def _topic_goes_once(outcomes: Outcomes, image: MetadataImage) -> bool:
@@ -223,7 +225,7 @@ def security_races() -> Iterator[Race]:
 
 
 def cluster_races(clusters: Clusters) -> Iterator[Race]:
-    """Includes requests that only brokers send, which go to the controller directly."""
+    """Yield concurrent requests for producer ids, feature updates, and the registration and removal of a broker."""
     release = clusters.release
 
     def ids(answers: Answers) -> Message:
@@ -243,7 +245,7 @@ def cluster_races(clusters: Clusters) -> Iterator[Race]:
 
 
 def partition_races() -> Iterator[Race]:
-    """With the stand-ins of broker_cases and the topics on them."""
+    """Yield concurrent reassignments and elections, which use the brokers that `broker_cases` has registered."""
     first, second = broker_cases.STAND_INS
 
     def moved(target: Sequence[int] | None) -> Message:

@@ -25,7 +25,7 @@ CONTROL_REQUESTS = LeaderAndIsrRequestData | UpdateMetadataRequestData
 
 
 def record(file: Path, topic: str) -> None:
-    """Has every gate of this process write to `file`."""
+    """Patch `Gate` so that each control request about `topic` that this process sends is appended to `file`."""
 
     async def interceptor(message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         sent = time.time()

@@ -1,4 +1,4 @@
-"""ACLs, SCRAM credentials and delegation tokens: their checks, and what is written and described."""
+"""Requests for ACLs, SCRAM credentials and delegation tokens, to compare pykraft's responses with Kafka's."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _acl = partial(entry, principal="User:a", operation=READ, name="t1")
 
 
 def acl_cases() -> Iterator[Case]:
-    """ACLs: every code in and out of range, filters of every kind."""
+    """Yield ACL requests with valid and invalid codes, and with filters of every kind."""
     for code in range(16):
         for version in (1, 3):
             for field, acl in (
@@ -104,7 +104,7 @@ def _delete_acl_cases() -> Iterator[Case]:
 
 
 def too_many_acls() -> Iterator[Case]:
-    """Kafka's controller refuses them for their number, but treats them as existing from then on."""
+    """Yield a CreateAcls request with too many ACLs. Kafka refuses it, but treats the ACLs as existing afterwards."""
     acls = [_acl(name=f"too-many-{number}") for number in range(RECORDS_PER_USER_OPERATION_MAX + 1)]
     yield Case("too many acls", CreateAclsRequestData(creations=acls), 3)
 
@@ -126,7 +126,7 @@ def _scram(
 
 
 def scram_cases() -> Iterator[Case]:
-    """Credentials: their checks, their order, and what is written."""
+    """Yield valid and invalid AlterUserScramCredentials requests."""
     yield Case("no credentials", _scram(), 0)
     for mechanism in range(-1, 4):
         for iterations in (-1, 0, 4095, 4096, 16384, 16385):
@@ -171,7 +171,7 @@ def _expire(name: str, period_ms: int) -> Callable[[Answers], Message]:
 
 
 def token_cases() -> Iterator[Case]:
-    """Delegation tokens; a negative expiry period ends one at once."""
+    """Yield requests that create, renew and expire delegation tokens. A negative expiry period ends a token at once."""
     unknown = b"no such token"
     yield Case("token unforwarded", _create_token(), 3)
     yield Case("renew unforwarded", RenewDelegationTokenRequestData(hmac=unknown), 2)
@@ -199,7 +199,7 @@ def token_cases() -> Iterator[Case]:
 
 
 def disabled_token_cases() -> Iterator[Case]:
-    """Requests for tokens where they are switched off."""
+    """Yield delegation token requests for a cluster in which tokens are disabled."""
     unknown = b"no such token"
     for principal in (None, "User:a"):
         yield Case(f"disabled token {principal}", _create_token(renewers=[("Group", "b")]), 3, principal)

@@ -76,7 +76,7 @@ CONTROLLER_GROUPS: Final[Mapping[str, Group]] = {
     "producer ids": lambda _: admin_cases.producer_id_cases(),
     "too many records": lambda _: admin_cases.size_cases(),
 }
-"""Sent to the controller's listener."""
+"""The groups of requests that are sent to the controller's listener."""
 BROKER_GROUPS: Final[Mapping[str, Group]] = {
     name: _through_broker(CONTROLLER_GROUPS[name])
     for name in (
@@ -92,7 +92,7 @@ BROKER_GROUPS: Final[Mapping[str, Group]] = {
         "too many records",
     )
 }
-"""Sent to the broker."""
+"""The groups of requests that are also sent through the broker."""
 SCRIPT: Final[Mapping[str, Group]] = {
     **CONTROLLER_GROUPS,
     **{f"{name} through the broker": group for name, group in BROKER_GROUPS.items()},
@@ -108,7 +108,7 @@ SCRIPT: Final[Mapping[str, Group]] = {
     "reassignments": lambda _: broker_cases.by_turns(broker_cases.reassignment_cases()),
     "directories": lambda clusters: broker_cases.directory_cases(clusters.release),
 }
-"""Groups that write the same records in the same order."""
+"""The groups of requests for which both controllers must write the same records in the same order."""
 LAST: Final[Mapping[str, Group]] = {
     "farewells": lambda clusters: broker_cases.by_turns(broker_cases.farewell_cases(clusters.release)),
     "at last": lambda _: security_cases.too_many_acls(),
@@ -149,7 +149,7 @@ def test_answers(clusters: Clusters, group: str) -> None:
 
 
 def test_records(clusters: Clusters) -> None:
-    """In all tests above, both sides wrote the same, batch by batch."""
+    """The logs that the preceding tests have produced are compared batch by batch."""
     _require_none(clusters.record_differences())
 
 

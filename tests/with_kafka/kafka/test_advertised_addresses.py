@@ -29,7 +29,7 @@ TIMEOUT_S = 180
 CLUSTER_ID = new_cluster_id()
 TESTED_ID, FOUNDER_ID = 1, 2
 PORTS = {"CONTROLLER": 9093, "BROKERS": 9094}
-"""Brokers connect to the controller's second listener, unless it joins a quorum."""
+"""The ports of the controller's listeners. Brokers use the second, unless the controller joins an existing quorum."""
 BOUND_HOSTS = {"empty": "", "wildcard": "0.0.0.0", "name": "{host}"}
 QUORUMS = {"standalone": "3.9.1", "initial-controllers": "3.9.1", "no-initial-controllers": "4.4.0", "static": "3.9.1"}
 """The release for each way to format. In 3.9.1, only a leader updates its entry in the voter set."""

@@ -27,7 +27,7 @@ from tests.with_kafka.kafka.case import CONTROLLER_ID, Case, setting_up
 from tests.with_kafka.kafka.comparison import comparable, error_codes, shown_difference
 
 IN_FORCE_DEADLINE_S: Final = 20.0
-"""Kafka's authorizer follows its log with a delay."""
+"""How long to wait for an ACL to take effect, since Kafka's authorizer follows the log with a delay."""
 SETTINGS: Final = {
     "super.users": "User:root; User:CN=admin,O=o",
     "allow.everyone.if.no.acl.found": "true",
@@ -67,7 +67,7 @@ def _shown(case: Case, answer: Message | None) -> Any:
 
 
 def _with_ids(value: Any) -> Any:
-    """Topic ids are random, but whether there is one is part of the answer."""
+    """Add `hasTopicId` beside each topic id in a response, so that its presence is compared but not its value."""
     if isinstance(value, list):
         return [_with_ids(part) for part in value]
     if not isinstance(value, dict):
@@ -92,7 +92,7 @@ def _wait_for(side: ServedSide, case: Case, code: ErrorCode) -> None:
 
 @pytest.fixture(scope="module")
 def sides(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Sides]:
-    """Both with the entries of ACLS; the connection's own principal keeps CLUSTER_ACTION only."""
+    """Kafka's and pykraft's controller with ACLS in force. User:ANONYMOUS has only CLUSTER_ACTION on the cluster."""
     cluster_id = new_cluster_id()
     with Lab(tmp_path_factory.mktemp("kafka")) as lab, Lab(tmp_path_factory.mktemp("pykraft")) as pykraft_lab:
         theirs = lab.kraft_controller(CONTROLLER_ID, cluster_id, extra=SETTINGS)
@@ -139,7 +139,7 @@ def _from_hosts() -> Iterator[Case]:
 
 
 def test_with_entries_on_all_topics(sides: Sides) -> None:
-    """With entries on the wildcard every topic has entries; DENY entries take precedence over ALLOW entries."""
+    """A wildcard ACL applies to every topic, and DENY entries take precedence over ALLOW entries."""
     sides.establish(2, cases.WILDCARD_ACLS, "User:root")
     for group in (cases.forwarded_cases, cases.deletion_cases, cases.direct_cases):
         assert sides.differences(group("wildcard")) == []

@@ -249,7 +249,7 @@ def look_with_shell(data: Path, *paths: str) -> str:
 
 
 def test_tools_run_by_a_user(cluster: Cluster) -> None:
-    """Each in its own JVM, as their scripts start them."""
+    """Each tool runs in its own JVM, as Kafka's scripts start it."""
     bootstrap = ("--bootstrap-server", cluster.brokers[1].address)
     new = ("--create", "--topic", "typed", "--partitions", "2", "--replication-factor", "2")
     assert tools.run(tools.TOPICS, *bootstrap, *new) == "Created topic typed.\n"

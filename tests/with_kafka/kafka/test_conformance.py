@@ -11,7 +11,7 @@ from pykraft.lab.cluster import Lab, new_cluster_id
 from tools.manual.conformance_matrix import Column, migrating_controller
 
 SHORT: Final = ("C-FRM", "C-REG", "C-SNP", "C-CFG")
-"""All groups take half a minute; `tools/conformance` runs them."""
+"""The groups of conformance cases that run here. All groups take half a minute; `tools/conformance` runs them."""
 
 
 def test_a_stock_controller_passes(lab: Lab, tmp_path: Path) -> None:

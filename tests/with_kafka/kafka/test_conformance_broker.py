@@ -29,7 +29,7 @@ ZK_CASES: Final = ("Z-REG", "Z-UMR", "Z-LSR", "Z-STP")
 
 @pytest.fixture
 def command(tmp_path: Path, kafka_class_path: str) -> list[str]:
-    """Starts a broker."""
+    """The command line that starts a Kafka broker, with a placeholder for its properties file."""
     return jvm_command(VERSION, tmp_path, "kafka.Kafka", ["{properties}"], class_path=kafka_class_path)
 
 

@@ -24,7 +24,7 @@ from .built_cluster import BuiltCluster
 
 SEEDS = [int(each) for each in os.environ.get("PYKRAFT_SEEDS", "").split()] or seeds(1, nightly=16)
 FAILOVER_SLACK_S = 5.0
-"""ZooKeeper ends a session up to a tick late, and a new controller needs time to start."""
+"""Extra time allowed for a failover: ZooKeeper ends a session up to a tick late, and a controller has to start."""
 
 pytestmark = pytest.mark.nightly
 
@@ -49,7 +49,7 @@ class Operator:
 
 
 def happen(cluster):
-    """Let the blueprint's event happen in the rollback window."""
+    """Make the generated change, such as a new topic or a replaced broker, while a rollback is still possible."""
     event = cluster.blueprint.event
     if event == "new-topic":
         cluster.create("later")

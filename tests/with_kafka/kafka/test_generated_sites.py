@@ -19,13 +19,16 @@ RUNS_MAX = 5
 
 
 def named_links(output):
-    """Return the links that a run has named since its last change."""
+    """Return the kinds of connections that the migration's output names after its last restart of a node."""
     last_wait = re.split(r": restart \w+ \d+ in ", output)[-1]
     return {link for link in Link if link in last_wait}
 
 
 def run_into_the_mistake(site):
-    """Return whether the migration stops and names the link, and no other. A slow node may end a run before that."""
+    """Run the migration, and return whether it stops and blames exactly the misconfigured connection.
+
+    It is run several times, because a slow node may end a run before that.
+    """
     for _ in range(RUNS_MAX):
         if site.run("kraft-brokers", STALL_S):
             return False

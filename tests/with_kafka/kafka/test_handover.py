@@ -123,7 +123,7 @@ class Cluster:
         return node
 
     def start_kafka(self) -> Node:
-        """Apache Kafka's controller on the directory as pykraft left it."""
+        """Start Apache Kafka's controller on the data directory as pykraft left it."""
         before = self.lab.nodes[f"controller-{CONTROLLER_ID}"]
         before.port = self.controller_port
         self.controller = self.lab.kraft_controller(
@@ -195,7 +195,9 @@ class Cluster:
         return record.voters
 
     def check(self) -> None:
-        """Every partition is led and in sync, every topic that was acknowledged is there, and in ZooKeeper too."""
+        """Wait until every created topic has leaders and full ISRs and, in dual write, ZooKeeper
+        agrees with the log.
+        """
         assert self.shell is not None
         call = self.shell.call
 
@@ -271,7 +273,7 @@ def cluster_of(
 
 
 def from_pykraft_to_kafka(cluster: Cluster) -> None:
-    """Kafka's controller accepts the snapshots of pykraft, and starts from the latest."""
+    """Stop pykraft, start Kafka's controller on its directory, and assert that Kafka finds pykraft's snapshots."""
     assert cluster.controller is not None
     assert cluster.controller.stop() == 0
     ours = cluster.checkpoints()
@@ -284,7 +286,7 @@ def from_pykraft_to_kafka(cluster: Cluster) -> None:
 
 
 def use_under_kafka(cluster: Cluster, workload: Workload) -> None:
-    """Kafka's controller works, and writes a snapshot of its own."""
+    """Create a topic under Kafka's controller, check the cluster, and wait until Kafka writes a snapshot."""
     before = cluster.checkpoints()
     cluster.create("under-kafka")
     workload.wait_flowing()
@@ -293,7 +295,7 @@ def use_under_kafka(cluster: Cluster, workload: Workload) -> None:
 
 
 def from_kafka_to_pykraft(cluster: Cluster, workload: Workload) -> None:
-    """pykraft starts from the latest snapshot of Kafka's controller, and works again."""
+    """Stop Kafka's controller, and assert that pykraft starts from Kafka's latest snapshot and serves the cluster."""
     assert cluster.controller is not None
     assert cluster.controller.stop() in (0, 143)
     theirs = cluster.checkpoints()
@@ -307,7 +309,7 @@ def from_kafka_to_pykraft(cluster: Cluster, workload: Workload) -> None:
 
 
 def begin_with_a_snapshot(cluster: Cluster) -> None:
-    """Brokers without data start from a snapshot, in both modes."""
+    """Start brokers without a metadata log, in KRaft and ZooKeeper mode, and wait until they fetch a snapshot."""
     late = cluster.start_kraft_broker(LATE_BROKER_ID)
     until(lambda: bool(cluster.checkpoints(late)), "the new broker fetches a snapshot")
     assert cluster.shell is not None
@@ -389,7 +391,7 @@ def test_a_controller_of_3_4_takes_over_until_a_kraft_broker_has_replicas(
 
 
 def test_pykraft_repairs_what_a_controller_of_3_4_copied_wrongly(tmp_path: Path, kafka_class_path: str) -> None:
-    """It copies quotas under wrong names, and as the next producer ids those that a broker already holds.
+    """Kafka 3.4 copies quotas under wrong names, and copies a producer id block that a broker already holds as free.
 
     pykraft repairs both. Otherwise dual writes would delete the quotas, and brokers would get the same ids again.
     """

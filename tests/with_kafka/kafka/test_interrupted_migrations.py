@@ -46,7 +46,7 @@ def test_a_crash_at_each_point_in_each_state(state: str, lab: Lab, tmp_path: Pat
 
 
 def all_in_sync(image: MetadataImage) -> bool:
-    """Whether every replica on a broker that runs is in sync; others are of one that has only registered."""
+    """Return whether every replica on a real broker is in sync. Other brokers have only a registration."""
     return all(
         state.leader in BROKERS and set(state.isr) == set(state.replicas).intersection(BROKERS)
         for topic in image.topics_by_name.values()

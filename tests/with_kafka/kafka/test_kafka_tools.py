@@ -53,7 +53,7 @@ def fill(sides: ToolSides, topic: str, records: int, size: int = 100) -> None:
 
 
 def total_sent(text: str) -> str:
-    """Without the speeds, and without the line of progress that the tool prints every five seconds."""
+    """Remove the speeds and the periodic progress lines from the output of kafka-producer-perf-test."""
     return re.sub(r"sent, .*", "sent", re.sub(r"(?m)^\d+ records sent, .* max latency\.\n", "", text))
 
 
@@ -78,7 +78,7 @@ def test_topics_created(sides: ToolSides) -> None:
 
 
 def unplaced(text: str) -> str:
-    """Without the replicas that the controller chose at random."""
+    """Mask the leaders, replicas and ISRs, which the controller chose at random, in the output of kafka-topics."""
     return re.sub(r"(Leader|Replicas|Isr): [\d,]+", r"\1: <drawn>", text)
 
 
@@ -187,7 +187,7 @@ def test_configs_of_the_controller_itself(sides: ToolSides) -> None:
 
 
 def mechanisms(text: str) -> str:
-    """With a user's mechanisms sorted; the broker sends them in the order of a hash map."""
+    """Sort a user's SCRAM mechanisms in a tool's output; the broker sends them in the order of a hash map."""
     return re.sub(r"(SCRAM-SHA-512=\S+), (SCRAM-SHA-256=\S+)", r"\2, \1", text)
 
 
@@ -356,7 +356,7 @@ def test_reassignments(sides: ToolSides) -> None:
 
 
 def proposal(text: str) -> str:
-    """Without the plan, which the tool creates at random."""
+    """Remove the randomly generated proposal from the output of kafka-reassign-partitions."""
     return re.sub(r"(?s)Proposed partition reassignment configuration.*?(?=\n---)", "Proposed partition", text)
 
 
@@ -465,7 +465,7 @@ def test_tools_that_read_logs_and_groups(sides: ToolSides) -> None:
 
 
 def test_delegation_tokens(sides: ToolSides) -> None:
-    """Through the brokers' SASL listener: the controller sees the forwarded principal, and the token logs in."""
+    """The tool uses the brokers' SASL listener, so the controller sees a forwarded principal."""
     text = "".join(f"{key}={value}\n" for key, value in scram_client("alice", "alice-secret").items())
     alice = ("--bootstrap-server", "{sasl}", "--command-config", sides.file("alice.properties", text))
     tokens, new = ("delegation-tokens", *alice), ("--create", "--max-life-time-period")

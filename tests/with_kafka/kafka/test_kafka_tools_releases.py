@@ -99,7 +99,7 @@ def features_3_6(sides: ToolSides) -> None:
 
 
 def features_4_1(sides: ToolSides) -> None:
-    """The upgrade to all features of a release moves the voters to the log, which cannot be undone."""
+    """Compare kafka-features of 4.1 on both clusters. Its upgrade moves the voters to the log, irreversibly."""
     same = sides.same
     for route in (B, C):
         same("features", *route, "version-mapping", "--release-version", "4.0-IV3", contains=["kraft.version=1"])
@@ -145,7 +145,7 @@ _FEATURES: Final[Mapping[str, Callable[[ToolSides], None]]] = {"3.6.2": features
 
 
 def test_what_came_with_the_release(sides: ToolSides) -> None:
-    """Before 3.7 no tool asks the controller itself; 4.x has configs of groups, and more tools that do."""
+    """Before 3.7 no tool has --bootstrap-controller. In 4.x more tools have it, and groups have configs."""
     same = sides.same
     if sides.version == OF_3_6:
         same("configs", *C, "--describe", "--entity-type", "topics", code=1, contains=["bootstrap-controller"])
@@ -184,7 +184,7 @@ def test_what_came_with_the_release(sides: ToolSides) -> None:
 
 
 def first_words(text: str) -> str:
-    """Only the start of the reason, which names the config."""
+    """Reduce a tool's output to its exit code and the names of the rejected configs."""
     return "\n".join(re.findall(r"exit \d|message\.format\.version|segment\.bytes", text))
 
 

@@ -33,7 +33,7 @@ OF_NODES = {"sasl.kerberos.service.name": "kafka", "super.users": "User:kafka;Us
 
 @pytest.fixture(scope="module")
 def kerberos(tmp_path_factory):
-    """The JVM properties of all nodes and tools. Every JVM gets them too."""
+    """Run a KDC, and yield the JVM properties for Kerberos. JAVA_TOOL_OPTIONS passes them to every JVM."""
     with running_kdc(tmp_path_factory.mktemp("kdc")) as kdc, pytest.MonkeyPatch.context() as patch:
         broker = with_keytab(f"{BROKER}@{REALM}", kdc.add(BROKER))
         sections = {
@@ -86,7 +86,7 @@ def test_a_migration(tmp_path, kafka_class_path, kerberos, capsys):
 
 
 async def create_topic(broker, kerberos):
-    """The broker learns of the topic only through the controller's channel."""
+    """Create a topic and wait until the broker knows it, which proves that the controller can reach the broker."""
     security = ClientSecurity.of_client({"security.protocol": "SASL_PLAINTEXT", **kerberos})
     async with connected(broker, DEADLINE_S, security) as node:
         request = CreateTopicsRequestData([CreatableTopic("orders", 1, 1)], timeout_ms=DEADLINE_S * 1000)

@@ -39,7 +39,7 @@ class Cluster:
         return self.controller.read(lambda image: image.topics_by_name[TOPIC].partitions[0])
 
     def shape(self) -> tuple[set[int], set[int], list[int], int]:
-        """The ISR, the eligible leader replicas, the last known one, the leader."""
+        """Return the partition's ISR, ELR, last known ELR and leader."""
         found = self.partition()
         return set(found.isr), set(found.elr), list(found.last_known_elr), found.leader
 

@@ -26,9 +26,9 @@ SESSION_MS = 3_000
 PARTITIONS = 6
 
 RELEASES = ("3.4.1", "4.4.0")
-"""Those of every build: the first, the last, and some between them that differ the most."""
+"""The releases that every build tests: the oldest and the newest."""
 REPAIRED = ("3.7.2", "3.9.1", "4.4.0")
-"""Those that get a lost directory back; the releases between them do the same."""
+"""The releases with which a failed log directory is also restored; the releases between them behave alike."""
 
 
 def registration(c: Controller) -> BrokerRegistration | None:
@@ -36,7 +36,7 @@ def registration(c: Controller) -> BrokerRegistration | None:
 
 
 def live_on(lab: Lab, c: Controller, broker: Node, folder: Path) -> None:
-    """Messages flow, configs change, and the broker recovers from a clean shutdown and from a kill without loss."""
+    """Assert that messages flow, configs change, and the broker recovers from a clean shutdown and from a kill."""
     with AdminShell(folder, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
         shell.call("create_topics", topics=[{"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 1}])
         assert len(partitions(c)) == PARTITIONS
@@ -71,7 +71,7 @@ def live_on(lab: Lab, c: Controller, broker: Node, folder: Path) -> None:
 
 
 def lose_a_directory(c: Controller, broker: Node, lost: Path) -> None:
-    """Every replica has a directory in the log; when a directory fails, its replicas lose their leadership."""
+    """Make the log directory `lost` fail, and assert that exactly its replicas lose their leadership."""
     before = registration(c)
     assert before is not None
     assert len(before.directories) == 2
@@ -93,7 +93,7 @@ def lose_a_directory(c: Controller, broker: Node, lost: Path) -> None:
 
 
 def get_it_back(c: Controller, broker: Node, lost: Path) -> None:
-    """After a restart with the directory restored, its replicas are back."""
+    """Restart the broker with its failed directory restored, and wait until it leads all partitions again."""
     broker.stop()
     lost.unlink()
     lost.with_name("moved-away").rename(lost)

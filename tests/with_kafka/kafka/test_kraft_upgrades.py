@@ -50,7 +50,7 @@ until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 def climb(c: Controller, shell: AdminShell, levels: range) -> None:
-    """One level of metadata.version after the other, with a new topic on each."""
+    """Upgrade metadata.version to each of `levels` in turn, and create a topic at each level."""
     for level in levels:
         shell.call("update_features", features={FEATURE_NAME: level})
         assert c.read(lambda image: int(image.metadata_version)) == level
@@ -59,7 +59,7 @@ def climb(c: Controller, shell: AdminShell, levels: range) -> None:
 
 
 def reports_level(shell: AdminShell, level: int) -> bool:
-    """Whether the broker reports a level."""
+    """Return whether the broker reports `level` as the finalized metadata.version."""
     return bool(shell.call("describe_features")["finalized"].get(FEATURE_NAME) == level)
 
 
@@ -137,8 +137,7 @@ def test_a_cluster_goes_up_all_levels(tmp_path: Path, kafka_class_path: str) -> 
 @pytest.mark.parametrize("version", chosen("4.4.0", nightly=("4.2.2", "4.3.2")))
 @pytest.mark.nightly
 def test_a_running_cluster_goes_up_from_4_1(version: str, tmp_path: Path, kafka_class_path: str) -> None:
-    """To the last level of its release, by Kafka's own tool; the broker starts again with it, and the tool prints the
-    log as pykraft does."""
+    """Kafka's own tool does the upgrade. The broker then restarts, and Kafka's dump of the log equals pykraft's."""
     last = LEVELS[version]
     data = tmp_path / "controller"
     with (

@@ -28,7 +28,7 @@ OLD, NEW = "3.8.1", "3.9.1"
 DEADLINE_S = 120
 SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
-"""Broker 1 puts one of each pair into each of its directories."""
+"""The replicas of each topic. Broker 1 puts one topic of each similar pair into each of its log directories."""
 
 
 class Kafka:

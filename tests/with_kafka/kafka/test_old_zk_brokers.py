@@ -20,7 +20,7 @@ VERSION = "3.4.1"
 PARTITIONS = 4
 BROKERS = (0, 1, 2)
 NO_AUTHORIZER = {"authorizer.class.name": None}
-"""3.4 does not migrate with one."""
+"""Settings that remove the authorizer, because Kafka 3.4 does not migrate with one."""
 
 
 def test_c41_c48_isrs_are_restored_after_a_restart_a_move_and_a_missed_deletion(

@@ -25,7 +25,7 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
 
 @pytest.mark.nightly
 def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the commands of docs/migration.md and a controller of Apache Kafka's."""
+    """The commands are those of docs/migration.md, and the controller is Apache Kafka's."""
     path = tmp_path / "written.toml"
     with orchestrated(tmp_path / "lab", path) as cluster:
         workload = cluster.start_clients()
@@ -52,7 +52,7 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.nightly
 def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a controller of pykraft's. The topic that was created in the migration is still there after it."""
+    """The controller is pykraft's. A topic that was created during the migration survives the rollback."""
     plan = tmp_path / "PLAN.toml"
     with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
         files = [node.folder / "server.properties" for node in cluster.brokers]

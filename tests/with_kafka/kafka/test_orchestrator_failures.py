@@ -37,7 +37,7 @@ pytestmark = [
 
 NODES: Final = (0, 1, 2, FIRST_CONTROLLER)
 ONCE: Final = Counter(dict.fromkeys(NODES, 2))
-"""The restarts of a whole migration: one into each mode."""
+"""The number of restarts of each node in a whole migration: one into migration mode and one into KRaft mode."""
 RUN_TIMEOUT_S: Final = 900.0
 
 
@@ -64,7 +64,7 @@ def cluster(tmp_path: Path, plan: Path, pykraft: bool) -> Iterator[Cluster]:
 
 
 def command(cluster: Cluster, name: str, *arguments: object) -> Process:
-    """`pykraft migration …`, not started yet, with a person who agrees to finalize."""
+    """Return an unstarted `pykraft migration` process whose stdin confirms the finalization."""
     words = [*PYKRAFT, "migration", *map(str, arguments)]
     process = Process(name, ["bash", "-c", f'exec "$@" <<< {FINALIZE_CONFIRMATION}', name, *words], cluster.lab.folder)
     cluster.lab.own(process)
@@ -80,7 +80,7 @@ def require_success(process: Process) -> None:
 
 
 def lock_owner(cluster: Cluster) -> int | None:
-    """The id of its process."""
+    """Return the process id of the orchestrator that holds the lock in ZooKeeper, or None."""
     found = read_tree(cluster.zookeeper.address, ROOT).get(LOCK)
     return None if found is None else int(found.json()["who"].rpartition(" ")[2])
 
@@ -91,7 +91,7 @@ def settings(cluster: Cluster, node_id: int) -> str:
 
 
 def test_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
-    """At the worst moment: the node was restarted, and nobody knows. The next orchestrator restarts it once more."""
+    """The orchestrator dies after a node's restart, before recording it. The next one restarts the node once more."""
     process, steps = orchestrator(cluster, plan), set[str]()
 
     def kill(node_id: int) -> None:
@@ -131,7 +131,7 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
 
 @pytest.mark.parametrize("pykraft", [True])
 def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: Path) -> None:
-    """For orchestrator and controller, during the first restart of the stage, until the lock has expired.
+    """The orchestrator and the controller are cut off from a stage's first restart until the lock has expired.
 
     Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration.md.
     """
@@ -157,7 +157,7 @@ def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: P
 
 
 def test_a_broker_is_replaced_in_each_stage(cluster: Cluster, plan: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By one with an empty disk; where brokers restart, after the first of them. Nothing is restarted meanwhile."""
+    """The new broker has an empty disk. The orchestrator restarts no node while the broker is missing."""
     for stage, node_id in zip(STAGES, (0, 1, 2, 0), strict=True):
         if stage in ("dual-write", "kraft-brokers"):
             monkeypatch.setattr("sys.stdin", io.StringIO("yes\nno\n"))

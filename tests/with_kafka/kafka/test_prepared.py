@@ -1,4 +1,4 @@
-"""A JVM of the lab takes Kafka's classes from the archive that was made for it."""
+"""The lab's JVMs load Kafka's classes from the prepared class data sharing archive."""
 
 from __future__ import annotations
 

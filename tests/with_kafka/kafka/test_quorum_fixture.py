@@ -14,7 +14,7 @@ pytestmark = pytest.mark.kafka
 DEADLINE_S = 120.0
 BROKER = 7
 STEADY = {"controller_quorum_fetch_timeout_ms": 3000, "broker_session_timeout_ms": 120_000}
-"""A starting JVM causes no election, and the search for the new leader no fencing."""
+"""Timeouts so long that a starting JVM causes no election, and the search for a new leader causes no fencing."""
 
 
 @pytest.mark.parametrize(

@@ -57,7 +57,7 @@ def test_whichever_controller_is_killed_the_others_go_on(
 
 @pytest.mark.parametrize("leader", (PYKRAFT, DYNAMIC) if NIGHTLY else (DYNAMIC,))
 def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_class_path: str) -> None:
-    """kraft.version 0 to 1, with voters of both, whichever leads; then each can go on leading."""
+    """The quorum has pykraft's and Kafka's controllers. Either may lead during the upgrade and afterwards."""
     jars.ensure(DYNAMIC)
     with Lab(tmp_path, DYNAMIC) as lab:
         cluster = Cluster(lab, (PYKRAFT, DYNAMIC, DYNAMIC), "4.1")

@@ -1,4 +1,4 @@
-"""`pykraft record` between a real broker and Kafka's own controller: all is read, and pykraft answers the same."""
+"""`pykraft record` captures a real broker's traffic with Kafka's controller, and pykraft responds alike to it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ EXPLAINED: Final[dict[str, str]] = {}
 
 
 def administer(shell: AdminShell) -> None:
-    """One change of each kind."""
+    """Make one metadata change of each kind through the admin client."""
     topic = {"type": "topic", "name": "orders"}
     shell.call("create_topics", topics=[{"name": "orders", "partitions": 2, "replication_factor": 1}])
     with suppress(AdminError):
@@ -43,7 +43,7 @@ def administer(shell: AdminShell) -> None:
 
 
 def record(folder: Path, lab: Lab) -> Path:
-    """The journal of a broker's life with Kafka's controller."""
+    """Record a broker's traffic with Kafka's controller from start to shutdown, and return the journal's path."""
     journal, cluster_id = folder / "kafka.journal", new_cluster_id()
     controller = lab.kraft_controller(CONTROLLER_ID, cluster_id)
     port = free_port()

@@ -181,7 +181,7 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
 
 @pytest.mark.nightly
 def test_an_archive_of_two_log_dirs_with_replicas_that_were_being_moved(tmp_path, kafka_class_path, capsys):
-    """Of each topic one copy is torn: the one in the directory that the log names, which Kafka would load."""
+    """Each topic has one torn copy, in the directory that the metadata log names, which Kafka would load."""
     with Lab(tmp_path, "3.9.1") as lab:
         cluster_id, disks = new_cluster_id(), tmp_path / "disks"
         controller = lab.kraft_controller(3000, cluster_id, extra=QUICK, wait=False)

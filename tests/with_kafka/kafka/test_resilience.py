@@ -31,7 +31,7 @@ ZOOKEEPER_AWAY_S = 30.0
 CONTROLLER_ID = 3000
 DYING_CONTROLLER = Path(__file__).with_name("dying_controller.py")
 TOPICS = ("java", "librdkafka")
-"""One for the clients of each implementation."""
+"""One topic for the Java clients and one for librdkafka's."""
 MOMENTS = (
     "BECOME_CONTROLLER",
     "ZK_MIGRATION",
@@ -42,7 +42,7 @@ MOMENTS = (
 )
 """When the controller dies, in the order in which a migration gets there; see dying_controller.py."""
 CLAIMS = 6
-"""Deaths that come after a claim, and the last start."""
+"""The least number of times that the controller claims ZooKeeper: in each run that gets so far, and in the last."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.2)
 
@@ -179,7 +179,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
 
 
 def test_killed_in_every_state_it_starts_again_and_finishes(cluster: Cluster) -> None:
-    """The first moment is reached when the second broker has registered."""
+    """The controller's first crash happens when the second broker has registered."""
     process = cluster.controller.process
     epoch = cluster.zookeeper_epoch()
     for moment, following in zip(MOMENTS, (*MOMENTS[1:], None), strict=True):

@@ -36,7 +36,7 @@ RESTARTS = 15
 RELEASES = {"3.9.1": "3.9-IV0", "3.4.1": "3.4-IV0"}
 EXTRA = {"offsets.topic.replication.factor": 2, "num.recovery.threads.per.data.dir": 1}
 NO_AUTHORIZER = {"authorizer.class.name": None}
-"""3.4 does not migrate with one."""
+"""Settings that remove the authorizer, because Kafka 3.4 does not migrate with one."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.2)
 
@@ -188,13 +188,13 @@ class Cluster:
 
 @dataclass
 class Command:
-    """`pykraft …` in this process."""
+    """Runs `pykraft` commands for the cluster in the test's own process."""
 
     capture: pytest.CaptureFixture[str]
     cluster: Cluster
 
     def __call__(self, *arguments: str) -> tuple[int, str]:
-        """Exit code and what it printed."""
+        """Run a command, and return its exit code and output."""
         self.capture.readouterr()
         code = main.main([*arguments])
         printed = self.capture.readouterr()
@@ -289,8 +289,11 @@ def test_back_from_a_broker_in_migration_mode(cluster: Cluster, pykraft: Command
 
 
 def test_back_from_dual_write(cluster: Cluster, pykraft: Command) -> None:
-    """The controller was restarted so often that its epoch is above that of ZooKeeper's controllers, before and after:
-    these elect no leaders of partitions whose state has a higher epoch than their own."""
+    """Restarts raise the KRaft epoch above ZooKeeper's controller epoch.
+
+    That matters because a ZooKeeper-mode controller elects no leader for a partition whose state has a higher epoch
+    than its own.
+    """
     cluster.fresh_controller()
     for _ in range(RESTARTS):
         cluster.controller.kill()
@@ -311,7 +314,7 @@ def test_back_from_dual_write(cluster: Cluster, pykraft: Command) -> None:
 
 
 def test_c67_no_further_attempt_starts_from_what_was_rolled_back(cluster: Cluster, pykraft: Command) -> None:
-    """KAFKA-17146 in its three forms; none of them touches ZooKeeper."""
+    """The test covers three forms of KAFKA-17146. In none of them does the controller change ZooKeeper."""
     code, printed = pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address)
     assert code == 1
     assert "BLOCKER stale-migration: /migration" in printed
@@ -402,7 +405,7 @@ def test_forward_again_and_finalized(cluster: Cluster, pykraft: Command) -> None
 
 
 def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
-    """Its metadata log is read as an anonymous observer."""
+    """The command reads the controller's metadata log as an anonymous observer."""
     zookeeper = lab.zookeeper()
     lab.zk_broker(0, zookeeper.address)
     assert main.main(["migration", "preflight", "--zookeeper", zookeeper.address]) == 0

@@ -68,7 +68,7 @@ def with_scram(folder: Path) -> tuple[dict[str, object], dict[str, object]]:
 
 
 def with_tokens(folder: Path) -> tuple[dict[str, object], dict[str, object]]:
-    """Of an identity provider, whose keys and tokens are files here."""
+    """Return OAUTHBEARER settings for the controller and a broker, with the provider's keys and token in files."""
     provider, token = IdentityProvider(folder), folder / "token"
     token.write_text(provider.token("broker"))
     handlers = "org.apache.kafka.common.security.oauthbearer.OAuthBearer{}CallbackHandler"

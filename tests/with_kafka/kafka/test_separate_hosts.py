@@ -26,7 +26,7 @@ ZOOKEEPER = "zookeeper:2181"
 BROKERS = {1: "broker1", 2: "broker2"}
 CONTROLLERS = {101: "controller101", 102: "controller102", 103: "controller103"}
 OUTAGE_LINES_MAX = 20
-"""What a controller may log about ZooKeeper's client during one outage."""
+"""The most lines that a controller may log about its ZooKeeper connection during one outage."""
 COMMON = {
     "zookeeper.connect": ZOOKEEPER,
     "zookeeper.connection.timeout.ms": 1000 * TIMEOUT_S,

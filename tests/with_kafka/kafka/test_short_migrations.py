@@ -36,11 +36,11 @@ CONTROLLER_ID = 3000
 JAVA, LIBRDKAFKA = "java", "librdkafka"
 PARTITIONS = 12
 KILLS = 3
-"""In one migration, of the two brokers in turn."""
+"""The number of broker kills in one migration. The two brokers take turns."""
 RATE = 120
 SESSION_MS = 3_000
 STANDS_STILL_MS = 90_000
-"""Longer than clients need to find a new leader."""
+"""The wait after which a consumer counts as stuck. It is longer than clients need to find a new leader."""
 DEADLINE_S = 240.0
 METADATA_VERSION = 12
 
@@ -56,7 +56,7 @@ def test_every_message_is_received(first: int, tmp_path: Path, kafka_class_path:
 
 
 def migrate(folder: Path) -> str | None:
-    """One migration; what went wrong, with all that is known of it."""
+    """Run one migration. Return None if it succeeds, or else the error with diagnostic details."""
     with Lab(folder) as lab:
         migration = ShortMigration(lab)
         try:
@@ -114,7 +114,7 @@ class ShortMigration:
             self.kill_and_return(victim=1 - turn % 2)
 
     def create_topics(self) -> None:
-        """One for each pair of clients; each broker leads half of its partitions."""
+        """Create one topic for Java's clients and one for librdkafka's. Each broker leads half of the partitions."""
         assignment = [[number % 2, 1 - number % 2] for number in range(PARTITIONS)]
         topics = [NewTopic(name, PARTITIONS, replica_assignment=assignment) for name in (JAVA, LIBRDKAFKA)]
         for created in self.admin.create_topics(topics).values():
@@ -135,7 +135,7 @@ class ShortMigration:
         workload.start(DEADLINE_S)
 
     def kill_and_return(self, victim: int) -> None:
-        """Leaders move to the other broker, and half of them back when the victim is in sync again."""
+        """Kill a broker, wait for its leaders to move, restart it, and elect the preferred leaders again."""
         self.brokers[victim].kill()
         self.until(lambda: self.leaders() == {1 - victim}, "all leaders have moved")
         self.wait_flowing()
@@ -187,7 +187,7 @@ class ShortMigration:
             raise LabError("a consumer stands still", process=process.name, log=process.log)
 
     def evidence(self) -> dict[str, Any]:
-        """What each side says of the partitions whose messages librdkafka has not received."""
+        """Return librdkafka's, the brokers' and the controller's view of the partitions with unreceived messages."""
         standing = self.workloads[LIBRDKAFKA].progress.get("waiting", []) if LIBRDKAFKA in self.workloads else []
         numbers = {each["partition"] for each in standing}
         sent = map(json.loads, self.sent.read_text().splitlines()) if self.sent.exists() else ()

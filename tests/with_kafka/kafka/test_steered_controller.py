@@ -1,4 +1,4 @@
-"""What a real broker does next when the controller does what a test says, for each action of a rule."""
+"""Tests of how a real broker reacts to each kind of fault that a rule can inject at the controller."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ def move_to_another_rack(request: Request) -> None:
     scope="module", params=chosen(("3.9.1", "3.9-IV0"), nightly=[("4.4.0", "4.4")]), ids=lambda param: param[0]
 )
 def c(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Controller]:
-    """A controller with a real broker that was refused first and is registered in another rack than it thinks."""
+    """A controller with a real broker.
+
+    Rules reject the broker's first registration and change the rack in its second.
+    """
     version, release = request.param
     folder: Path = tmp_path_factory.mktemp("broker")
     with pykraft.testing.controller(release=release) as handle:

@@ -1,4 +1,4 @@
-"""The column of Kafka's own controller in the table of docs/security.md."""
+"""docs/security.md correctly lists the APIs that Kafka's controller serves without authentication."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ LARGE = [b"%100000d" % number for number in range(45)]
 SMALL = [b"%d" % number for number in range(20)]
 SEGMENTS = {"segment.bytes": 1 << 20}
 MOVED = {"future": [0] * 7, "torn": [0, 0], "diverged": [0, 0, 0, 1, 1]}
-"""The epoch of each message in three copies. The first five messages of epoch 0 were acknowledged."""
+"""The leader epoch of each message in three copies of topic `moved`. The first five of epoch 0 were acknowledged."""
 
 
 def moved_values(epochs):

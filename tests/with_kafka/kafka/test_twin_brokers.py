@@ -1,4 +1,4 @@
-"""Generated stories give the same leaders, ISRs and errors with simulated and with real brokers."""
+"""Random sequences of operations give the same leaders, ISRs and errors with simulated and with real brokers."""
 
 import logging
 from random import Random
@@ -28,7 +28,7 @@ WITHOUT_TIMERS = {
 
 @pytest.fixture(scope="module", params=[True, False], ids=["like-kafka", "default"])
 def clusters(request, tmp_path_factory):
-    """The real cluster and the simulated one. Stories share them, and each has its own topics."""
+    """A real and a simulated cluster in dual write. The tests share them, each with its own topics."""
     options = {"brokers": 3, "topics": {"orders": 1}, "like_kafka": request.param, **twins.QUICK, **WITHOUT_TIMERS}
     with (
         kafka_migration(tmp_path_factory.mktemp("real"), **options) as real,

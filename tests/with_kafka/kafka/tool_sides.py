@@ -1,4 +1,4 @@
-"""One command of Kafka's tools on two clusters: under Kafka's own controller and under pykraft, with real brokers."""
+"""Runs Kafka's tools against two clusters, with Kafka's controller and with pykraft, and compares the output."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ _OWN_WORDS: Final = (
     (re.compile(r"(\w+Exception: ).*"), r"\1<reason>"),
     (re.compile(r"((?:Could|Can) not \w+ \S+(?: to \d+)?\. ).*"), r"\1<reason>"),
 )
-"""Where a tool shows an error message, whose text differs between the controllers."""
+"""Patterns that mask the error messages in a tool's output, because their text differs between the controllers."""
 
 
 @dataclass
@@ -81,7 +81,7 @@ class ToolSide:
     places: dict[str, str]
 
     def argument(self, text: str) -> str:
-        """The argument for this cluster."""
+        """Return a tool's argument with placeholders such as `{broker}` filled in for this cluster."""
         return re.sub(r"\{([a-z_]+)\}", lambda found: self.places.get(found[1], found[0]), text)
 
     def shown(self, result: ToolResult) -> str:
@@ -111,7 +111,7 @@ class ToolSides:
         return self.shell.run_tool(main, *map(side.argument, arguments))
 
     def file(self, name: str, text: str) -> str:
-        """The path of a file for the tools to read."""
+        """Write a file for the tools to read, and return its path."""
         path = self.folder / name
         path.write_text(text)
         return str(path)
@@ -160,7 +160,7 @@ class ToolSides:
         *,
         ordered: bool,
     ) -> tuple[str | None, str]:
-        """What is wrong, and the text to show."""
+        """Run a tool on both clusters once. Return the problem, or None, and the output or diff to show."""
         results = [self.run(side, tool, *arguments) for side in (self.kafka, self.pykraft)]
         theirs, ours = (
             normal(side.shown(result)) for side, result in zip((self.kafka, self.pykraft), results, strict=True)
@@ -233,12 +233,12 @@ BROKER_SETTINGS: Final = {"log.initial.task.delay.ms": 500, "replica.fetch.wait.
 
 
 def changed_acls(text: str) -> str:
-    """Without the list of current ACLs, which the brokers may get a little later."""
+    """Remove the list of current ACLs from the output of kafka-acls, since brokers may update it a little later."""
     return re.sub(r"(?s)Current ACLs for.*?\n(?=---)", "\n", text)
 
 
 def followed(text: str) -> str:
-    """Without log end offsets and times, which differ between the sides."""
+    """Mask offsets, lags and times in the output of kafka-metadata-quorum, since they differ between the clusters."""
     text = re.sub(r"(HighWatermark:|MaxFollowerLag:|MaxFollowerLagTimeMs:) +\d+", r"\1 <n>", text)
     text = re.sub(r"\t\d+ +\t\d+ +\t", "\t<offset> \t<lag> \t", text)
     text = re.sub(r"\[(\{[^[]*\}), (\{[^[]*\})\]", lambda found: f"[{', '.join(sorted(found.groups()))}]", text)

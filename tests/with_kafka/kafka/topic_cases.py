@@ -61,7 +61,7 @@ def topic_id(answers: Answers, case_name: str, name: str) -> bytes:
 
 
 def topic_cases(prefix: str) -> Iterator[Case]:
-    """Topics whose names begin with `prefix` are created, grown and deleted."""
+    """Yield requests that create, grow and delete topics whose names begin with `prefix`."""
     for index, topics in enumerate(_creations(prefix)):
         for validate_only in (True, False):
             name = f"{prefix} creation {index} {'checked' if validate_only else 'made'}"

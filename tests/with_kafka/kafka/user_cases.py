@@ -52,12 +52,12 @@ from tests.with_kafka.kafka.security_cases import token_cases
 from tests.with_kafka.kafka.topic_cases import STRANGER, TIMEOUT_MS, creation, topic
 
 USERS = ("a", "b", "c")
-"""With ACLs, the first is allowed less than the second."""
+"""The SCRAM users. The test's ACLs grant rights only to `b`."""
 GUARDED, OPEN = "guarded", "open"
 
 
 def user_cases() -> Iterator[Case]:
-    """All requests go through the broker."""
+    """Yield token and authorization requests of SCRAM users, all of which go through the broker."""
     credentials = [
         ScramCredentialUpsertion(
             name=name,

@@ -1,4 +1,4 @@
-"""The application of a site: writes to every partition all the time, and remembers what was acknowledged."""
+"""A client that keeps writing to every partition during a migration, and remembers what was acknowledged."""
 
 import threading
 from contextlib import suppress
@@ -28,7 +28,9 @@ until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 def metadata(admin):
-    """A broker listens before its first UpdateMetadata. librdkafka takes its empty response for an error."""
+    """Return the cluster's metadata, which is empty if the broker has had no UpdateMetadata yet. librdkafka takes such
+    a broker's empty response for an error.
+    """
     try:
         return admin.list_topics(timeout=DEADLINE_S)
     except KafkaException as error:

@@ -1,4 +1,4 @@
-"""Draws a site from a seed: its authentication, its controllers, and one mistake on one link."""
+"""Generates a secured cluster from a seed: its authentication, its controllers, and one misconfigured connection."""
 
 import random
 from dataclasses import dataclass
@@ -16,14 +16,17 @@ AUTHENTICATIONS = {
     "wrong-login": ("sasl",),
     "unreachable-address": ("kerberos", "sasl", "certificates"),
 }
-"""The kinds of mistakes, and the sites in which each can be made."""
+"""Maps each kind of misconfiguration to the authentication methods with which it can occur."""
 MISTAKES = list(product(Link, AUTHENTICATIONS))
 
 
 @dataclass(frozen=True)
 class Design:
-    """A mistake that `is_late` comes with a restart of the controller in dual write. The operator gets out of a stopped
-    migration by a rollback if the design `rolls_back`, and otherwise by a repair."""
+    """Describes a secured cluster, and a misconfiguration (`mistake`) on one kind of its connections (`link`).
+
+    A mistake that `is_late` comes with a restart of the controller in dual write. The operator resolves a stopped
+    migration by a rollback if `rolls_back` is set, and otherwise by a repair.
+    """
 
     authentication: str
     has_kafkas_controller: bool
@@ -57,7 +60,11 @@ class Design:
 
 
 def generate(seed):
-    """Any 16 seeds in a row have every mistake on every link. Of seeds 0 to 15, half have Kafka's controller."""
+    """Return the cluster design for a seed.
+
+    Any 16 consecutive seeds cover every misconfiguration on every kind of connection. Of seeds 0 to 15, half have
+    Kafka's controller.
+    """
     draw = random.Random(seed)
     cycle, place = divmod(seed, len(MISTAKES))
     row, column = divmod(place, len(AUTHENTICATIONS))

@@ -20,7 +20,7 @@ from .designs import BROKERS, DESK, ZOOKEEPER
 PASSWORD = "secret-of-the-site"
 OTHER_NAME = "newcomer"
 TICKET_LIFETIME_S = 20
-"""Of the tickets that pykraft requests."""
+"""The lifetime of the Kerberos tickets that pykraft requests."""
 LISTENERS = {
     Link.CONTROLLER_TO_BROKER: "internal",
     Link.BROKER_TO_CONTROLLER: "controller",
@@ -41,12 +41,14 @@ class Identities:
         self._broken = []
 
     def mechanism(self, listener):
-        """pykraft's own listener has no Kerberos."""
+        """Return a listener's SASL mechanism. pykraft's controller listener uses PLAIN even in a
+        cluster with Kerberos.
+        """
         is_kafkas = listener != "controller" or self._design.has_kafkas_controller
         return "GSSAPI" if self._design.authentication == "kerberos" and is_kafkas else "PLAIN"
 
     def is_lenient(self, host):
-        """Whether a host accepts the identity that the servers of the mistake reject."""
+        """Return whether a host accepts the wrong identity. Only the servers of the broken connections reject it."""
         return host not in {target for _, target in self._design.broken}
 
     def super_users(self, host):
@@ -74,7 +76,7 @@ class Identities:
         return self._design.mistake if is_affected else None
 
     def _name(self, host, listener):
-        """ZooKeeper's ACLs need one name for all nodes."""
+        """Return the user name that a host has at a listener. At ZooKeeper all nodes share one, as its ACLs require."""
         if self._mistake(host, listener) in ("missing-right", "wrong-login"):
             return OTHER_NAME
         return "kafka" if listener == ZOOKEEPER else host

@@ -1,4 +1,4 @@
-"""A running site: its processes, the commands of its plan, and its operator's terminal."""
+"""A running secured cluster: its processes, the commands of its migration plan, and its operator's terminal."""
 
 import re
 import shutil
@@ -29,13 +29,16 @@ PYKRAFT = ["env", "-u", "KRB5_CONFIG", sys.executable, "-P", str(Path(__file__).
 FILE = "server.properties"
 START_S = 90
 CONTROLLER_START_S = 15
-"""A controller that waits for ZooKeeper never listens."""
+"""How long to wait for a controller's port. It is short, as a controller that waits for ZooKeeper never listens."""
 STOP_S = 40
 LEADER_CHANGE_S = 30
 
 
 class Site:
-    """`outages` has the brokers whose unannounced restart has left a partition unwritable."""
+    """A running secured cluster.
+
+    `outages` has the brokers whose restart made a partition unwritable without warning.
+    """
 
     def __init__(self, design, lab, kdc):
         self.design = design
@@ -121,7 +124,10 @@ class Site:
         return True
 
     def _format(self, host):
-        """Without a bootstrap.checkpoint, Kafka's controller has the latest metadata.version. That spares a JVM."""
+        """Empty a controller's data directory, and write meta.properties for Kafka's controller.
+
+        That spares the JVM of kafka-storage: without a bootstrap.checkpoint, Kafka uses the latest metadata.version.
+        """
         data = self._lab.folder / host / "data"
         shutil.rmtree(data, ignore_errors=True)
         if self.design.has_kafkas_controller:
@@ -129,7 +135,7 @@ class Site:
             write_meta_properties(data, MetaProperties(self.client.cluster_id(), node_id(host)))
 
     def _stop_broker(self, host):
-        """Every partition has to take writes while the broker is down, unless an announced outage has begun."""
+        """Stop a broker, and record an outage if writes then fail although the migration has not warned of that."""
         printed = self._terminal.read_text()
         is_announced = re.search(rf"not checked.* broker {node_id(host)} restarts", printed[self._read_to :])
         self._read_to = len(printed)
@@ -196,7 +202,10 @@ class Site:
         return done.returncode == 0
 
     def run(self, goal, timeout_s=90, source=None):
-        """Return whether the cluster has reached a stage, or with the goal `rollback` ZooKeeper mode."""
+        """Migrate up to the stage `goal`, or roll back if it is `rollback`.
+
+        Return whether the command has succeeded.
+        """
         command = ["rollback", "PLAN.toml"] if goal == "rollback" else ["run", "PLAN.toml", "--until", goal]
         return self.migration(*command, "--approve", "never", "--timeout", str(timeout_s), source=source)
 
