@@ -144,26 +144,28 @@ def clusters(
 
 
 @pytest.mark.parametrize("group", SCRIPT)
-def test_answers(clusters: Clusters, group: str) -> None:
+def test_responses_match_kafkas(clusters: Clusters, group: str) -> None:
     _require_none(clusters.differences(SCRIPT[group](clusters)))
 
 
-def test_records(clusters: Clusters) -> None:
+def test_metadata_records_match_kafkas(clusters: Clusters) -> None:
     """The logs that the preceding tests have produced are compared batch by batch."""
     _require_none(clusters.record_differences())
 
 
 @pytest.mark.parametrize("group", RACES)
-def test_races(clusters: Clusters, group: str) -> None:
+def test_concurrent_requests_have_outcomes_consistent_with_kafkas(clusters: Clusters, group: str) -> None:
     _require_none([line for race in RACES[group](clusters) for line in racing_cases.differences(clusters, race)])
 
 
 @pytest.mark.parametrize("group", LAST)
-def test_last_answers(clusters: Clusters, group: str) -> None:
+def test_responses_to_broker_removal_and_too_many_acls_match_kafkas(clusters: Clusters, group: str) -> None:
     _require_none(clusters.differences(LAST[group](clusters)))
 
 
-def test_the_script_is_long_enough(clusters: Clusters, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_comparison_has_enough_direct_forwarded_and_concurrent_requests(
+    clusters: Clusters, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Prints the number of requests in the script: to the controller, through the broker, and racing."""
     script = [case for group in (*SCRIPT.values(), *LAST.values()) for case in group(clusters)]
     forwarded = sum(case.through_broker for case in script)
@@ -177,7 +179,7 @@ def test_the_script_is_long_enough(clusters: Clusters, capsys: pytest.CaptureFix
     assert racing >= REQUESTS_MIN / 2
 
 
-def test_images(clusters: Clusters) -> None:
+def test_the_final_metadata_image_matches_kafkas(clusters: Clusters) -> None:
     _require_none(clusters.image_differences())
 
 
@@ -189,11 +191,13 @@ def bare_clusters(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: st
 
 
 @pytest.mark.parametrize("group", BARE_GROUPS)
-def test_answers_of_bare_controllers(bare_clusters: Clusters, group: str) -> None:
+def test_responses_match_kafkas_without_an_authorizer_at_metadata_version_3_4(
+    bare_clusters: Clusters, group: str
+) -> None:
     _require_none(bare_clusters.differences(BARE_GROUPS[group]()))
 
 
-def test_records_and_images_of_bare_controllers(bare_clusters: Clusters) -> None:
+def test_records_and_image_match_kafkas_without_an_authorizer_at_metadata_version_3_4(bare_clusters: Clusters) -> None:
     _require_none(bare_clusters.record_differences() + bare_clusters.image_differences())
 
 

@@ -106,19 +106,19 @@ def sides(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> It
             yield both
 
 
-def test_forwarded(sides: Sides) -> None:
+def test_forwarded_requests_are_authorized_as_in_kafka(sides: Sides) -> None:
     assert sides.differences(cases.forwarded_cases("first")) == []
 
 
-def test_deletion(sides: Sides) -> None:
+def test_topic_deletions_are_authorized_as_in_kafka(sides: Sides) -> None:
     assert sides.differences(cases.deletion_cases("first")) == []
 
 
-def test_direct(sides: Sides) -> None:
+def test_direct_requests_are_authorized_as_in_kafka(sides: Sides) -> None:
     assert sides.differences(cases.direct_cases("first")) == []
 
 
-def test_the_host_of_the_client(sides: Sides) -> None:
+def test_acls_for_a_client_host_apply_as_in_kafka(sides: Sides) -> None:
     assert sides.differences(_from_hosts()) == []
 
 
@@ -138,14 +138,14 @@ def _from_hosts() -> Iterator[Case]:
         yield Case(f"{topic} from {host}", request, 0)
 
 
-def test_with_entries_on_all_topics(sides: Sides) -> None:
+def test_wildcard_topic_acls_apply_as_in_kafka(sides: Sides) -> None:
     """A wildcard ACL applies to every topic, and DENY entries take precedence over ALLOW entries."""
     sides.establish(2, cases.WILDCARD_ACLS, "User:root")
     for group in (cases.forwarded_cases, cases.deletion_cases, cases.direct_cases):
         assert sides.differences(group("wildcard")) == []
 
 
-def test_without_cluster_action(sides: Sides) -> None:
+def test_broker_requests_without_cluster_action_are_rejected_as_in_kafka(sides: Sides) -> None:
     """Runs last: from here on no request from a broker is served, not even one forwarded for a super user."""
     for side in (sides.kafka, sides.pykraft):
         assert _codes(side, Case("removal", cases.delete_anonymous(), 3, "User:root")) == {ErrorCode.NONE}

@@ -60,7 +60,7 @@ def oldest_versions(side):
 @pytest.mark.parametrize(
     "release", [pytest.param(name, marks=[] if name in IN_CI else pytest.mark.nightly) for name in releases()]
 )
-def test_a_broker_looks_like_kafkas(tmp_path, release):
+def test_a_broker_reports_the_same_api_versions_and_config_sources_as_kafkas(tmp_path, release):
     prepare(release)
     with (
         kafka_cluster(tmp_path, 1, release, SETTINGS) as ([node], _),

@@ -97,7 +97,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
             yield Cluster(lab, controller, brokers, shell, workload)
 
 
-def test_brokers_and_controller_are_seen(cluster: Cluster) -> None:
+def test_the_admin_client_describes_the_brokers_and_the_quorum(cluster: Cluster) -> None:
     seen = cluster.shell.call("describe_cluster")
     assert seen["cluster_id"] == cluster.controller.cluster_id
     assert {node["id"]: node["rack"] for node in seen["nodes"]} == {1: "rack-1", 2: "rack-2"}
@@ -107,7 +107,7 @@ def test_brokers_and_controller_are_seen(cluster: Cluster) -> None:
     assert cluster.shell.call("describe_features")["finalized"] == {"metadata.version": 21}
 
 
-def test_every_kind_of_metadata_goes_through_the_brokers(cluster: Cluster) -> None:
+def test_brokers_forward_every_kind_of_metadata_change_to_the_controller(cluster: Cluster) -> None:
     call = cluster.shell.call
     call("create_topics", topics=[{"name": "all-kinds", "partitions": 2, "replication_factor": 2}])
     call("create_partitions", name="all-kinds", count=3)
@@ -170,7 +170,7 @@ def test_a_killed_broker_loses_its_leaders_within_the_session_timeout(cluster: C
     cluster.workload.wait_flowing()
 
 
-def test_the_controller_killed_and_started_again(cluster: Cluster) -> None:
+def test_brokers_and_topics_survive_a_kill_and_restart_of_the_controller(cluster: Cluster) -> None:
     call = cluster.shell.call
     names = [f"before-{number}" for number in range(5)]
     for name in names:
@@ -201,7 +201,7 @@ def test_kafkas_own_tool_reads_the_log(cluster: Cluster) -> None:
     assert "isvalid: false" not in text
 
 
-def test_kafkas_storage_tool_and_shell_know_the_directory(cluster: Cluster, tmp_path: Path) -> None:
+def test_kafkas_storage_tool_and_metadata_shell_read_the_data_directory(cluster: Cluster, tmp_path: Path) -> None:
     cluster.shell.call("create_topics", topics=[{"name": "shell", "assignment": [[2]]}])
     data = cluster.controller.folder / "data"
     properties = cluster.controller.folder / "controller.properties"
@@ -248,7 +248,7 @@ def look_with_shell(data: Path, *paths: str) -> str:
     raise AssertionError(f"Kafka's shell has not found {paths} in any of {SHELL_ATTEMPTS} attempts: {shown}")
 
 
-def test_tools_run_by_a_user(cluster: Cluster) -> None:
+def test_kafkas_command_line_tools_work_as_separate_processes(cluster: Cluster) -> None:
     """Each tool runs in its own JVM, as Kafka's scripts start it."""
     bootstrap = ("--bootstrap-server", cluster.brokers[1].address)
     new = ("--create", "--topic", "typed", "--partitions", "2", "--replication-factor", "2")

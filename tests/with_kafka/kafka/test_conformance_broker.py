@@ -47,11 +47,15 @@ def passes(
     assert len(found) > len(cases)
 
 
-def test_a_broker_of_3_9(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_kafkas_kraft_broker_passes_the_conformance_cases(
+    command: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     passes(CASES, ["--like-kafka", VERSION], command, capsys)
 
 
-def test_a_broker_in_zookeeper_mode(lab: Lab, command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_kafkas_zookeeper_mode_broker_passes_the_conformance_cases(
+    lab: Lab, command: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     passes(ZK_CASES, ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
 
 

@@ -44,7 +44,7 @@ def test_kafka_with_zookeeper_has_no_failure(tmp_path, release):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_kafka_with_sasl_and_acls_has_no_failure_from_near_or_far(tmp_path):
+def test_kafka_with_sasl_and_acls_has_no_failure_with_or_without_network_latency(tmp_path):
     prepare("4.4.0")
     with with_sasl_and_acls(tmp_path, "4.4.0") as near, proxied(near, Fault(latency_s=0.03)) as far:
         for addresses in near, far:

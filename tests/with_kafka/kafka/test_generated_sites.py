@@ -38,7 +38,7 @@ def run_into_the_mistake(site):
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=16))
-def test_a_migration_ends_or_names_the_link_and_has_a_way_out(seed, tmp_path):
+def test_a_migration_finishes_or_names_the_broken_connection_and_can_be_repaired_or_undone(seed, tmp_path):
     design = generate(seed)
     if design.authentication == "kerberos" and MISSING:
         pytest.skip(needs_kdc.kwargs["reason"])
@@ -59,7 +59,7 @@ def test_a_migration_ends_or_names_the_link_and_has_a_way_out(seed, tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("is_on_all", [True, False], ids=["its follower follows it", "its follower leads too"])
-def test_a_rollback_minds_the_messages_of_a_leader_that_has_missed_an_election(tmp_path, is_on_all):
+def test_a_rollback_does_not_silently_lose_the_messages_of_a_leader_that_missed_an_election(tmp_path, is_on_all):
     design = Design("sasl", True, Link.CONTROLLER_TO_BROKER, "missing-right", is_on_all, is_late=True)
     with running_site(design, tmp_path) as site:
         assert site.run("dual-write"), site.output

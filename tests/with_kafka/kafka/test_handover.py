@@ -331,7 +331,9 @@ def finish(cluster: Cluster, workload: Workload) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
-def test_the_controller_changes_hands_and_comes_back(release: Release, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_data_directory_moves_from_pykraft_to_kafka_and_back_without_loss(
+    release: Release, tmp_path: Path, kafka_class_path: str
+) -> None:
     assert kafka_class_path
     with cluster_of(release, tmp_path) as (cluster, workload):
         from_pykraft_to_kafka(cluster)
@@ -343,7 +345,7 @@ def test_the_controller_changes_hands_and_comes_back(release: Release, tmp_path:
 
 @pytest.mark.parametrize("release", DYNAMIC_QUORUMS, ids=lambda release: release.version)
 @pytest.mark.nightly
-def test_a_quorum_whose_voters_are_in_the_log_changes_hands(
+def test_a_dynamic_quorums_data_directory_moves_from_pykraft_to_kafka_and_back(
     release: Release, tmp_path: Path, kafka_class_path: str
 ) -> None:
     assert kafka_class_path

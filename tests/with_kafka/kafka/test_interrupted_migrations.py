@@ -24,7 +24,9 @@ DEADLINE_S = 120.0
 
 @pytest.mark.nightly  # a whole migration for each state
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
-def test_a_crash_at_each_point_in_each_state(state: str, lab: Lab, tmp_path: Path) -> None:
+def test_a_migration_finishes_after_a_controller_crash_at_each_point_of_each_state(
+    state: str, lab: Lab, tmp_path: Path
+) -> None:
     port = free_port()
     zookeeper = lab.zookeeper().address
     nodes = [

@@ -57,7 +57,7 @@ def total_sent(text: str) -> str:
     return re.sub(r"sent, .*", "sent", re.sub(r"(?m)^\d+ records sent, .* max latency\.\n", "", text))
 
 
-def test_topics_created(sides: ToolSides) -> None:
+def test_creating_topics_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     same = sides.same
     same("topics", *B, "--list")
     create(sides, "alpha", "1:2,2:1")
@@ -82,7 +82,7 @@ def unplaced(text: str) -> str:
     return re.sub(r"(Leader|Replicas|Isr): [\d,]+", r"\1: <drawn>", text)
 
 
-def test_topics_described(sides: ToolSides) -> None:
+def test_describing_topics_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     describe = ("topics", *B, "--describe")
     sides.same(*describe, "--topic", "alpha", contains=["Leader: 2	Replicas: 2,1	Isr: 2,1"])
     sides.same(*describe, "--topic", "al.*", contains=["Topic: alpha"], without=["many"])
@@ -99,7 +99,7 @@ def test_topics_described(sides: ToolSides) -> None:
     sides.same(*describe, "--topic-id", "8dC8C9d7TxKTRmZ7rZFDeg", code=1)
 
 
-def test_topics_grown_and_deleted(sides: ToolSides) -> None:
+def test_adding_partitions_and_deleting_topics_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     change = ("topics", *B, "--alter", "--topic")
     sides.same(*change, "alpha", "--partitions", "4", "--replica-assignment", "1:2,2:1,1,2", code=1)
     sides.same(*change, "alpha", "--partitions", "4", "--replica-assignment", "1:2,2:1,2:1,1:2")
@@ -113,7 +113,7 @@ def test_topics_grown_and_deleted(sides: ToolSides) -> None:
     sides.same("topics", *B, "--list", without=["alpha", "many"], settles=True)
 
 
-def test_configs_of_topics(sides: ToolSides) -> None:
+def test_managing_topic_configs_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     create(sides, "beta", "1:2,2:1")
     change, describe = ("configs", *B, "--alter"), ("configs", *B, "--describe")
     topic, added = ("--entity-type", "topics", "--entity-name", "beta"), "--add-config"
@@ -137,7 +137,7 @@ def test_configs_of_topics(sides: ToolSides) -> None:
     sides.same(*describe, *topic, contains=["segment.bytes=100000"], settles=True)
 
 
-def test_configs_of_brokers(sides: ToolSides) -> None:
+def test_managing_broker_configs_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     change, describe = ("configs", *B, "--alter"), ("configs", *B, "--describe")
     broker, default, added = ("--entity-type", "brokers", "--entity-name", "1"), "--broker-defaults", "--add-config"
     sides.same(*change, *broker, added, "log.cleaner.threads=2")
@@ -164,7 +164,7 @@ def test_configs_of_brokers(sides: ToolSides) -> None:
     sides.same(*change, *logger, added, "no.such.Logger=DEBUG", code=1)
 
 
-def test_configs_of_the_controller_itself(sides: ToolSides) -> None:
+def test_managing_controller_configs_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     change, describe = ("configs", *C, "--alter"), ("configs", *C, "--describe")
     controller = ("--entity-type", "brokers", "--entity-name", str(CONTROLLER_ID))
     default, added = ("--entity-type", "brokers", "--entity-default"), "--add-config"
@@ -191,7 +191,7 @@ def mechanisms(text: str) -> str:
     return re.sub(r"(SCRAM-SHA-512=\S+), (SCRAM-SHA-256=\S+)", r"\2, \1", text)
 
 
-def test_quotas_and_scram_credentials(sides: ToolSides) -> None:
+def test_managing_quotas_and_scram_credentials_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     change, describe, added = ("configs", *B, "--alter"), ("configs", *B, "--describe"), "--add-config"
     alice = ("--entity-type", "users", "--entity-name", "alice")
     sides.same(*change, *alice, added, "SCRAM-SHA-256=[iterations=8192,password=alice-secret]")
@@ -230,7 +230,7 @@ def test_quotas_and_scram_credentials(sides: ToolSides) -> None:
     sides.same(*describe, "--entity-type", "ips", without=["default"], settles=True)
 
 
-def test_client_metrics(sides: ToolSides) -> None:
+def test_managing_client_metrics_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     same = sides.same
     push = ("--metrics", "org.apache.kafka.producer.", "--interval", "60000", "--match", "client_id=p.*")
     same("client-metrics", *B, "--alter", "--name", "m1", *push)
@@ -249,7 +249,7 @@ def test_client_metrics(sides: ToolSides) -> None:
     same("client-metrics", *B, "--list", without=["m1"], settles=True)
 
 
-def test_acls(sides: ToolSides) -> None:
+def test_managing_acls_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     add, remove, bob = ("acls", *B, "--add"), ("acls", *B, "--remove", "--force"), ("--allow-principal", "User:bob")
     describe = ("acls", *B, "--list")
     sides.same(*describe)
@@ -325,7 +325,7 @@ def moves(*replicas: list[int], topic: str = "mover") -> str:
     return json.dumps({"version": 1, "partitions": parts})
 
 
-def test_reassignments(sides: ToolSides) -> None:
+def test_reassigning_partitions_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     create(sides, "mover", "1,1")
     fill(sides, "mover", 4000, 4000)
     tool = ("reassign-partitions", *B)
@@ -360,7 +360,7 @@ def proposal(text: str) -> str:
     return re.sub(r"(?s)Proposed partition reassignment configuration.*?(?=\n---)", "Proposed partition", text)
 
 
-def test_elections(sides: ToolSides) -> None:
+def test_electing_leaders_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     elect = ("leader-election", *B, "--election-type")
 
     def isr(text: str) -> str:
@@ -392,7 +392,7 @@ def test_elections(sides: ToolSides) -> None:
     sides.same(*elect, "preferred", "--path-to-json-file", file, code=1, refused=["mover", "9"])
 
 
-def test_features(sides: ToolSides) -> None:
+def test_managing_features_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     for route in (B, C):
         sides.same("features", *route, "describe", contains=["metadata.version", "FinalizedVersionLevel: 3.9-IV0"])
         change = ("features", *route)
@@ -413,7 +413,7 @@ def test_features(sides: ToolSides) -> None:
     sides.same("features", *B, "describe", contains=["FinalizedVersionLevel: 3.9-IV0"], settles=True)
 
 
-def test_metadata_quorum(sides: ToolSides) -> None:
+def test_the_metadata_quorum_tool_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     for route in (B, C):
         status = ("metadata-quorum", *route, "describe", "--status")
         text = sides.same(*status, normal=followed, contains=["LeaderId:               3000", "CurrentObservers"])
@@ -427,7 +427,7 @@ def test_metadata_quorum(sides: ToolSides) -> None:
         sides.same(*removal, code=1, refused=["UnsupportedVersionException", "kraft.version"])
 
 
-def test_cluster_and_versions(sides: ToolSides) -> None:
+def test_the_cluster_and_api_versions_tools_print_the_same_as_with_kafka(sides: ToolSides) -> None:
     sides.same("cluster", "cluster-id", *B, contains=["Cluster ID: "])
     sides.same("cluster", "cluster-id", *C, contains=["Cluster ID: "])
     sides.same("cluster", "unregister", *B, "--id", "9", code=1, contains=["BrokerIdNotRegistered"])
@@ -435,7 +435,7 @@ def test_cluster_and_versions(sides: ToolSides) -> None:
     sides.same("broker-api-versions", *B, ordered=False, contains=["CreateTopics(19): 0 to 7"])
 
 
-def test_tools_that_read_logs_and_groups(sides: ToolSides) -> None:
+def test_the_tools_for_offsets_and_groups_print_the_same_as_with_kafka(sides: ToolSides) -> None:
     create(sides, "seen", "1:2")
     fill(sides, "seen", 300)
     same, two = sides.same, ("--topic", "seen")
@@ -464,7 +464,7 @@ def test_tools_that_read_logs_and_groups(sides: ToolSides) -> None:
     same("transactions", *B, "list")
 
 
-def test_delegation_tokens(sides: ToolSides) -> None:
+def test_managing_delegation_tokens_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     """The tool uses the brokers' SASL listener, so the controller sees a forwarded principal."""
     text = "".join(f"{key}={value}\n" for key, value in scram_client("alice", "alice-secret").items())
     alice = ("--bootstrap-server", "{sasl}", "--command-config", sides.file("alice.properties", text))

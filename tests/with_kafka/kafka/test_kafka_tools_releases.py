@@ -26,7 +26,7 @@ def sides(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
         yield sides
 
 
-def test_topics_and_their_configs(sides: ToolSides) -> None:
+def test_managing_topics_and_configs_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     same, new = sides.same, ("topics", *B, "--create", "--topic")
     same(*new, "alpha", "--partitions", "2", "--config", "retention.ms=1000", contains=["Created topic alpha"])
     same(*new, "alpha", "--partitions", "2", code=1, refused=["alpha"])
@@ -54,7 +54,7 @@ def directories(text: str) -> str:
     return "\n".join(sorted(re.findall(r'"partition":"[\w-]+","size":\d+', text)))
 
 
-def test_users_and_acls(sides: ToolSides) -> None:
+def test_managing_users_and_acls_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     same, user = sides.same, ("--entity-type", "users", "--entity-name", "alice")
     same("configs", *B, "--alter", *user, "--add-config", "SCRAM-SHA-256=[iterations=8192,password=a]")
     same("configs", *B, "--alter", *user, "--add-config", "producer_byte_rate=1024,controller_mutation_rate=5")
@@ -66,7 +66,7 @@ def test_users_and_acls(sides: ToolSides) -> None:
     same("acls", *B, "--list", without=["User:bob"], settles=True)
 
 
-def test_the_cluster_and_its_quorum(sides: ToolSides) -> None:
+def test_the_cluster_and_quorum_tools_print_the_same_as_with_kafka(sides: ToolSides) -> None:
     same = sides.same
     same("cluster", "cluster-id", *B, contains=["Cluster ID: "])
     same("cluster", "unregister", *B, "--id", "9", code=1, refused=["BrokerIdNotRegisteredException"])
@@ -84,7 +84,7 @@ def test_the_cluster_and_its_quorum(sides: ToolSides) -> None:
     same("broker-api-versions", *B, contains=["CreateTopics(19): "])
 
 
-def test_features(sides: ToolSides) -> None:
+def test_managing_features_prints_the_same_as_with_kafka(sides: ToolSides) -> None:
     _FEATURES[sides.version](sides)
 
 
@@ -144,7 +144,7 @@ def levels(text: str) -> str:
 _FEATURES: Final[Mapping[str, Callable[[ToolSides], None]]] = {"3.6.2": features_3_6, "4.1.2": features_4_1}
 
 
-def test_what_came_with_the_release(sides: ToolSides) -> None:
+def test_release_specific_commands_print_the_same_as_with_kafka(sides: ToolSides) -> None:
     """Before 3.7 no tool has --bootstrap-controller. In 4.x more tools have it, and groups have configs."""
     same = sides.same
     if sides.version == OF_3_6:

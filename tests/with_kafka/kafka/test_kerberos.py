@@ -55,7 +55,9 @@ def written(path, settings):
     return str(path)
 
 
-def test_a_migration(tmp_path, kafka_class_path, kerberos, capsys):
+def test_a_cluster_whose_zookeeper_and_broker_require_kerberos_reaches_dual_write(
+    tmp_path, kafka_class_path, kerberos, capsys
+):
     provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
     settings = {
         **OF_NODES,
@@ -111,7 +113,9 @@ async def check_zookeeper(connect, kerberos):
                 pass
 
 
-def test_a_command_at_kafkas_controller(tmp_path, kafka_class_path, kerberos, capsys):
+def test_migration_status_authenticates_to_kafkas_controller_with_kerberos(
+    tmp_path, kafka_class_path, kerberos, capsys
+):
     settings = {**OF_NODES, "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT"}
     client = {"security.protocol": "SASL_PLAINTEXT", **kerberos}
     with Lab(tmp_path) as lab:

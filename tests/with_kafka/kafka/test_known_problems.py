@@ -27,7 +27,7 @@ def knows(m, topic, timeout_s=TIMEOUT_S):
 
 
 @pytest.mark.parametrize("way", chosen("like-kafka", nightly=["kafka", "default"]))
-def test_a_stopped_broker_a_recreated_topic_and_a_removed_quota(way, tmp_path):
+def test_kafkas_three_dual_write_problems_are_reproduced_by_like_kafka_and_avoided_by_default(way, tmp_path):
     with migration(way, tmp_path) as m:
         m.advance("dual-write")
         c, has_problems = m.controller, way != "default"
@@ -53,7 +53,7 @@ def test_a_stopped_broker_a_recreated_topic_and_a_removed_quota(way, tmp_path):
 
 
 @pytest.mark.nightly
-def test_kafkas_controller_after_a_failover_and_without_zookeeper(tmp_path):
+def test_kafkas_controller_misses_changes_made_during_a_failover_without_zookeeper(tmp_path):
     with migration("kafka", tmp_path) as m:
         m.advance("dual-write")
         c = m.controller

@@ -83,7 +83,9 @@ def cluster(tmp_path: Path, kafka_class_path: str) -> Iterator[Cluster]:
         yield Cluster(controller, lab, brokers)
 
 
-def test_who_may_lead_after_a_kill_and_after_both_brokers_were_stopped(cluster: Cluster, tmp_path: Path) -> None:
+def test_only_eligible_replicas_become_leader_after_a_kill_and_after_clean_shutdowns(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     one, two = cluster.brokers[1], cluster.brokers[2]
     with AdminShell(tmp_path, one.address) as shell:
         assert shell.call("describe_features")["finalized"]["eligible.leader.replicas.version"] == 1

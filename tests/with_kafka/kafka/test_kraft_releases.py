@@ -122,7 +122,9 @@ def cordon_all_directories(c: Controller, broker: Node, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("version", chosen(*RELEASES, nightly=sorted(LEVELS.keys() - RELEASES)))
-def test_a_kraft_broker_of_each_release(version: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_kraft_broker_of_each_release_serves_clients_and_survives_restarts(
+    version: str, tmp_path: Path, kafka_class_path: str
+) -> None:
     level = LEVELS[version]
     folder = tmp_path / "lab"
     several = level.is_directory_assignment_supported
@@ -149,7 +151,9 @@ def test_a_kraft_broker_of_each_release(version: str, tmp_path: Path, kafka_clas
 
 
 @pytest.mark.parametrize("version", chosen("4.4.0", nightly=("3.9.1", "4.0.2", "4.1.2", "4.2.2", "4.3.2")))
-def test_a_broker_that_finds_the_voters_in_the_log(version: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_broker_of_a_dynamic_quorum_keeps_working_after_a_controller_restart(
+    version: str, tmp_path: Path, kafka_class_path: str
+) -> None:
     folder = tmp_path / "lab"
     options: dict[str, Any] = {
         "release": LEVELS[version].release,

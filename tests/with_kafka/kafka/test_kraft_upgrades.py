@@ -85,7 +85,7 @@ def record_versions(records: list[ApiMessageAndVersion]) -> dict[str, set[tuple[
     return found
 
 
-def test_a_cluster_goes_up_all_levels(tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_running_cluster_is_upgraded_through_every_metadata_version(tmp_path: Path, kafka_class_path: str) -> None:
     jars.ensure(LATER)
     options: dict[str, Any] = {
         "node_id": CONTROLLER_ID,
@@ -136,7 +136,9 @@ def test_a_cluster_goes_up_all_levels(tmp_path: Path, kafka_class_path: str) -> 
 
 @pytest.mark.parametrize("version", chosen("4.4.0", nightly=("4.2.2", "4.3.2")))
 @pytest.mark.nightly
-def test_a_running_cluster_goes_up_from_4_1(version: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_running_cluster_is_upgraded_from_4_1_to_its_releases_latest_metadata_version(
+    version: str, tmp_path: Path, kafka_class_path: str
+) -> None:
     """Kafka's own tool does the upgrade. The broker then restarts, and Kafka's dump of the log equals pykraft's."""
     last = LEVELS[version]
     data = tmp_path / "controller"

@@ -71,7 +71,7 @@ class Script:
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["3.7.2", "4.1.2", "4.4.0"]))
-def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, version):
+def test_the_launched_controller_has_kafkas_metrics_and_exit_code(tmp_path, launcher, agent, version):
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
         node = lab.kraft_controller(3000, "", start=False)
@@ -164,7 +164,7 @@ def test_a_controller_that_cannot_start_ends_the_jvm_with_its_code(lab, launcher
     assert any(" ERROR " in line and named in line for line in process.log.read_text().splitlines())
 
 
-def test_no_other_file_is_replaced(tmp_path):
+def test_writing_the_launcher_does_not_overwrite_an_unrelated_file(tmp_path):
     file = tmp_path / "server.properties"
     file.write_text("node.id=1\n")
     assert main(["lab", "launcher", str(file)]) == 2

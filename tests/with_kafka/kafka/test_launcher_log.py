@@ -124,7 +124,7 @@ def route(node, logger, level, file):
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
-def test_the_sites_settings_for_kafkas_and_pykrafts_loggers_both_apply(tmp_path, launcher, version):
+def test_log4j_settings_for_kafkas_and_pykrafts_loggers_both_apply(tmp_path, launcher, version):
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
         node = formatted_controller(lab, launcher)

@@ -46,7 +46,9 @@ def test_follow_and_view_miss_and_repeat_nothing_in_failovers(version, tmp_path,
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("version", ["3.4.1", "4.4.0"])
-def test_a_log_whose_beginning_was_deleted_and_the_permission(version, tmp_path, kafka_class_path, capsys):
+def test_log_fetch_copies_a_log_whose_start_was_deleted_and_needs_only_cluster_action(
+    version, tmp_path, kafka_class_path, capsys
+):
     """The test is slow, because Kafka cleans its metadata log only once a minute."""
     jars.ensure(version)
     settings = SNAPSHOTS | {"metadata.max.retention.ms": 20_000, "super.users": None}

@@ -156,7 +156,7 @@ class Cluster:
     ("version", "quorum", "source"),
     [("3.9.1", "static", "broker"), ("3.9.1", "dynamic", "controller"), ("4.4.0", "dynamic", "broker")],
 )
-def test_the_page_leads_back_to_three_controllers(
+def test_the_documented_recovery_restores_a_quorum_of_three_controllers(
     version, quorum, source, tmp_path, kafka_class_path, monkeypatch, capsys
 ):
     jars.ensure(version)

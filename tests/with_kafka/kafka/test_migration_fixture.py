@@ -84,7 +84,7 @@ def test_a_rollback_is_refused_until_a_disk_that_was_formatted_for_kraft_is_repa
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("controller", ["pykraft", "kafka"])
-def test_a_secured_cluster_from_a_dump(tmp_path, controller):
+def test_a_secured_cluster_built_from_a_zookeeper_dump_reaches_dual_write(tmp_path, controller):
     dump = Path(__file__).parents[2] / "data/zookeeper/zookeeper-before.json"
     with testing.kafka_migration(
         tmp_path, from_dump=dump, security="sasl_ssl", controller=controller, **twins.QUICK
@@ -127,7 +127,7 @@ def test_more_znodes_are_loaded_than_fit_into_a_transaction(lab):
         server.get("/brokers/topics/small")
 
 
-def test_znodes_are_edited(lab):
+def test_a_test_can_edit_the_znodes_of_a_real_zookeeper(lab):
     procedures.edit_znodes(lab.zookeeper())
 
 
@@ -137,7 +137,7 @@ WAYS = {"kafka": {"controller": "kafka", "like_kafka": True}, "like-kafka": {"li
 @pytest.mark.nightly
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("procedure", procedures.PROCEDURES)
-def test_a_procedure_with_a_mistake(tmp_path, procedure, way):
+def test_a_migration_procedure_with_an_operator_mistake_has_the_expected_outcome(tmp_path, procedure, way):
     procedure(partial(testing.kafka_migration, tmp_path, **WAYS[way], **twins.QUICK), way == "default")
 
 
@@ -170,7 +170,7 @@ def test_clients_can_use_a_cluster_at_once(tmp_path, options):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("way", ["kafka", "like-kafka"])
-def test_the_rollback_in_the_manual_with_real_brokers(tmp_path, way):
+def test_the_rollback_in_the_manual_works_with_real_brokers(tmp_path, way):
     page = (Path(__file__).parents[3] / "docs/migration-testing.md").read_text()
     example = {}
     exec(page.partition("## Your own procedure")[2].partition("```python")[2].partition("```")[0], example)

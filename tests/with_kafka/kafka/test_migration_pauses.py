@@ -3,7 +3,7 @@
 from pykraft.testing import kafka_migration
 
 
-def test_advance_repeats_the_last_pause_only_after_a_node_has_restarted(tmp_path, caplog):
+def test_advance_waits_for_the_cluster_to_settle_again_only_after_a_node_has_restarted(tmp_path, caplog):
     def pauses():
         caplog.clear()
         with caplog.at_level("INFO"):

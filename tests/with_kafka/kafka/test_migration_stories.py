@@ -12,7 +12,7 @@ from tests.support.profile import NIGHTLY, seeds
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
-def test_every_difference_is_in_the_table(lab, tmp_path, seed):
+def test_a_generated_migration_differs_from_kafkas_only_in_the_listed_ways(lab, tmp_path, seed):
     steps = 500 if NIGHTLY else 120
     server = lab.zookeeper(extra={"forceSync": "no"}).address
     recording = record(tmp_path / "kafka", server, lab.version, seed, steps)
@@ -39,6 +39,6 @@ def test_a_procedure_with_mistakes_has_only_listed_differences(record_procedure,
     assert procedures.compare(recording, like_kafka=False).unlisted is None
 
 
-def test_each_mistake_ends_under_kafka_as_the_tests_of_the_guards_expect(record_procedure):
+def test_each_operator_mistake_has_the_expected_outcome_under_kafkas_controller(record_procedure):
     endings = {name: ending(record_procedure(mistake.story)["outcomes"][-1]) for name, mistake in MISTAKES.items()}
     assert endings == {name: mistake.kafka for name, mistake in MISTAKES.items()}

@@ -15,7 +15,7 @@ from tests.support.waiting import until
 DEADLINE_S = 120
 
 
-def test_kafkas_idle_controller_is_blocked_once_its_writes_fail_until_a_failover(tmp_path, capsys, monkeypatch):
+def test_status_reports_kafkas_stopped_dual_writes_as_blocked_until_a_failover(tmp_path, capsys, monkeypatch):
     def run(*words):
         capsys.readouterr()
         nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", m.zookeeper.address
@@ -43,7 +43,7 @@ def test_kafkas_idle_controller_is_blocked_once_its_writes_fail_until_a_failover
 
 
 @pytest.mark.nightly
-def test_a_closed_topic_another_cluster_id_and_a_broker_that_is_left_behind(tmp_path, capsys):
+def test_the_tools_report_a_protected_znode_a_wrong_cluster_id_and_an_unmigrated_broker(tmp_path, capsys):
     def run(*words):
         capsys.readouterr()
         return main([*words, "--json"]), capsys.readouterr().out

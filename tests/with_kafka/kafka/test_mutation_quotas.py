@@ -135,7 +135,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> It
             yield both
 
 
-def test_a_user_beyond_its_quota(sides: Sides) -> None:
+def test_a_user_above_the_mutation_quota_is_throttled_as_in_kafka(sides: Sides) -> None:
     assert sides.ask("alice", creation("first", partitions=1_000), 7) == ([0], 0)
     sides.set(LOW, {"user": "alice"})
     assert sides.ask("alice", creation("first"), 7) == ([0], 0)
@@ -153,7 +153,7 @@ def test_a_user_beyond_its_quota(sides: Sides) -> None:
     assert sides.ask("alice", deletion("gone"), 4)[0] == [0]
 
 
-def test_what_is_refused_for_other_reasons_first(sides: Sides) -> None:
+def test_validation_errors_take_precedence_over_throttling(sides: Sides) -> None:
     for request in (
         creation("kept"),
         creation("bad/name"),
@@ -171,7 +171,7 @@ def test_what_is_refused_for_other_reasons_first(sides: Sides) -> None:
     assert sides.ask("alice", creation("kept", "new"), 7)[0] == [ErrorCode.TOPIC_ALREADY_EXISTS, THROTTLED]
 
 
-def test_whose_quota_it_is(sides: Sides) -> None:
+def test_user_client_id_and_default_quotas_have_the_same_precedence_as_in_kafka(sides: Sides) -> None:
     """Quotas of all levels are set and removed; the tokens in a bucket stay."""
 
     def throttled(who: str) -> bool:

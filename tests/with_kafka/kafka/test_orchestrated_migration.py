@@ -24,7 +24,9 @@ def answer(monkeypatch: pytest.MonkeyPatch, *words: str) -> None:
 
 
 @pytest.mark.nightly
-def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_documented_commands_migrate_a_cluster_from_zookeeper_to_kraft(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The commands are those of docs/migration.md, and the controller is Apache Kafka's."""
     path = tmp_path / "written.toml"
     with orchestrated(tmp_path / "lab", path) as cluster:
@@ -51,7 +53,9 @@ def test_from_zookeeper_to_kraft_as_documented(tmp_path: Path, monkeypatch: pyte
 
 
 @pytest.mark.nightly
-def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rollback_with_a_broker_in_kraft_mode_restores_zookeeper_mode(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The controller is pykraft's. A topic that was created during the migration survives the rollback."""
     plan = tmp_path / "PLAN.toml"
     with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
@@ -81,7 +85,7 @@ def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytes
         pytest.param("3.9.1", True, id="3.9.1-pykraft"),
     ],
 )
-def test_five_brokers_go_back_from_every_stage_and_through_again(
+def test_five_brokers_are_rolled_back_from_every_stage_and_then_finalized(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, pykraft: bool
 ) -> None:
     plan = tmp_path / "PLAN.toml"

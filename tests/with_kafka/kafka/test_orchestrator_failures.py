@@ -90,7 +90,7 @@ def settings(cluster: Cluster, node_id: int) -> str:
     return (node.folder / "server.properties").read_text()
 
 
-def test_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
+def test_a_migration_finishes_if_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
     """The orchestrator dies after a node's restart, before recording it. The next one restarts the node once more."""
     process, steps = orchestrator(cluster, plan), set[str]()
 
@@ -107,7 +107,7 @@ def test_the_orchestrator_is_killed_at_each_step(cluster: Cluster, plan: Path) -
     assert cluster.formats == [FIRST_CONTROLLER]
 
 
-def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
+def test_a_migration_finishes_if_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) -> None:
     plan.write_text(f"agents = true\n{plan.read_text()}")
     agents = [command(cluster, f"agent-{each}", "agent", plan, "--node", each).start() for each in NODES]
     steps = set[str]()
@@ -130,7 +130,7 @@ def test_the_leading_agent_is_killed_at_each_step(cluster: Cluster, plan: Path) 
 
 
 @pytest.mark.parametrize("pykraft", [True])
-def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: Path) -> None:
+def test_a_migration_finishes_if_zookeeper_is_cut_off_in_each_stage(cluster: Cluster, plan: Path) -> None:
     """The orchestrator and the controller are cut off from a stage's first restart until the lock has expired.
 
     Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration.md.
@@ -156,7 +156,9 @@ def test_the_network_to_zookeeper_is_cut_in_each_stage(cluster: Cluster, plan: P
     assert cluster.nodes.restarts == ONCE
 
 
-def test_a_broker_is_replaced_in_each_stage(cluster: Cluster, plan: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_migration_finishes_if_a_broker_is_replaced_in_each_stage(
+    cluster: Cluster, plan: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The new broker has an empty disk. The orchestrator restarts no node while the broker is missing."""
     for stage, node_id in zip(STAGES, (0, 1, 2, 0), strict=True):
         if stage in ("dual-write", "kraft-brokers"):
@@ -179,7 +181,7 @@ def replace(cluster: Cluster, broker: Node, *, is_kraft: bool) -> None:
     broker.start()
 
 
-def test_two_orchestrators_are_started(cluster: Cluster, plan: Path) -> None:
+def test_a_second_orchestrator_waits_and_repeats_no_restart(cluster: Cluster, plan: Path) -> None:
     both = [orchestrator(cluster, plan, name=name).start() for name in ("first", "second")]
     for process in both:
         require_success(process)

@@ -10,7 +10,7 @@ from pykraft.lab.jvm import jvm_command
 from pykraft.lab.prepare import prepare
 
 
-def test_kafkas_classes_come_from_the_archive(tmp_path: Path) -> None:
+def test_kafkas_classes_are_loaded_from_the_class_data_sharing_archive(tmp_path: Path) -> None:
     prepare()
     loaded = tmp_path / "loaded"
     for class_path in (jars.class_path(), jars.compiled()):

@@ -56,7 +56,9 @@ def test_whichever_controller_is_killed_the_others_go_on(
 
 
 @pytest.mark.parametrize("leader", (PYKRAFT, DYNAMIC) if NIGHTLY else (DYNAMIC,))
-def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_mixed_quorum_is_upgraded_from_kraft_version_0_to_1(
+    leader: str, tmp_path: Path, kafka_class_path: str
+) -> None:
     """The quorum has pykraft's and Kafka's controllers. Either may lead during the upgrade and afterwards."""
     jars.ensure(DYNAMIC)
     with Lab(tmp_path, DYNAMIC) as lab:
@@ -76,7 +78,9 @@ def test_configured_voters_move_to_the_log(leader: str, tmp_path: Path, kafka_cl
             assert all(voter.replica_directory_id != ZERO_UUID for voter in facts.voters.values())
 
 
-def test_whichever_controller_migrates_the_others_go_on(tmp_path: Path, kafka_class_path: str) -> None:
+def test_dual_write_continues_when_leadership_moves_between_pykraft_and_kafka(
+    tmp_path: Path, kafka_class_path: str
+) -> None:
     """The migration goes from pykraft's controllers to Kafka's and back."""
     with Lab(tmp_path, "3.9.1") as lab:
         zookeeper = lab.zookeeper().address

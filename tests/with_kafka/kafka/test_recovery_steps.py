@@ -41,7 +41,7 @@ def require_messages(client, via, topic, *acknowledged):
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
-def test_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, capsys):
+def test_recovery_keeps_all_messages_despite_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, capsys):
     """Unclean elections are on, and the worst replicas start first."""
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
@@ -83,7 +83,7 @@ def test_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, caps
 
 
 @pytest.mark.nightly
-def test_a_rollback_after_a_recovery_from_a_copy_that_is_behind_zookeeper(
+def test_a_rollback_keeps_all_messages_after_recovery_from_a_log_that_is_behind_zookeeper(
     kafka_migration_factory, tmp_path, request, capsys
 ):
     request.addfinalizer((m := kafka_migration_factory(controller="kafka")).stop)
@@ -123,7 +123,9 @@ def test_a_rollback_after_a_recovery_from_a_copy_that_is_behind_zookeeper(
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("version", "is_dynamic"), [("3.9.1", False), ("4.4.0", True)])
-def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, kafka_class_path, capsys):
+def test_recovery_from_a_log_that_is_behind_the_brokers_disks_keeps_all_messages(
+    version, is_dynamic, tmp_path, kafka_class_path, capsys
+):
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
         cluster_id, port = new_cluster_id(), free_port()
@@ -180,7 +182,9 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
 
 
 @pytest.mark.nightly
-def test_an_archive_of_two_log_dirs_with_replicas_that_were_being_moved(tmp_path, kafka_class_path, capsys):
+def test_recovery_keeps_the_intact_copy_of_a_replica_that_was_moving_between_log_dirs(
+    tmp_path, kafka_class_path, capsys
+):
     """Each topic has one torn copy, in the directory that the metadata log names, which Kafka would load."""
     with Lab(tmp_path, "3.9.1") as lab:
         cluster_id, disks = new_cluster_id(), tmp_path / "disks"
@@ -227,7 +231,7 @@ def test_an_archive_of_two_log_dirs_with_replicas_that_were_being_moved(tmp_path
 
 
 @pytest.mark.nightly
-def test_nodes_with_both_roles(tmp_path, kafka_class_path, capsys):
+def test_recovery_of_combined_broker_and_controller_nodes_keeps_all_messages(tmp_path, kafka_class_path, capsys):
     """Node 2 loses its metadata log, and node 3 everything."""
     cluster_id, ports = new_cluster_id(), {each: (free_port(), free_port()) for each in (1, 2, 3)}
     client = PlainClient({each: port for each, (port, _) in ports.items()})
@@ -263,7 +267,7 @@ def test_nodes_with_both_roles(tmp_path, kafka_class_path, capsys):
 
 
 @pytest.mark.nightly
-def test_a_cluster_in_a_migration(tmp_path, kafka_class_path, capsys):
+def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_path, capsys):
     """The controller goes on from a copy that ZooKeeper is not ahead of. An older copy leads to a rollback."""
     with Lab(tmp_path, "3.9.1") as lab:
         zookeeper, port = lab.zookeeper().address, free_port()

@@ -22,7 +22,7 @@ from tools.benchmarks import tree
         pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),
     ],
 )
-def test_a_large_cluster_gets_to_the_end(
+def test_the_rehearsal_of_a_large_cluster_reaches_the_last_stage(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], partitions: int, options: tuple[str, ...]
 ) -> None:
     plan, dump, cluster_id = tmp_path / "PLAN.toml", tmp_path / "cluster.json", new_cluster_id()

@@ -178,7 +178,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
         yield cluster
 
 
-def test_killed_in_every_state_it_starts_again_and_finishes(cluster: Cluster) -> None:
+def test_a_controller_killed_in_every_migration_state_still_reaches_dual_write(cluster: Cluster) -> None:
     """The controller's first crash happens when the second broker has registered."""
     process = cluster.controller.process
     epoch = cluster.zookeeper_epoch()
@@ -194,7 +194,7 @@ def test_killed_in_every_state_it_starts_again_and_finishes(cluster: Cluster) ->
     cluster.wait_flowing()
 
 
-def test_killed_while_it_serves_it_loses_nothing_acknowledged(cluster: Cluster) -> None:
+def test_a_controller_killed_in_dual_write_loses_no_acknowledged_topic(cluster: Cluster) -> None:
     for turn in range(4):
         since = len(cluster.controller.process.events)
         for number in range(2 + turn):
@@ -237,7 +237,7 @@ def test_the_cluster_survives_an_expired_session(cluster: Cluster) -> None:
     cluster.require_agreement()
 
 
-def test_no_message_was_lost_in_all_of_this(cluster: Cluster) -> None:
+def test_no_message_was_lost_during_the_controller_and_zookeeper_failures(cluster: Cluster) -> None:
     """Runs last: the clients worked through all of the above."""
     cluster.require_whole()
     for workload in cluster.workloads:

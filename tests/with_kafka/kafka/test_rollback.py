@@ -252,7 +252,7 @@ def pykraft(capsys: pytest.CaptureFixture[str], cluster: Cluster) -> Command:
     return Command(capsys, cluster)
 
 
-def test_back_from_controllers_provisioned(cluster: Cluster, pykraft: Command) -> None:
+def test_a_rollback_after_provisioning_the_controllers_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
     cluster.waits_because("no broker has registered with this controller", 0)
     code, state, detail = pykraft.stage("brokers")
     assert (code, state) == (1, "blocked")
@@ -268,7 +268,7 @@ def test_back_from_controllers_provisioned(cluster: Cluster, pykraft: Command) -
     cluster.require_topics()
 
 
-def test_back_from_a_broker_in_migration_mode(cluster: Cluster, pykraft: Command) -> None:
+def test_a_rollback_with_one_broker_in_migration_mode_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
     properties = [str(cluster.lab.folder / f"broker-{broker}" / "server.properties") for broker in (0, 1)]
     address = cluster.zookeeper.address
     code, printed = pykraft("migration", "preflight", "--zookeeper", address, "--properties", *properties)
@@ -288,7 +288,7 @@ def test_back_from_a_broker_in_migration_mode(cluster: Cluster, pykraft: Command
     cluster.require_topics()
 
 
-def test_back_from_dual_write(cluster: Cluster, pykraft: Command) -> None:
+def test_a_rollback_from_dual_write_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
     """Restarts raise the KRaft epoch above ZooKeeper's controller epoch.
 
     That matters because a ZooKeeper-mode controller elects no leader for a partition whose state has a higher epoch
@@ -313,7 +313,9 @@ def test_back_from_dual_write(cluster: Cluster, pykraft: Command) -> None:
     cluster.require_topics()
 
 
-def test_c67_no_further_attempt_starts_from_what_was_rolled_back(cluster: Cluster, pykraft: Command) -> None:
+def test_c67_a_new_migration_does_not_start_from_the_leftovers_of_a_rolled_back_one(
+    cluster: Cluster, pykraft: Command
+) -> None:
     """The test covers three forms of KAFKA-17146. In none of them does the controller change ZooKeeper."""
     code, printed = pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address)
     assert code == 1
@@ -343,7 +345,7 @@ def test_c67_no_further_attempt_starts_from_what_was_rolled_back(cluster: Cluste
     assert pykraft("migration", "preflight", "--zookeeper", cluster.zookeeper.address)[0] == 0
 
 
-def test_back_from_a_broker_in_kraft_mode(cluster: Cluster, pykraft: Command) -> None:
+def test_a_rollback_with_a_broker_in_kraft_mode_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
     """The second attempt makes a new copy: its log has the topics that were created between the attempts."""
     cluster.fresh_controller()
     cluster.zk_mode(0, 1, migrating=True)
@@ -364,7 +366,7 @@ def test_back_from_a_broker_in_kraft_mode(cluster: Cluster, pykraft: Command) ->
     cluster.require_topics()
 
 
-def test_forward_again_and_finalized(cluster: Cluster, pykraft: Command) -> None:
+def test_a_rolled_back_cluster_is_migrated_again_and_finalized_without_loss(cluster: Cluster, pykraft: Command) -> None:
     cluster.fresh_controller()
     cluster.zk_mode(0, 1, migrating=True)
     pykraft.wait_stage("dual-write")

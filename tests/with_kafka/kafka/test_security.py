@@ -116,7 +116,7 @@ def format_with_scram(folder: Path, cluster_id: str, version: str) -> Path:
         if (version, settings) != ("3.4.1", with_scram)  # SCRAM came to KRaft with 3.5.
     ],
 )
-def test_a_broker_registers_and_a_tool_asks(
+def test_a_real_broker_and_kafkas_quorum_tool_connect_to_a_secured_controller(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, protocol: str, settings: Any
 ) -> None:
     require_kafka(version)
@@ -173,7 +173,7 @@ SECURE_ZOOKEEPER: Final = {
 }
 
 
-def test_a_migration_where_all_is_encrypted(lab: Lab, tmp_path: Path) -> None:
+def test_a_migration_works_with_tls_on_every_connection(lab: Lab, tmp_path: Path) -> None:
     """ZooKeeper asks for certificates; the broker's only listener and the controller's ask for passwords, over TLS."""
     zookeeper_port, port = free_port(), free_port()
     store, ca = pkcs12_file(tmp_path, PASSWORD), trust_file(tmp_path)

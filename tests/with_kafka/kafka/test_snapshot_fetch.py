@@ -35,7 +35,7 @@ def first_snapshot(directory: Path) -> int:
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=("3.4.1",)))
-def test_a_broker_that_was_away_too_long(
+def test_a_broker_whose_fetch_offset_was_deleted_catches_up_from_a_snapshot(
     version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kafka_class_path: str
 ) -> None:
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 200)

@@ -67,7 +67,7 @@ def the_next(c: Controller, api: str, after: Request) -> Request:
     return c.wait_request(api, broker=BROKER, when=comes_later, timeout_s=DEADLINE_S)
 
 
-def test_a_refused_broker_registers_again_and_a_changed_request_counts(c: Controller) -> None:
+def test_a_rejected_broker_registers_again_and_a_rule_can_change_its_rack(c: Controller) -> None:
     refused, accepted = c.requests("BrokerRegistration", broker=BROKER)
     assert refused.errors == ["DUPLICATE_BROKER_REGISTRATION"]
     assert accepted.errors == []
@@ -76,7 +76,9 @@ def test_a_refused_broker_registers_again_and_a_changed_request_counts(c: Contro
 
 @pytest.mark.parametrize("api", ["BrokerHeartbeat", "Fetch"])
 @pytest.mark.parametrize("options", [{"close": True}, {"truncate": 6}, {"drop": True}], ids=str)
-def test_after_a_broken_connection_it_connects_and_asks_again(c: Controller, api: str, options: dict[str, Any]) -> None:
+def test_a_broker_reconnects_and_retries_after_a_broken_connection(
+    c: Controller, api: str, options: dict[str, Any]
+) -> None:
     rule = c.on(api, broker=BROKER, **options)
     rule.wait(DEADLINE_S)
     lost = rule.requests[0]
@@ -85,7 +87,7 @@ def test_after_a_broken_connection_it_connects_and_asks_again(c: Controller, api
     assert again.errors == []
 
 
-def test_it_sends_no_heartbeat_before_the_last_is_answered(c: Controller) -> None:
+def test_a_broker_sends_no_heartbeat_while_the_previous_one_has_no_response(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", broker=BROKER, hold=True)
     rule.wait(DEADLINE_S)
     late = rule.requests[0]
@@ -96,20 +98,20 @@ def test_it_sends_no_heartbeat_before_the_last_is_answered(c: Controller) -> Non
     assert the_next(c, "BrokerHeartbeat", late).errors == []
 
 
-def test_it_waits_for_a_late_answer(c: Controller) -> None:
+def test_a_broker_waits_for_a_delayed_heartbeat_response(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", broker=BROKER, delay_s=DELAY_S)
     rule.wait(DEADLINE_S)
     late = rule.requests[0]
     assert the_next(c, "BrokerHeartbeat", late).time_ms >= late.time_ms + 1000 * DELAY_S
 
 
-def test_with_another_controller_it_looks_for_it(c: Controller) -> None:
+def test_a_broker_reconnects_after_not_controller(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", broker=BROKER, error="NOT_CONTROLLER")
     rule.wait(DEADLINE_S)
     assert the_next(c, "BrokerHeartbeat", rule.requests[0]).sent.peer != rule.requests[0].sent.peer
 
 
-def test_a_broker_that_is_told_of_its_fencing_stays(c: Controller) -> None:
+def test_a_broker_that_is_told_it_is_fenced_does_not_request_fencing(c: Controller) -> None:
     def fenced(request: Request, response: Any) -> None:
         response.is_fenced = True
 
@@ -118,20 +120,20 @@ def test_a_broker_that_is_told_of_its_fencing_stays(c: Controller) -> None:
     assert not the_next(c, "BrokerHeartbeat", rule.requests[0]).message.want_fence
 
 
-def test_it_reads_corrupted_records_again(c: Controller) -> None:
+def test_a_broker_fetches_corrupt_records_again(c: Controller) -> None:
     rule = c.on("Fetch", broker=BROKER, corrupt="crc")
     rule.wait(DEADLINE_S)
     corrupted = rule.requests[0].message.topics[0].partitions[0].fetch_offset
     assert the_next(c, "Fetch", rule.requests[0]).message.topics[0].partitions[0].fetch_offset == corrupted
 
 
-def test_an_epoch_that_is_over_makes_it_ask_for_the_leader(c: Controller) -> None:
+def test_a_broker_resumes_fetching_after_fenced_leader_epoch(c: Controller) -> None:
     rule = c.on("Fetch", broker=BROKER, error="FENCED_LEADER_EPOCH")
     rule.wait(DEADLINE_S)
     assert the_next(c, "Fetch", rule.requests[0]).errors == []
 
 
-def test_a_given_response_is_believed(c: Controller) -> None:
+def test_a_broker_ignores_an_unrequested_should_shut_down(c: Controller) -> None:
     from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 
     def shut_down(request: Request) -> BrokerHeartbeatResponseData:
@@ -142,7 +144,7 @@ def test_a_given_response_is_believed(c: Controller) -> None:
     assert the_next(c, "BrokerHeartbeat", rule.requests[0]).message.want_shut_down is False
 
 
-def test_after_a_fencing_and_a_restart_it_is_there_again(c: Controller) -> None:
+def test_a_fenced_broker_is_unfenced_after_a_controller_restart(c: Controller) -> None:
     c.fence(BROKER)
     c.restart()
     c.wait(lambda image: not image.brokers[BROKER].fenced, DEADLINE_S)

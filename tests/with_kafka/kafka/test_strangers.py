@@ -8,7 +8,9 @@ from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from tests.security import strangers
 
 
-async def test_what_a_stranger_can_do_at_kafkas(tmp_path: Path, lab: Lab) -> None:
+async def test_kafkas_controller_serves_only_the_documented_apis_without_authentication(
+    tmp_path: Path, lab: Lab
+) -> None:
     ports = {name: free_port() for name in strangers.LISTENERS}
     settings = strangers.settings(tmp_path)
     protocols = f"PLAINTEXT:PLAINTEXT,{settings['listener.security.protocol.map']}"

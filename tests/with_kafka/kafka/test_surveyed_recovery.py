@@ -125,7 +125,7 @@ def return_to_three_voters(nodes, printed):
 @pytest.mark.parametrize(
     ("version", "quorum"), [("3.9.1", "static"), pytest.param("4.4.0", "dynamic", marks=pytest.mark.nightly)]
 )
-def test_damaged_disks_of_nodes_with_both_roles(version, quorum, tmp_path, kafka_class_path):
+def test_combined_nodes_with_damaged_disks_are_recovered_from_survey_files(version, quorum, tmp_path, kafka_class_path):
     with recovery_nodes(tmp_path, version, is_dynamic=quorum == "dynamic") as nodes:
         fill_topics(nodes)
         nodes.kill(*NODES)

@@ -128,7 +128,7 @@ def step(clusters, operation):
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
-def test_a_story_ends_alike(clusters, seed):
+def test_random_operations_have_the_same_results_with_simulated_and_real_brokers(clusters, seed):
     like_kafka, *both = clusters
     rng, names = Random(f"{seed} {like_kafka}"), [f"first-{seed}", f"second-{seed}"]
     try:

@@ -60,7 +60,7 @@ def cluster(tmp_path, plan, released):
         require_whole(workload.finish())
 
 
-def test_it_is_rolled_back(cluster, plan):
+def test_a_migration_begun_by_an_earlier_release_is_rolled_back(cluster, plan):
     assert main(["migration", "rollback", plan, "--approve", "never"]) == 0
     tree = read_tree(cluster.zookeeper.address)
     assert tree["/controller"].json()["brokerid"] in cluster.nodes.brokers
@@ -68,14 +68,14 @@ def test_it_is_rolled_back(cluster, plan):
     assert not any("migration.enable" in (each.folder / "server.properties").read_text() for each in cluster.brokers)
 
 
-def test_it_is_finalized(cluster, plan, monkeypatch):
+def test_a_migration_begun_by_an_earlier_release_is_finalized(cluster, plan, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("finalize\n"))
     assert main(["migration", "run", plan, "--until", "finalized", "--approve", "never"]) == 0
     cluster.zookeeper.stop()
 
 
 @pytest.mark.parametrize("is_late", [False, True], ids=["at the copy", "after a failover"])
-def test_a_rollback_gets_out_where_that_of_040_stalls_under_a_rejected_controller(tmp_path, is_late):
+def test_a_rollback_succeeds_where_0_4_0_stalls_because_brokers_reject_the_controller(tmp_path, is_late):
     extract("0.4.0", source := tmp_path / "released")
     design = Design("certificates", True, Link.CONTROLLER_TO_BROKER, "missing-right", is_late=is_late)
     with running_site(design, tmp_path) as site:
