@@ -1,4 +1,4 @@
-"""Kafka's managers of brokers and partitions and pykraft's operations on one image, compared at every step."""
+"""Runs each operation in Kafka's controller managers and in pykraft, and compares their records and responses."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ Operation = Callable[[OperationContext], ControllerResult[Any]]
 
 
 class BothSides:
-    """One image, to which the records of Kafka's managers are applied once pykraft's are the same."""
+    """Runs operations in both Kafka and pykraft. Once their records match, Kafka's are applied to pykraft's image."""
 
     def __init__(self, oracle: ReplicationOracle, version: str, level: int, rng: Random) -> None:
         self.release = version.rpartition(".")[0]
@@ -112,9 +112,11 @@ class BothSides:
         return result.response
 
     def _without_strays(self, records: list[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
-        """Kafka 4.1's index of eligible leaders keeps partitions after a ClearElrRecord, some of them twice, and
-        updates them when a broker comes back or is unregistered. pykraft updates only partitions that have the broker
-        in their ELR."""
+        """Return Kafka's records without its changes of partitions that have the broker in neither ISR nor ELR.
+
+        Kafka 4.1's index of eligible leaders keeps partitions after a ClearElrRecord, some of them twice, and updates
+        them when a broker comes back or is unregistered. pykraft does not.
+        """
         kept: list[ApiMessageAndVersion] = []
         for record in records:
             message, last = record.message, records[-1].message
@@ -128,7 +130,9 @@ class BothSides:
         return kept
 
     def _is_redundant(self, records: list[ApiMessageAndVersion]) -> bool:
-        """4.x fences a fenced broker once more when its last session ends; pykraft does not."""
+        """Return whether Kafka 4 fences an already fenced broker at the end of its session, which
+        pykraft does not do.
+        """
         last = records[-1].message if records else None
         return isinstance(last, BrokerRegistrationChangeRecord) and self.image.brokers[last.broker_id].fenced
 
@@ -143,7 +147,7 @@ class BothSides:
         version: int,
         operation: Callable[[OperationContext, Any], ControllerResult[Any]],
     ) -> Any:
-        """Send a request to both."""
+        """Send a request to Kafka's managers and to pykraft, compare the results, and return pykraft's response."""
         self.tick(1)
         theirs = self.oracle.ask(request, version)
         sent = type(request).decode(request.encode(version), version)

@@ -16,7 +16,7 @@ def kafkas_lines(version):
 
 
 def table(lines_by_version):
-    """Return the text of TABLE."""
+    """Return the text of release_definitions.tsv: each config definition with the releases that have it."""
     found = defaultdict(list)
     for version, lines in lines_by_version.items():
         for line in lines:

@@ -25,7 +25,7 @@ EXPIRATION_MS = 5_000
 
 
 def described(batch):
-    """Return what two equal batches share: each library compresses in its own way."""
+    """Return a batch's header without size and CRC, and its records, since each library compresses differently."""
     header = read_header(batch)
     assert (header.size, header.crc) == (len(batch), batch_crc(batch, 0, len(batch)))
     return header._replace(batch_length=0, crc=0), records_of(header, batch)
@@ -37,9 +37,10 @@ class Producer:
 
 
 class History:
-    """One seed. `lines` are its steps for Kafka, and `states` what pykraft's log was at each `show` among them.
+    """A seeded sequence of log operations. `lines` are its commands for Kafka, and `states` are pykraft's results.
 
-    A history `is_on_request` if it cleans as a test's call does, which Kafka does when each batch is a segment.
+    With `is_on_request`, the log is cleaned as by a test's explicit call. Kafka does the same when each batch is a
+    segment.
     """
 
     def __init__(self, seed):

@@ -1,4 +1,4 @@
-"""Runs Kafka's generated classes, in one Java process for a batch of questions."""
+"""Encodes and decodes messages with Kafka's generated classes, in one Java process for each list of commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TIMEOUT_S: Final = 300
 
 
 def ask(class_path: str, questions: list[str]) -> list[list[str]]:
-    """The answers, in the order of the questions; see CodecOracle.java for both."""
+    """Run commands in CodecOracle.java, and return the fields of each result. That file describes both formats."""
     done = subprocess.run(
         [*quick_java(), "-Xmx512m", "-cp", class_path, str(SOURCE)],
         input="\n".join(questions) + "\n",

@@ -17,7 +17,7 @@ SCALARS = [
 OF_LISTENERS = ("ssl.keystore.location", "ssl.key.password", "sasl.enabled.mechanisms", "sasl.jaas.config")
 SECRETS = ("tulip", "two words", "a=b:c#d", "back\\slash", "gr\xfcn", "\xa0x\xa0", "$x{y}", "${other:not:resolved}")
 HOSTS = ("127.0.0.1", "localhost", "[::1]", "127.0.0.2")
-"""Kafka looks up the hosts of voters, so they are all this machine."""
+"""The host names in generated settings. Kafka resolves the hosts of voters, so all are loopback addresses."""
 
 
 class Generator:

@@ -15,7 +15,7 @@ TIMEOUT_S = 300
 
 
 def read_by_kafka(version, paths, environment=None, keys=()):
-    """Return the oracle's results for these files. `keys` are its arguments."""
+    """Return what Kafka's classes read from these properties files. `keys` are the arguments of ConfigOracle.java."""
     done = subprocess.run(
         [*quick_java(), "-cp", jars.ensure(version), str(SOURCE), *keys],
         input="".join(f"{path}\n" for path in paths),

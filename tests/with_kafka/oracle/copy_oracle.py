@@ -30,7 +30,10 @@ class CopyOracle:
         return self._result()
 
     def copy(self, chroot, **znode):
-        """Return the records of Kafka's copy and its failure. With `path` and `data`, that znode is changed for it."""
+        """Read ZooKeeper as Kafka's migration does, and return the records and any failure.
+
+        With `path` and `data`, that znode is changed for this read.
+        """
         result = self.call("copyWith" if znode else "copy", chroot, **znode)
         return [decode_record(base64.b64decode(record)) for record in result["records"]], result["failure"]
 

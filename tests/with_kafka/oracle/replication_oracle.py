@@ -30,7 +30,7 @@ class Answer(NamedTuple):
 
 
 def _release_source(version: str) -> Path:
-    """What differs between the releases: that of the latest one not after `version`."""
+    """Return the Release.java adapter of the latest Kafka release that is not after `version`."""
 
     def number(text: str) -> list[int]:
         return [int(part) for part in text.split(".")]
@@ -42,7 +42,7 @@ def _release_source(version: str) -> Path:
 
 
 class ReplicationOracle:
-    """The managers of one release, such as 3.9.1. As a context manager it ends the process."""
+    """Runs the controller managers of one Kafka release in a Java process. As a context manager it ends the process."""
 
     def __init__(self, version: str, folder: Path) -> None:
         jars.ensure(version)

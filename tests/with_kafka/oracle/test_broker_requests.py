@@ -92,7 +92,7 @@ def test_brokers_are_right_after_every_request_and_end_with_the_state_of_the_log
 
 
 def test_kafkas_order_of_writes_and_requests_passes_the_check_of_that_order(run_story):
-    """These stories have no failover, since Kafka's controller can send a change of its sync before it is written."""
+    """These runs have no failover, since Kafka's controller can send a change of its full sync before it is written."""
     found = [line for seed in seeds(3, nightly=30) for line in run_story(seed, like_kafka=True)]
     assert [line for line in found if "unwritten config" in line or "no response from ZooKeeper" in line] == []
 

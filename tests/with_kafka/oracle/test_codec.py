@@ -168,7 +168,7 @@ def case_of(value: Message, version: int) -> Case:
 
 
 def finite(sent: Any, cls: type[AnyStruct]) -> bool:
-    """Whether all floats of a JSON object are numbers."""
+    """Return whether no float in a message's JSON is NaN or infinite."""
 
     def fine(item: Any, field: Field) -> bool:
         if isinstance(item, list):
@@ -182,7 +182,7 @@ def finite(sent: Any, cls: type[AnyStruct]) -> bool:
 
 
 def with_binary_nodes(sent: Any, cls: type[AnyStruct]) -> Any:
-    """The JSON object with {"binary": base64} for the base64 texts of bytes."""
+    """Return a message's JSON with each base64 value of a bytes field wrapped as {"binary": base64}."""
 
     def marked(item: Any, field: Field) -> Any:
         if isinstance(item, list):
@@ -207,7 +207,7 @@ def ranges(class_path: str) -> dict[type[Message], range]:
 
 
 def questions(every: list[Case], release: str) -> list[str]:
-    """The questions about the values: first all bytes, then the JSON of those that have it."""
+    """Return the commands for CodecOracle.java: decode each case's bytes, then encode each case's JSON."""
     found = [f"decode\t{case.class_name}\t{case.version}\t{case.raw.hex()}" for case in every]
     for case in every:
         if case.sent is not None:
@@ -260,7 +260,7 @@ def test_every_message_and_version_is_kafkas(release: str, capsys: pytest.Captur
 
 
 def summary(release: str, versions: set[tuple[str, int]], compared: list[tuple[str, int]], every: list[Case]) -> str:
-    """What was compared, and what was not and why."""
+    """Return a report of how many messages were compared with a release, and which were not and why."""
     sent = sum(case.sent is not None and case.class_name not in OTHER_NAMES.get(release, {}) for case in every)
     classes = len({name for name, _ in versions})
     counted = f"{len(compared)} of {len(versions)} versions of {classes} classes"

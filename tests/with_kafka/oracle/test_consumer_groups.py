@@ -38,7 +38,7 @@ PIECES = (
 
 
 def assignments(rng):
-    """Yield an assignor's name, members and sizes. Each group changes a few times, and keeps its last assignment."""
+    """Yield an assignment command for Kafka with pykraft's result. Each random group is rebalanced several times."""
     while True:
         sizes = [rng.choice([1, 2, 3, 7, 12, 40]) for _ in range(rng.randint(1, 6))]
         topics, is_alike, members = [each.to_bytes(16) for each in range(len(sizes))], rng.random() < 0.4, []
@@ -134,7 +134,7 @@ def records():
 
 @pytest.fixture(scope="module")
 def differences():
-    """The cases in which Kafka's result is not ours, by their first field."""
+    """The cases in which Kafka's result differs from pykraft's, by kind: an assignor, `match` or `record`."""
     generators = assignments(Random(FIRST_SEED + 848)), matches(Random(FIRST_SEED + 2))
     cases = [
         *(next(each) for each in generators for _ in range(CASES)),

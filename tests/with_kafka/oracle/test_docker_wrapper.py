@@ -1,4 +1,4 @@
-"""Variables give the settings that Kafka's KafkaDockerWrapper makes of them."""
+"""pykraft turns environment variables into the same settings as Kafka's KafkaDockerWrapper."""
 
 import subprocess
 from pathlib import Path

@@ -60,7 +60,7 @@ def test_a_starting_broker_reads_what_it_would_under_kafkas_controller(oracle, s
 
 
 def subject_of(entity):
-    """Return an entity as the facts name it, the user first."""
+    """Return a quota entity as the parts of its config path, such as ("users", "ann", "clients", "app")."""
     return tuple(part for kind, name in sorted(entity, reverse=True) for part in (ELEMENTS[kind], name))
 
 
@@ -72,7 +72,7 @@ def comparable(record):
 
 
 class Migrations:
-    """The same migration under both controllers."""
+    """Runs the same migration with Kafka's classes and with pykraft's, each in its own ZooKeeper chroot."""
 
     def __init__(self, oracle, generator, port, kafkas_port):
         self.oracle, self.generator, self.port, self.kafkas_port = oracle, generator, port, kafkas_port
@@ -161,7 +161,9 @@ class Migrations:
         return [f"{stage}: {line}" for line in found]
 
     def starts(self, chroot):
-        """Return the facts of a started broker by subject and key, for each order of reading."""
+        """Return the values that a starting broker reads from ZooKeeper, by entity and key, for
+        each order of reading.
+        """
         starts = self.oracle.call("start", chroot, users=self.generator.users)
         return [dict(normalized(*fact) for fact in facts) for facts in starts]
 
@@ -180,7 +182,7 @@ class Migrations:
         return facts
 
     def problem_of(self, subject):
-        """Return the known problem of Kafka's controller that concerns a subject, or None."""
+        """Return the known problem of Kafka's controller that explains a difference for a config entity, or None."""
         if group(subject) == ("ips",) and any(":" in name for name in self.generator.addresses):
             return Difference.ESCAPED_ADDRESS
         if subject in self.emptied_subjects() and not (subject[0] == "users" and len(subject) == 2):
@@ -194,7 +196,7 @@ class Migrations:
         return {("ips", addresses.get(subject[1])) if subject[0] == "ips" else subject for subject in self.emptied}
 
     def spelled_otherwise(self):
-        """Return the subjects that had a znode whose name Kafka's tools would have spelled otherwise."""
+        """Return the config entities that had a znode whose name is escaped differently than by Kafka's tools."""
         subjects = set()
         for entity, paths in self.generator.spellings.items():
             for path in paths & self.loaded:
@@ -204,7 +206,7 @@ class Migrations:
         return subjects
 
     async def diff(self, port):
-        """Return the subjects of the writes that `zk_diff` finds missing."""
+        """Return the entities for which `zk_diff` finds a write missing in ZooKeeper."""
 
         async def read(compare):
             return compare(self.image)
@@ -225,7 +227,7 @@ def differing(facts, others):
 
 
 def group(subject):
-    """Return a subject, with all addresses as one: a broker knows them in another spelling than the log."""
+    """Return a config entity, merging all IP entities into one, since a broker spells addresses unlike the log."""
     is_address = subject[0] == "ips" or (subject[0] == "failure" and subject[1].startswith("ips/"))
     return ("ips",) if is_address else subject
 
@@ -237,5 +239,5 @@ def has_two_credentials(records):
 
 
 def is_of_ipv6_scope(record):
-    """Kafka's copy takes the `%12` of an IPv6 address for an escape (Difference.ESCAPED_ADDRESS)."""
+    """Return whether a quota is for a scoped IPv6 address, whose `%12` Kafka unescapes (Difference.ESCAPED_ADDRESS)."""
     return isinstance(record, ClientQuotaRecord) and (record.entity[0].entity_name or "").endswith(("%12", "\x12"))

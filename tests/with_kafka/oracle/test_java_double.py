@@ -17,7 +17,7 @@ TIMEOUT_S: Final = 120
 SHORTEST_SINCE: Final = 19
 NORMAL_MIN: Final = sys.float_info.min
 LONGER_BEFORE: Final = (2.0**53, 1e26)
-"""Between them, and below the normal numbers, Java before 19 does not always print the fewest digits (JDK-4511638)."""
+"""The range in which Java before 19 may print more digits than needed, as it may for subnormals (JDK-4511638)."""
 RANDOM_BITS: Final = 50_000
 EACH_EXPONENT: Final = 500
 

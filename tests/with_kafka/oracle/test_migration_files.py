@@ -21,7 +21,7 @@ CLUSTERS = 1_000 if NIGHTLY else 120
 
 @pytest.fixture(scope="module")
 def oracle(tmp_path_factory):
-    """Kafka's keys, its verdict on each file by path, and the number of clusters by outcome."""
+    """Kafka's config keys, its validation result for each generated file, and the number of clusters by outcome."""
     directory, paths, outcomes = tmp_path_factory.mktemp("files"), [], Counter()
     for seed in range(FIRST_SEED, FIRST_SEED + CLUSTERS):
         cluster, is_planned = generate(seed)

@@ -42,7 +42,7 @@ LEVELS: Final = {
 
 
 class Case:
-    """A partition and a change, as a question for Kafka's builder and as a call of ours."""
+    """A random partition and a change to it, as input for both Kafka's and pykraft's PartitionChangeBuilder."""
 
     def __init__(self, rng: Random, version: str, clusters: dict[tuple[MetadataVersion, bool], Cluster]) -> None:
         level = rng.choice(LEVELS[version])
@@ -107,7 +107,7 @@ class Case:
         return json.dumps(asked)
 
     def _can_be_reached(self, broker_id: int) -> bool:
-        """Kafka checks the directory outside of its builder, we inside ours."""
+        """Return whether a replica's directory is online. Kafka checks that outside its builder, and pykraft inside."""
         if broker_id not in self.partition.replicas:
             return True
         return self.cluster.image.brokers[broker_id].has_online_directory(self.partition.directory(broker_id))
@@ -171,7 +171,7 @@ def _targets(rng: Random, partition: PartitionRegistration, level: MetadataVersi
 
 
 def _clusters(version: str) -> dict[tuple[MetadataVersion, bool], Cluster]:
-    """By level and whether migration, or ELR, is on: brokers 1 to 5, of which 5 has two directories."""
+    """Return a cluster for each metadata.version, with and without migration or ELR. Broker 5 has two directories."""
     clusters = {}
     for level in LEVELS[version]:
         for special in (False, True):

@@ -1,4 +1,4 @@
-"""Names of certificates, and what the rules make of them, are those that Java and Kafka make."""
+"""Distinguished names and ssl.principal.mapping.rules give the same principals in pykraft as in Kafka."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ RULES: Final = (
 
 
 def names() -> list[Name]:
-    """Subjects of every kind of attribute, and of several."""
+    """Return certificate subjects with special characters, many attribute types, and a multi-valued RDN."""
 
     def at(kind: ObjectIdentifier, value: str) -> NameAttribute[str]:
         return NameAttribute(kind, value)

@@ -50,7 +50,7 @@ def finish(thread):
 
 
 class BothBrokers:
-    """Kafka's classes and the model, and a writer that is independent of any controller."""
+    """Starts Kafka's config classes and the broker model in lockstep, while it changes znodes at random."""
 
     def __init__(self, oracle, znodes, seed):
         self._oracle, self._znodes, self._rng = oracle, znodes, Random(seed)

@@ -31,7 +31,7 @@ VERSIONS_OF_ITS_OWN: Final[tuple[list[Feature], ...]] = (
 
 
 def _registration(rng: Random, sides: BothSides) -> BrokerRegistrationRequestData:
-    """Each field is mostly valid, so that every check is reached."""
+    """Return a random BrokerRegistration request whose fields are mostly valid, so that every check is reached."""
 
     def seldom(usual: Any, *others: Any) -> Any:
         return usual if rng.random() < 0.85 else rng.choice(others)

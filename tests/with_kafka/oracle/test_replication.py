@@ -81,7 +81,7 @@ TOPIC, BROKER = 2, 4
 
 
 class Script:
-    """The possible steps and their frequencies."""
+    """A random sequence of controller operations, each of which is compared with Kafka."""
 
     def __init__(self, sides: BothSides) -> None:
         self.sides, self.rng, self.topics_made = sides, sides.rng, 0
@@ -171,7 +171,7 @@ class Script:
             self.heartbeat(id_, keep=True)
 
     def heartbeat(self, broker_id: int | None = None, *, keep: bool = False, shut_down: bool = False) -> bool:
-        """Returns whether the broker may shut down."""
+        """Send a heartbeat to Kafka and pykraft, and return whether the broker may shut down."""
         rng, broker = self.rng, self.broker() if broker_id is None else self.image.brokers.get(broker_id)
         if broker is None:
             return True

@@ -190,7 +190,7 @@ def test_replacements(java):
 
 
 def test_key_stores(java, tmp_path):
-    """Every file as keystore and as truststore, under each type, with right, wrong and missing passwords."""
+    """Each file is read as a keystore and a truststore, under each type, with right, wrong and missing passwords."""
 
     def read(settings):
         view = SecuritySettings(KafkaConfig.of(settings))

@@ -24,7 +24,7 @@ CODE_POINTS = (
     (0x20, 0x7E), (0x20, 0x7E), (0x00, 0x1F), (0x7F, 0xAD), (0xA0, 0x24F), (0x2000, 0x206F), (0x3000, 0x30FF),
     (0x0250, 0xD7FF), (0xE000, 0xFFFF), (0xFFE0, 0xFFFF), (0x10000, 0x10FFFF),
 )  # fmt: skip
-"""Ranges from which a character is drawn, so that the small ones with their own rules are reached."""
+"""The Unicode ranges from which characters are drawn. Small ranges with special rules are listed separately."""
 ZEROS = "0000\u0660\u0966\uff10"
 """The digit 0 of some scripts."""
 UNESCAPED = string.ascii_letters + string.digits + "._-"
@@ -112,7 +112,7 @@ class Generator:
         return self._rng.choice(["", "", " ", "\t"]) + text + self._rng.choice(["", "", " ", "\n", "\x00"])
 
     def _rate(self, entity, key):
-        """The highest rate of connections is their default, and so a broker does not show it as a default quota."""
+        """Return a random rate for a quota. The default IP quota avoids the maximum, which a broker would not show."""
         return self._integer(QUOTA_BITS[key] - (entity == (("ip", None),)))
 
     def _quota_text(self, entity, key):
@@ -163,7 +163,7 @@ class Generator:
     # -- znodes --------------------------------------------------------------------------------------------------
 
     def _element(self, name):
-        """Return a name as Kafka's tools spell it, or as another program might."""
+        """Return an entity name escaped for a znode path, as Kafka's tools do it or as another program might."""
         if name is None:
             return "<default>"
         if self._rng.random() < 0.4 or name == "<default>":

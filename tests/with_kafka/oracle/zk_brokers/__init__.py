@@ -1,1 +1,1 @@
-"""Generated stories of dual write, in which Kafka's own broker code gets the requests of the real channels."""
+"""Random dual-write runs (stories), in which Kafka's own broker code gets the requests of pykraft's controller."""

@@ -1,4 +1,4 @@
-"""One broker of a story: its disks, the faults of its connections, and the checks of what Kafka's code does there."""
+"""A broker that runs Kafka's code in a random dual-write run: its disks, its network faults, and checks of it."""
 
 import base64
 import math
@@ -19,7 +19,7 @@ LEFTOVER = "long-gone", 0
 """A directory from before topic ids, of a topic that no controller knows."""
 REJECTIONS = ErrorCode.STALE_BROKER_EPOCH, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_SERVER_ERROR
 SLOW_S = 0.05, 0.5, 5, 45
-"""The last delay is longer than the timeout of a request."""
+"""The possible delays of a slow request or response. The last is longer than the request timeout."""
 
 
 class Given(NamedTuple):
@@ -30,7 +30,7 @@ class Given(NamedTuple):
 
 
 class Broker:
-    """`story` has the Java process, the lost replicas of the log, the rates of faults, and the findings."""
+    """A ZooKeeper-mode broker that runs Kafka's code. `story` has the Java process, fault rates and findings."""
 
     def __init__(self, broker_id, story, directory):
         self.id = broker_id
@@ -39,12 +39,12 @@ class Broker:
         self._starts = 0
         self._disks = [f"disk{number}" for number in range(self._rng.choice((1, 2)))]
         self._logs = {}
-        """The topic id, or None, by topic, partition and whether it is a future replica."""
+        """The topic id of each log, or None, by topic, partition and whether it is a future replica."""
         self._given = {}
         self._caches = []
         self._has_rejected_metadata = False
         self._forgotten = set()
-        """The old logs of which no controller can know any more, since a failover or a rejected StopReplica."""
+        """The stray logs that no controller can know of any more, after a failover or a rejected StopReplica."""
         self._finds_strays = True
         """Whether Kafka's code has accepted the last FULL LeaderAndIsr."""
         for disk in self._disks:
@@ -102,7 +102,7 @@ class Broker:
         yield _Connection(self, self._starts)
 
     async def respond(self, starts, request, version, response_class):
-        """Pass a request through the faults of the network to the incarnation that `starts` counts."""
+        """Deliver a request with random network faults. It is lost if the broker has restarted since `starts`."""
         is_metadata = request.API_KEY == ApiKey.UPDATE_METADATA
         self._check_zookeeper_came_first(request)
         await self._travel(starts, "a request is lost")
@@ -163,7 +163,7 @@ class Broker:
                 self._report(f"{problem}, in {_summary(request)}")
 
     def _check_deletions(self, before, request):
-        """A log may go only if the broker has lost the replica since it was last told to host it."""
+        """Report each deleted log, unless the broker has lost that replica since it was last told to host it."""
         for (topic, number, is_future), topic_id in before.items():
             now = self._logs.get((topic, number, is_future), "gone")
             if is_future or now == topic_id or (topic_id is None and now != "gone"):
@@ -175,7 +175,7 @@ class Broker:
                 self._report(f"deleted log: {topic}-{number}, which it should keep, by {_summary(request)}")
 
     def note_failover(self, image):
-        """A new controller knows nothing of the deletions that the broker has missed so far."""
+        """Record that the new controller knows nothing of the deletions that the broker has missed so far."""
         self._forgotten |= self._old_logs(image)
         for cache in self._caches:
             cache.note_failover()

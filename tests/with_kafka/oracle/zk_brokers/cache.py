@@ -46,7 +46,7 @@ class Cache:
         self._awaits_new_controller &= request.type != RequestType.FULL
 
     def _check_nothing_is_hidden(self, summary):
-        """The broker lists each topic that has existed since its start, and no new topic only in part."""
+        """Report missing partitions of a topic that has existed since the broker's start, or that the broker lists."""
         story = self._story
         old_topics = [topic for topic_id, topic in self._topics_at_start.items() if topic_id in story.topics]
         reached("a restarted broker lists an old topic", old_topics)

@@ -11,7 +11,7 @@ from tests.support.jvm import quick_java
 
 
 def encoded(request, version):
-    """Return the arguments with which the command `request` takes a request."""
+    """Return a request encoded as the arguments of the Java programs' command `request`."""
     return {"api": request.API_KEY, "version": version, "body": base64.b64encode(request.encode(version)).decode()}
 
 

@@ -45,9 +45,10 @@ LEVEL = MetadataVersion.IBP_3_9_IV0.value
 
 
 class Story:
-    """`findings` has what went wrong, and `lines` what happened. `warnings` returns the controller's warnings.
+    """One seeded run of a controller in dual write, with three brokers and random operations and faults.
 
-    `java` runs the commands of ZkBrokers.java, and `caches` has such a function of ZkCaches.java for each release.
+    `findings` has what went wrong, and `lines` what happened. `warnings` returns the controller's warnings. `java` runs
+    the commands of ZkBrokers.java, and `caches` has such a function of ZkCaches.java for each release.
     """
 
     def __init__(self, seed, java, caches, directory, warnings, *, like_kafka=False):
@@ -188,7 +189,7 @@ class Story:
         await step(subject if step in on_topics else self._brokers[subject])
 
     async def _write(self, operation, request, *arguments):
-        """Run an operation, which may well be refused: the story does not look before it acts."""
+        """Run a controller operation, and return None if it is rejected, which random operations often are."""
         try:
             return await self._controller.writer.write(
                 lambda ctx: operation(replace(ctx, rng=self.rng), request, *arguments), runs_in_premigration=True
@@ -321,7 +322,7 @@ class Story:
 
 
 class _Channels(BrokerChannels):
-    """The real channels, connected to the brokers of a story."""
+    """The controller's real broker channels, connected to the test's `Broker` objects instead of sockets."""
 
     def __init__(self, brokers, session, differences, writer):
         def connect(_host, port, *_):

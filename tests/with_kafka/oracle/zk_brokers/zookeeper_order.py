@@ -25,7 +25,7 @@ class _NewReplica:
 
 
 class ZooKeeperOrder:
-    """Follows each new replica of a story until brokers may be told of it."""
+    """Tracks each new replica until ZooKeeper has its topic's config, after which brokers may be told of it."""
 
     def __init__(self, zookeeper):
         self._zookeeper = zookeeper
