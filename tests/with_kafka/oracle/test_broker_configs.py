@@ -11,6 +11,6 @@ OTHERS = [pytest.param(each, marks=pytest.mark.nightly) for each in releases() i
 
 
 @pytest.mark.parametrize("version", [jars.DEFAULT_VERSION, *OTHERS])
-def test_the_definitions_are_kafkas(version):
+def test_the_config_definitions_of_each_release_match_kafkas(version):
     rows = (line.rsplit("\t", 1) for line in TABLE.read_text("utf-8").splitlines())
     assert [line for line, having in rows if jars.release(version) in having.split()] == kafkas_lines(version)

@@ -86,12 +86,12 @@ def run_story(java, caches, tmp_path, monkeypatch, caplog):
     "a broker returns with a future replica",
     "Kafka rejects a FULL request",
 )
-def test_brokers_are_right_after_every_request_and_end_with_the_state_of_the_log(run_story, tmp_path):
+def test_zookeeper_mode_brokers_stay_consistent_after_each_request_and_converge_to_the_log(run_story, tmp_path):
     found = [f"seed {seed}: {line}" for seed in seeds(30, nightly=200) for line in run_story(seed)[:3]]
     assert not found, "\n".join([*found, f"The stories are in {tmp_path}."])
 
 
-def test_kafkas_order_of_writes_and_requests_passes_the_check_of_that_order(run_story):
+def test_with_like_kafka_zookeeper_is_also_written_before_brokers_get_a_new_replica(run_story):
     """These runs have no failover, since Kafka's controller can send a change of its full sync before it is written."""
     found = [line for seed in seeds(3, nightly=30) for line in run_story(seed, like_kafka=True)]
     assert [line for line in found if "unwritten config" in line or "no response from ZooKeeper" in line] == []
@@ -110,7 +110,7 @@ MISTAKES = {
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", MISTAKES)
-def test_a_mistake_is_found(run_story, monkeypatch, name):
+def test_the_checks_detect_a_bug_injected_into_the_broker_channels(run_story, monkeypatch, name):
     *change, kind = MISTAKES[name]
     monkeypatch.setattr(*change)
     assert any(f": {kind}: " in line for seed in range(200) for line in run_story(seed))

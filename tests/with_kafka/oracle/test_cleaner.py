@@ -15,7 +15,7 @@ from tests.with_kafka.oracle.cleaned_logs import History, kafkas_results
     ],
     ids=str,
 )
-def test_cleaned_logs_are_kafkas(version, seeds, tmp_path, monkeypatch):
+def test_compaction_and_retention_leave_the_same_batches_as_in_kafka(version, seeds, tmp_path, monkeypatch):
     if version == "3.9.1":  # Kafka keeps the last batch of a round only since 4.0, and pykraft in all releases.
         monkeypatch.setattr(_Round, "_is_last", lambda *arguments: False)
     histories = [History(seed) for seed in seeds]

@@ -235,7 +235,9 @@ def differences(every: list[Case], answers: list[list[str]], other_names: dict[s
 
 @pytest.mark.timeout(3600 if NIGHTLY else 300)
 @pytest.mark.parametrize("release", EVERY_RELEASE)
-def test_every_message_and_version_is_kafkas(release: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_message_version_is_encoded_and_decoded_as_by_kafka(
+    release: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     class_path = jars.ensure(release)
     spans = ranges(class_path)
     versions = {(cls.__name__, version) for cls, span in spans.items() for version in span}

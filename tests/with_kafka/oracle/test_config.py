@@ -69,7 +69,7 @@ def differences(ours, theirs):
 
 
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
-def test_same_values_or_same_rejection(version, tmp_path, caplog):
+def test_a_properties_file_gives_the_same_values_as_in_kafka_or_both_reject_it(version, tmp_path, caplog):
     environment, paths = {}, [tmp_path / f"{seed}.properties" for seed in range(FIRST_SEED, FIRST_SEED + FILES)]
     for seed, path in enumerate(paths, FIRST_SEED):
         rng = Random(seed)
@@ -98,7 +98,7 @@ def test_same_values_or_same_rejection(version, tmp_path, caplog):
     assert outcomes["rejected"] > FILES / 10
 
 
-def test_java_parses_any_text_and_any_edit_alike(tmp_path):
+def test_random_and_edited_properties_files_are_parsed_as_by_java(tmp_path):
     expected = {}
     for seed in range(3 * FILES):
         rng, path = Random(seed), tmp_path / str(seed)

@@ -158,5 +158,5 @@ def differences():
 
 
 @pytest.mark.parametrize("kind", ["uniform", "range", "match", "record"])
-def test_the_results_are_kafkas(differences, kind):
+def test_assignors_regex_matching_and_records_agree_with_kafkas_classes(differences, kind):
     assert sorted(differences[kind], key=lambda each: len(each[0]))[:10] == []

@@ -58,7 +58,7 @@ def environment(rng, words):
 
 
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
-def test_variables_on_top_of_a_mounted_file(tmp_path, version):
+def test_environment_variables_combine_with_a_mounted_file_as_in_kafkas_image(tmp_path, version):
     rng = Random(1)
     # 3.9 also removes KAFKA_ from the middle of a name; no setting has that word.
     words = WORDS if version == "3.9.1" else (*WORDS, "KAFKA")

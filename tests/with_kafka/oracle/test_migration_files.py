@@ -44,7 +44,7 @@ def test_kafka_accepts_each_file_or_the_dry_run_has_refused(oracle):
     assert min(outcomes["by hand", "refused"], outcomes["by hand", "passed"]) > CLUSTERS / 10
 
 
-def test_the_table_has_every_key_of_kafka(oracle):
+def test_the_table_of_migration_settings_classifies_every_kafka_config(oracle):
     keys = oracle[0]
     assert len(keys["keys"]) > 300
     assert [key for key in keys["keys"] if group_of(key) is None] == []

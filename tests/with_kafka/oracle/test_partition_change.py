@@ -193,7 +193,7 @@ def _clusters(version: str) -> dict[tuple[MetadataVersion, bool], Cluster]:
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", "4.4.0", nightly=["4.1.2"]))
-def test_kafka_s_builder_makes_the_same_records(version: str, kafka_class_path: str) -> None:
+def test_kafkas_partition_change_builder_makes_the_same_records(version: str, kafka_class_path: str) -> None:
     jars.ensure(version)
     rng, clusters = Random(3_9), _clusters(version)
     cases = [Case(rng, version, clusters) for _ in range(CASES)]

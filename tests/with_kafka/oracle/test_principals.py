@@ -82,7 +82,7 @@ def mapped(name: Name, rules: str) -> str:
         return "refused"
 
 
-def test_names_and_rules() -> None:
+def test_mapping_rules_turn_certificate_subjects_into_the_same_principals_as_in_kafka() -> None:
     cases = list(product(names(), RULES))
     done = subprocess.run(
         [*quick_java(), "-Dfile.encoding=UTF-8", "-cp", jars.ensure(), str(SOURCE)],

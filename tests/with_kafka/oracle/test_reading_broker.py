@@ -126,7 +126,7 @@ def oracle(tmp_path_factory):
 
 
 @pytest.mark.parametrize("seed", seeds(5, nightly=60))
-def test_the_model_takes_kafkas_steps_and_ends_with_kafkas_values(oracle, seed, tmp_path):
+def test_the_broker_model_reads_configs_in_kafkas_order_and_ends_with_the_same_values(oracle, seed, tmp_path):
     oracle.call("reset", CHROOT, settings={"password.encoder.secret": "secret"})
     with closing(Znodes(oracle.address)) as znodes:
         both = BothBrokers(oracle, znodes, seed)

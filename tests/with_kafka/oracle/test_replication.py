@@ -428,7 +428,7 @@ class Script:
 
 
 @pytest.mark.parametrize("number", range(len(CASES)) if NIGHTLY else (0, 2, 4))  # one for each release
-def test_the_life_of_brokers_and_partitions(number: int, tmp_path: Path) -> None:
+def test_random_broker_and_partition_operations_give_kafkas_records_and_responses(number: int, tmp_path: Path) -> None:
     version, level = CASES[number]
     with ReplicationOracle(version, tmp_path) as oracle:
         sides = BothSides(oracle, version, level, Random(number))

@@ -15,7 +15,7 @@ PREFIXES = ("", "listener.name.internal.", "listener.name.internal.scram-sha-512
 
 
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
-def test_the_secrets_are_the_passwords_of_kafka(version):
+def test_every_config_of_type_password_in_kafka_is_treated_as_secret(version):
     command = [*quick_java(), "-cp", jars.ensure(version), str(Path(__file__).with_name("ConfigTypes.java"))]
     lines = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines()
     configs = [line.split() for line in lines if line.startswith(("BROKER ", "TOPIC "))]

@@ -62,14 +62,14 @@ def test_the_table_has_every_security_setting(java):
     assert {name for name in java("settings") if name.startswith(support.PREFIXES)} <= support.ALL
 
 
-def test_jaas_lines(java):
+def test_jaas_lines_are_parsed_as_by_kafka(java):
     theirs = {text: java("line", text) for text in map(jaas_texts.line, SEEDS)}
     ours = {text: unless_refused(lambda line: described(*parse_jaas(line, "key")), text) for text in theirs}
     assert [(text, ours[text], theirs[text]) for text in theirs if ours[text] != theirs[text]] == []
     assert 0.3 < sum(each is None for each in theirs.values()) / len(theirs) < 0.7
 
 
-def test_jaas_files(java, tmp_path):
+def test_jaas_files_are_parsed_as_by_java(java, tmp_path):
     def no_property(_):
         raise SecurityError
 
@@ -177,7 +177,7 @@ def test_a_translated_pattern_matches_as_in_java(java):
     assert translated > 0.5 * valid
 
 
-def test_replacements(java):
+def test_replacements_in_principal_mapping_rules_work_as_in_kafka(java):
     pieces = ("$1", "$2", "$3", "$0", "$12", "$01", "${who}", "${no}", "\\$", "\\\\", "\\/", "$", "@", "1", ",")
     patterns = ("CN=(?<who>[^,]+),OU=(.*)", "(CN=)?.*", ".*?", "CN=(\\w+),.*|.*")
     for seed in SEEDS:
@@ -189,7 +189,7 @@ def test_replacements(java):
         assert ours == java("map", rules, name), rules
 
 
-def test_key_stores(java, tmp_path):
+def test_key_stores_are_read_or_refused_as_by_kafka(java, tmp_path):
     """Each file is read as a keystore and a truststore, under each type, with right, wrong and missing passwords."""
 
     def read(settings):
@@ -239,7 +239,7 @@ def test_the_expected_principals_of_tokens_are_kafkas(java, tmp_path):
 
 @pytest.mark.parametrize("mechanism", HASHES)
 @pytest.mark.parametrize(("user", "password"), [("ann", "5µm-tulip"), ("a,b=c", "Ⅸ\u00ad\xa0😀\x07")])
-def test_scram_with_kafka_on_either_side(java, mechanism, user, password):
+def test_scram_interoperates_with_kafkas_client_and_server(java, mechanism, user, password):
     java("scram", mechanism, user, password, "8 bytes!")
     client = scram_client(mechanism, user, password)
     (challenge,) = java("server", next(client).decode())
@@ -266,7 +266,7 @@ def test_the_expected_outcomes_of_scram_are_kafkas(java):
         assert scram_peers.exchange(send, "SCRAM-SHA-256", "tulip", **variation) == is_accepted, variation
 
 
-def test_kerberos_rules(java):
+def test_kerberos_name_rules_give_the_same_short_names_as_in_kafka(java):
     rules = [
         "DEFAULT",
         "RULE:[2:$2]",
