@@ -24,7 +24,7 @@ from tests.with_kafka.suite.table import Row
 
 
 def main() -> int:
-    """Run the classes named on the command line, or listed; 1 when a test failed, 2 when none can run."""
+    """Run the selected Java test classes. Return 1 if a test has failed, and 2 if none can run."""
     # Else the JVMs and their controllers would outlive this process; a shell lets its background jobs ignore SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))

@@ -1,4 +1,4 @@
-"""Kafka's published test classes, ours that go with them, and what they need; fetched and compiled on first use."""
+"""Builds the class paths for Kafka's published tests. Jars are fetched and sources compiled on first use."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ TESTED: Final = (
 """Kafka's modules whose test classes the integration tests use."""
 
 HARNESS: Final = ("kafka-test-common-runtime", "kafka-test-common-internal-api")
-"""Modules of their own since 4.1."""
+"""The modules of Kafka's test harness, which are separate artifacts since 4.1."""
 
 FIXTURES: Final = (
     "kafka-clients",
@@ -38,23 +38,23 @@ FIXTURES: Final = (
     "kafka-storage",
     "kafka-storage-api",
 )
-"""Modules that 4.4 has helpers of its tests in, under another classifier."""
+"""The modules whose test helpers Kafka 4.4 publishes under the classifier `test-fixtures`."""
 
 JUNIT: Final = {"3.9.1": "1.10.2", "4.1.2": "1.13.1", "4.4.0": "1.14.4"}
 """The releases whose tests can be run, each with the version of JUnit's platform that it has."""
 
 SECURED: Final = ("3.9.1",)
-"""Those whose tests also run with a controller that has TLS and SASL, by subclasses in `secured/`."""
+"""The releases whose tests also run against a controller with TLS and SASL, through subclasses in `secured/`."""
 
 WITH_BROKERS: Final = ("3.9.1",)
-"""Those whose tests also run with pykraft's brokers, by the classes in `broker/`."""
+"""The releases whose tests also run with pykraft's brokers, through the classes in `broker/`."""
 
 LIBRARIES: Final = (
     ("org.mockito", "mockito-core", "5.10.0"),
     ("org.hamcrest", "hamcrest", "2.2"),
     ("org.bouncycastle", "bcpkix-jdk18on", "1.78.1"),
 )
-"""What Kafka's build gives its tests besides: group, artifact, version."""
+"""The other libraries that Kafka's tests need, as Maven group, artifact and version."""
 
 KERBEROS: Final = (
     *(
@@ -63,7 +63,7 @@ KERBEROS: Final = (
     ),
     *(("org.apache.directory.api", f"api-ldap-{part}", "1.0.0") for part in ("codec-standalone", "net-mina")),
 )
-"""The same for the Kerberos server of its tests. It comes with older classes of Bouncy Castle, so it stands last."""
+"""The libraries of the tests' Kerberos server. They come last, since they include older Bouncy Castle classes."""
 
 
 RENAMED: Final = {
@@ -78,7 +78,7 @@ RENAMED: Final = {
         "new MetadataDelta(image)": "new MetadataDelta.Builder().setImage(image).build()",
     },
 }
-"""What our classes that stand in for a controller use of Kafka's, with other names in some releases."""
+"""Text replacements that adapt the Java sources in `controller/` to names that Kafka has changed, by release."""
 
 
 def kafka(version: str) -> str:
@@ -90,7 +90,7 @@ def kafka(version: str) -> str:
 
 
 def pykraft(version: str) -> str:
-    """That of the same tests with pykraft, whose ControllerServer stands ahead of Kafka's. Raises LabError."""
+    """Return the class path on which pykraft's ControllerServer replaces Kafka's. Raises LabError."""
     libs = kafka(version)
     renamed = [names for start, names in RENAMED.items() if version.startswith(start)]
     with TemporaryDirectory(prefix="pykraft-suite-") as folder:
@@ -104,7 +104,7 @@ def pykraft(version: str) -> str:
 
 
 def pykrafts_brokers(version: str) -> str:
-    """That of the same tests with pykraft's BrokerServer too. Raises LabError."""
+    """Return the class path on which pykraft replaces both ControllerServer and BrokerServer. Raises LabError."""
     libs = pykraft(version)
     return f"{jars.compile_sources(version, HERE / 'broker', libs)}:{libs}"
 

@@ -30,14 +30,14 @@ from pykraft.testing.cluster_layout import is_of_listeners
 DEADLINE_S = 60
 SHUTDOWN_S = 5
 OF_THE_PROCESS = ("node.id", "broker.id", "controller.", "zookeeper.")
-"""The beginnings of settings that say where a node runs, which is decided here."""
+"""Prefixes of the settings for a node's id and connections, which this module sets instead of the Java test."""
 BUILDER = "principal.builder.class"
 AS_MAPPING_RULES = {
     "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": (
         "RULE:^O=A server.CN=.*$/server/,RULE:^O=A .*.CN=super-user$/server/,DEFAULT"
     ),
 }
-"""The tests' principal builders for certificates. PykraftBroker.java runs those of PLAINTEXT listeners itself."""
+"""The mapping rules that replace the tests' TLS principal builders. PykraftBroker.java runs those for PLAINTEXT."""
 
 log = logging.getLogger(__name__)
 stacks, brokers = {}, {}
@@ -45,7 +45,7 @@ stacks, brokers = {}, {}
 
 @cache
 def _is_accepted(key, value):
-    """Kafka's tests tune much that pykraft refuses; a test that needs such a setting fails, and its log says why."""
+    """Return whether to pass a Java test's setting on to pykraft. A refused one is dropped, and the log says why."""
     if key == "authorizer.class.name":  # A test's own class cannot run here; then everything is allowed.
         return value == STANDARD_AUTHORIZER
     try:
@@ -57,8 +57,10 @@ def _is_accepted(key, value):
 
 
 def _fit_to_release(checkpoint, release):
-    """Most tests' bootstrap checkpoints have the metadata.version and the features of the next release. Of such a one,
-    keep only the passwords."""
+    """Reduce a bootstrap checkpoint to its SCRAM credentials if `release` does not support its metadata.version.
+
+    Most tests' checkpoints have the metadata.version and the features of the next release.
+    """
     records = {each: decode_record(each).message for each in read_checkpoint(checkpoint)} if checkpoint.exists() else {}
     levels = {each.name: each.feature_level for each in records.values() if isinstance(each, FeatureLevelRecord)}
     if levels.get("metadata.version") in Release.from_text(release).metadata_versions:
@@ -120,7 +122,7 @@ def stop_broker(node):
 
 
 def stop_controller(node):
-    """Also discard the stopped brokers of its cluster, whose nodes begin with the same cluster id."""
+    """Stop a controller, and discard the stopped brokers of its cluster."""
     cluster_id = node.partition("/")[0]
     for each in [key for key in list(brokers) if key.startswith(cluster_id) and not brokers[key][0].running]:
         del brokers[each]

@@ -28,14 +28,14 @@ FOR_SHORT_RUNS: Final = (
     "-XX:+UnlockDiagnosticVMOptions",
     f"-XX:CompilerDirectivesFile={HERE / 'compilers.json'}",
 )
-"""The JVM's optimising compiler is only for arithmetic: without it, making RSA keys is most of a test with TLS."""
+"""JVM options that use the optimizing compiler only for arithmetic, which the RSA keys of TLS tests need."""
 FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",)
-"""What the Kerberos server of some tests needs, as in Kafka's build."""
+"""The JVM options that the Kerberos server of some tests needs, as in Kafka's build."""
 JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
 REPEATED_MAX: Final = 10
-"""Kafka's own build repeats a failed test once, unless more than so many have failed (its Jenkinsfile)."""
+"""The most failed tests that are run a second time, as in Kafka's own build (its Jenkinsfile)."""
 CAUGHT_DEFECT: Final = "(caught defect)"
-"""Stands for a failed test in each class of the JVM, since a defect does not tell which test has provoked it."""
+"""The name of a placeholder failure that every class of a JVM gets if pykraft has logged an internal error there."""
 DEFECTS_FILE: Final = "caught-defects.txt"
 _METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 
@@ -157,7 +157,7 @@ async def _kill_group(process: trio.Process) -> None:
 
 
 def read_report(report: Path) -> dict[str, Outcome]:
-    """The outcomes by class."""
+    """Parse a JUnit XML report, and return the `Outcome` of each test class."""
     outcomes: dict[str, Outcome] = {}
     if not report.exists():
         return outcomes

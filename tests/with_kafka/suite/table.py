@@ -18,8 +18,10 @@ WITH_BROKERS: Final = "-brokers"
 
 @dataclass(frozen=True)
 class Row:
-    """A class: how many tests of it run, how many of these passed with Kafka's own controller and with pykraft, and its
-    mark. Numbers are text, since a class that has not run has `?`."""
+    """A Java test class with its number of tests, and how many of them passed with Kafka and with pykraft.
+
+    The numbers are text, since a class that has not run has `?`.
+    """
 
     name: str
     tests: str = NOT_RUN
@@ -28,7 +30,7 @@ class Row:
     mark: str = ""
 
     def after(self, outcome: Outcome, *, with_kafka: bool) -> Row:
-        """The row with what became of a run."""
+        """Return the row updated with the counts of a run."""
         tests, passed = str(outcome.passed + len(outcome.failed)), str(outcome.passed)
         return replace(self, tests=tests, kafka=passed) if with_kafka else replace(self, tests=tests, pykraft=passed)
 
@@ -37,7 +39,7 @@ class Row:
 
 
 def read(version: str, directory: Path | None = None) -> dict[str, Row]:
-    """The classes of a release by name."""
+    """Read a release's table of test results, and return its rows by class name."""
     lines = _file(version, directory).read_text().splitlines()
     fields = (dict(zip(_columns(version), line.split(), strict=False)) for line in lines if not line.startswith("#"))
     rows = (Row(**each) for each in fields)
@@ -64,7 +66,7 @@ def total(rows: Iterable[Row]) -> Row:
 
 
 def _columns(version: str) -> tuple[str, ...]:
-    """The table for pykraft's brokers has no column for Kafka's."""
+    """Return the column names of a table. The table for pykraft's brokers has no column for Kafka's results."""
     return ("name", "tests", *(() if version.endswith(WITH_BROKERS) else ("kafka",)), "pykraft", "mark")
 
 

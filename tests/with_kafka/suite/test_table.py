@@ -1,4 +1,4 @@
-"""What `tools/test suite` keeps and reads, without a JVM."""
+"""Tests of how `tools/test suite` reads JUnit reports and stores results. They need no JVM."""
 
 from __future__ import annotations
 
