@@ -81,7 +81,7 @@ def test_keep_does_not_count_a_caught_defect_as_one_of_kafkas_tests(tmp_path, mo
     assert (tmp_path / "classes/3.9.1.txt").read_text() == f"a.OneTest {kept}\n"
 
 
-def test_what_has_not_run_with_kafkas_controller_has_no_sum() -> None:
+def test_kafkas_total_is_unknown_if_a_class_has_not_run_with_kafkas_controller() -> None:
     rows = [Row("a.OneTest", "3", "2", "2"), Row("a.OtherTest", "1", "?", "1")]
     assert table.total(rows) == Row("2 classes", "4", "?", "3")
 
