@@ -27,8 +27,10 @@ HOST_CAPABILITIES = (
     *("SETUID", "SETGID", "SYS_CHROOT", "CHOWN", "NET_BIND_SERVICE"),
     *("NET_ADMIN", "NET_RAW", "KILL", "DAC_READ_SEARCH"),
 )
-"""What sshd needs, and what the tests need. Without SYS_ADMIN, a host cannot change its mounts. Without
-DAC_OVERRIDE, a test can make a disk fail with chmod."""
+"""The Linux capabilities that sshd and the tests need.
+
+Without SYS_ADMIN, a host cannot change its mounts. Without DAC_OVERRIDE, a test can make a disk fail with chmod.
+"""
 READ_ONLY = ("bwrap", "--die-with-parent", "--unshare-ipc", "--unshare-uts", "--ro-bind", "/", "/", "--dev", "/dev")
 
 

@@ -10,7 +10,7 @@ from tests.with_kafka.suite import table
 HERE = Path(__file__).parent
 TABLE = "selected"
 LIKE_KAFKA = "+like-kafka"
-"""The end of the name of a run whose controllers get --like-kafka."""
+"""The suffix of a test name that makes its controllers run with --like-kafka."""
 IMPLIED_RELEASES = {"test_pre_migration_mode_3_4": "3.4.1"}
 """The releases that tests start without naming them in a parameter."""
 
