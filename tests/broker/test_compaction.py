@@ -206,7 +206,7 @@ def test_an_empty_log_is_not_compacted():
     assert (list(compact_now(log, CONFIG, 0)), log.segments.version) == ([], version)
 
 
-def test_sizes_stay_right_through_several_compactions_and_a_truncation():
+def test_the_log_size_stays_correct_through_several_compactions_and_a_truncation():
     log = log_of("a b c d e a b c d e a", storage := Storage())
     for key in (b"b", b"a long key", b"c"):
         compacted(log, 0, keyed(key))

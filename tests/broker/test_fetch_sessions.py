@@ -122,7 +122,7 @@ def test_a_follower_learns_of_deleted_records_without_waiting(alone, known, is_r
     assert Client(alone, FOLLOWER).begin({0: 1}, log_start_offset=known).is_ready is is_ready
 
 
-def test_a_follower_whose_log_diverges_commits_nothing():
+def test_a_fetch_from_a_diverged_follower_does_not_advance_the_high_watermark():
     broker = Broker()
     follower = Client(broker, FOLLOWER)
     for _ in range(2):
@@ -148,7 +148,7 @@ def test_a_replica_accepts_a_fetch_depending_on_its_sender_version_and_leader_ep
     assert error_name(result.error_code) == error
 
 
-def test_only_fetch_6_and_later_know_a_storage_error(alone):
+def test_kafka_storage_error_is_returned_only_from_fetch_version_6(alone):
     alone.replicas.fail(TopicPartition(TOPIC_ID, 0))
     errors = [error_name(Client(alone, Fetcher(version)).fetch({0: 0})[0].error_code) for version in (5, 6, 7)]
     assert errors == ["NOT_LEADER_OR_FOLLOWER", "KAFKA_STORAGE_ERROR", "KAFKA_STORAGE_ERROR"]
@@ -382,7 +382,7 @@ def test_an_error_that_arises_during_the_wait_is_repeated(alone):
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 2), (2, 0), (0, -1), (0, 0)])
-def test_a_follower_stops_counting_as_present_only_when_another_fetcher_uses_its_session(first, second):
+def test_a_follower_is_detached_from_its_session_only_when_another_fetcher_uses_it(first, second):
     broker = Broker()
     client = Client(broker, Fetcher(12, first))
     client.fetch({0: 0})

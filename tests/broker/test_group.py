@@ -127,7 +127,7 @@ def test_a_static_member_outlasts_a_rebalance_that_it_does_not_join():
     assert (waiting[0].leader, [each.member_id for each in waiting[0].members]) == (dynamic, [static, dynamic])
 
 
-def test_a_rebalance_waits_for_a_member_that_has_only_got_its_id():
+def test_a_rebalance_waits_for_a_pending_member_until_its_session_timeout():
     driver = Driver()
     (member,), _ = driver.make_stable(None)
     assert driver.join(version=4)[0].error_code == E.MEMBER_ID_REQUIRED

@@ -65,7 +65,7 @@ def test_a_corrupt_metadata_batch_is_fetched_again():
             assert broker.live_brokers == {broker.broker_id}
 
 
-def test_a_restart_does_not_erase_a_failure_that_nobody_has_seen(caplog):
+def test_a_restart_does_not_erase_an_unreported_failure(caplog):
     def fail_and_restart(broker):
         with running([broker]):
             until(
@@ -102,7 +102,7 @@ def test_a_new_fetch_connection_sends_no_invalid_request():
 
 
 @pytest.mark.expiry
-def test_a_topic_with_configs_and_assignments_is_created_at_the_new_leader():
+def test_create_topic_reaches_the_new_controller_after_a_failover():
     with quorum() as q, simulated_brokers(q, [7, 8]) as [broker, _]:
         q.leader.kill()
         broker.create_topic("t", assignments=[[8, 7], [7, 8]], configs={"retention.ms": 5})

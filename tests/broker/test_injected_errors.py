@@ -83,7 +83,7 @@ def test_a_request_whose_response_is_lost_takes_effect(client):
     assert values(fetch(client, topic)) == [b"a"]
 
 
-def test_a_deletion_that_times_out_has_happened_at_the_leader(client):
+def test_delete_records_takes_effect_despite_an_injected_timeout(client):
     topic = client.topic()
     produce(client, topic, batch(b"a"))
     client.c.on("DeleteRecords", error="REQUEST_TIMED_OUT")

@@ -68,7 +68,7 @@ def test_a_follower_at_the_end_needs_no_check_and_is_in_sync_until_the_next_writ
     assert (leader.check_isr(), leader.proposed) == (host.time_s + LAG_S, None)
 
 
-def test_an_accepted_proposal_becomes_the_isr():
+def test_an_accepted_isr_proposal_with_large_broker_ids_becomes_the_isr():
     host, leader = replica_of(isr=(1,))
     fetch(host, leader, large(2), START)
     result = alter_partition_response.PartitionData(0, 0, large(1), large(5), [1001, 1002], partition_epoch=10)
@@ -78,7 +78,7 @@ def test_an_accepted_proposal_becomes_the_isr():
     assert leader.state.isr == (1001, 1002)
 
 
-def test_a_follower_that_knows_the_high_watermark_waits_long_and_follows_the_leaders_start():
+def test_a_caught_up_follower_uses_the_idle_wait_and_adopts_a_large_log_start_offset():
     host, follower = replica_of(leader=2)
     session, key = FollowerSession(host, FetchSettings(500, 9000, 1, 99, 99)), TopicPartition(TOPIC_ID, 0)
     session.add(key, follower)
@@ -88,7 +88,7 @@ def test_a_follower_that_knows_the_high_watermark_waits_long_and_follows_the_lea
     assert follower.log.start_offset == START + 9
 
 
-def test_an_empty_follower_at_the_leaders_start_does_not_restart():
+def test_an_empty_follower_at_the_leaders_start_offset_does_not_reset_its_log():
     (_, follower), seen = replica_of(leader=2), []
     follower.watchers[lambda: seen.append(True)] = None
     follower.restart_at(int(str(START)))
@@ -119,7 +119,7 @@ def test_duplicate_batches_are_detected_with_large_sequence_numbers():
 
 
 @pytest.mark.parametrize(("epoch", "is_current"), [(0, False), (1, True), (2, False)])
-def test_a_verification_outlives_only_the_marker_that_began_its_epoch(epoch, is_current):
+def test_a_pending_transaction_verification_survives_only_the_marker_that_began_its_epoch(epoch, is_current):
     log = log_of(data(0))
     for sequence in (7, 5):
         waiting = log.producers.begin_verification(large(4), large(epoch), sequence, bumps_epoch=True)

@@ -13,7 +13,7 @@ def epoch_of(request):
     return request.message.topics[0].partitions[0].current_leader_epoch
 
 
-def test_a_broker_gives_up_an_epoch_that_its_controller_never_had():
+def test_a_broker_keeps_fetching_after_being_told_a_leader_epoch_that_never_existed():
     def name_later_epoch(_, response):
         partition = response.responses[0].partitions[0]
         partition.current_leader.leader_id, partition.current_leader.leader_epoch = c.node_id, 99

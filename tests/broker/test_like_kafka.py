@@ -19,12 +19,12 @@ def broker():
         yield started
 
 
-def test_an_empty_name_fails_the_description_of_all_topics(broker):
+def test_an_empty_topic_name_fails_all_topics_of_describe_topic_partitions(broker):
     request = message(K.DESCRIBE_TOPIC_PARTITIONS, topics=[{"name": "t"}, {"name": ""}])
     assert [each.error_code for each in broker.send(1, request, 0).topics] == [E.UNKNOWN_SERVER_ERROR] * 2
 
 
-def test_an_unknown_operation_fails_all_forwarded_resources(broker):
+def test_an_unknown_config_operation_fails_all_resources_of_the_request(broker):
     change = {"name": "flush.ms", "value": "1"}
     resources = [
         {"resource_type": 2, "resource_name": name, "configs": [change | {"config_operation": operation}]}

@@ -34,7 +34,7 @@ def directories_of(broker, channel=None, more=(B, C)):
 
 
 @pytest.mark.parametrize("failed", [A, B, C])
-def test_a_replica_is_where_the_metadata_has_it_and_fails_only_with_that_directory(failed):
+def test_a_replica_goes_offline_only_when_its_assigned_directory_fails(failed):
     broker = Broker()
     broker.change(0, directories=[B, A, A])
     directories = directories_of(broker)
@@ -102,7 +102,7 @@ async def test_a_replica_is_reported_only_if_the_metadata_has_another_directory(
     assert channel.send.await_count == 0
 
 
-async def test_a_removed_replica_has_no_directory_and_a_new_one_is_reported_in_leader_epoch_0(autojump_clock):
+async def test_a_removed_replica_loses_its_directory_and_a_new_replicas_directory_is_reported(autojump_clock):
     broker, channel = Broker(), AsyncMock()
     broker.state.epoch, directories = 7, directories_of(broker, channel)
     directories.placement()

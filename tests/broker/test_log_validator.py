@@ -263,7 +263,7 @@ def test_timestamps_are_added_as_in_java_and_the_largest_is_at_least_minus_1(bas
     assert read_header(stored).max_timestamp_ms == largest_ms
 
 
-def test_each_invalid_record_is_named_by_its_index_and_a_timestamp_decides_the_error():
+def test_a_rejection_lists_each_invalid_record_and_invalid_timestamp_takes_precedence():
     config = LogConfig(is_compacted=True, timestamp_after_max_ms=5)
     for delta_ms, code, indexes in (5, E.INVALID_RECORD, [1]), (6, E.INVALID_TIMESTAMP, [1, 2]):
         with pytest.raises(ApiError) as raised:

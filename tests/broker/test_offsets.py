@@ -25,7 +25,7 @@ def committed(offsets):
     return {name: value.offset for name, value in offsets.committed("g").items()}
 
 
-def test_an_offset_counts_once_it_and_its_marker_are_replicated():
+def test_a_committed_offset_is_visible_once_it_and_its_transaction_marker_are_replicated():
     offsets = Offsets()
     for each in commit(0, T0), commit(1, T1, 7), Marker(2, 7, True):
         offsets.add(each)

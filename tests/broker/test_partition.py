@@ -180,7 +180,7 @@ def test_a_follower_truncates_to_the_earlier_end_of_the_common_epoch(host, epoch
     assert follower.log.end_offset == kept
 
 
-def test_a_follower_stores_each_batch_once_and_commits_only_what_it_has(host):
+def test_a_follower_stores_each_batch_once_and_caps_its_high_watermark_at_its_log_end(host):
     follower = replica(host, leader=2, epochs=[5])
     response = PartitionData(high_watermark=9, log_start_offset=0, records=batch(0, 5) + batch(1, 5))
     assert [follower.append_fetched(response) for _ in range(2)] == [True, False]
@@ -190,7 +190,7 @@ def test_a_follower_stores_each_batch_once_and_commits_only_what_it_has(host):
 
 
 @pytest.mark.parametrize(("start_offset", "expected"), [(1, (0, 2)), (2, (0, 2)), (3, (3, 3))])
-def test_a_follower_drops_its_log_only_if_it_ends_before_the_leaders(host, start_offset, expected):
+def test_a_follower_drops_its_log_only_if_it_ends_before_the_leaders_start_offset(host, start_offset, expected):
     follower = replica(host, leader=2, epochs=[0, 0])
     follower.restart_at(start_offset)
     assert (follower.log.start_offset, follower.log.end_offset) == expected
@@ -287,7 +287,7 @@ def test_watchers_learn_of_a_commit_and_of_a_followers_deletion_but_not_of_an_id
     assert seen == [1, 3]
 
 
-def test_a_repeated_batch_gets_its_first_offsets_and_a_coordinators_batch_has_no_sequence(host):
+def test_a_duplicate_batch_gets_its_original_offsets_unless_a_coordinator_writes_it(host):
     leader, data = replica(host, epochs=[0]), encode_batch([(None, b"v")] * 2, 9, (4, 1))
     assert [leader.append(data, needs_min_isr=True) for _ in range(2)] == [(1, 3, -1), (1, 3, 9)]
     assert leader.append(data, needs_min_isr=True, is_from_client=False)[:2] == (3, 5)
@@ -337,7 +337,7 @@ def test_a_throttle_allows_its_rate_over_at_least_one_window(host, size, elapsed
     assert host.leader_throttle.is_exceeded(elapsed_s) is is_exceeded
 
 
-def test_a_write_stays_committed_when_later_ones_are(host):
+def test_every_write_up_to_the_high_watermark_counts_as_committed(host):
     leader = replica(host, isr=(1, 2))
     fetch(host, leader, 2, write(leader, 3) - 1)
     assert [leader.commit_result(each) for each in (1, 2, 3)] == [ErrorCode.NONE, ErrorCode.NONE, None]

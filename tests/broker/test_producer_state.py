@@ -62,7 +62,7 @@ def test_a_truncated_batch_is_no_duplicate():
     assert [check(log, data(each)) for each in (0, 3, 4, 5)] == [0, 3, None, OUT_OF_ORDER]
 
 
-def test_a_verification_keeps_the_lowest_sequence_of_the_newest_epoch():
+def test_a_pending_transaction_verification_keeps_the_lowest_sequence_of_the_newest_epoch():
     producers = log_of().producers
     for epoch, sequence, kept in (1, 5, (1, 5)), (1, 7, (1, 5)), (1, 3, (1, 3)), (0, 0, (1, 3)), (2, 9, (2, 9)):
         waiting = producers.begin_verification(0, epoch, sequence, bumps_epoch=False)
@@ -124,7 +124,7 @@ def test_the_last_sequence_of_a_producer_wraps_around_and_a_new_epoch_has_none()
 
 
 @pytest.mark.parametrize("producer_id", [-2, -1])
-def test_a_negative_producer_id_has_no_state_and_no_order(producer_id):
+def test_a_negative_producer_id_has_no_state_and_no_sequence_check(producer_id):
     log = log_of(data(0, producer_id=producer_id))
     log.producers.begin_verification(producer_id, 1, 0, bumps_epoch=False)
     assert (log.producers.by_id, check(log, data(5, producer_id=producer_id))) == ({}, None)

@@ -258,7 +258,7 @@ def test_a_range_that_ends_before_it_begins_is_empty():
 @pytest.mark.parametrize(
     ("epoch", "offset", "epochs"), [(9, 1, [1, 9, 9, 9]), (2, 3, [1, 1, 1, 2]), (3, 3, [1, 1, 3, 3])]
 )
-def test_a_new_epoch_replaces_those_that_are_not_earlier_in_both_number_and_offset(epoch, offset, epochs):
+def test_a_new_leader_epoch_removes_entries_with_a_later_or_equal_epoch_or_start_offset(epoch, offset, epochs):
     log = log_of(1, 1, 1, epochs=[1, 1, 3])
     log.begin_epoch(epoch, offset)
     assert [log.epoch_at(each) for each in range(4)] == epochs

@@ -64,7 +64,7 @@ def test_a_follower_lists_only_changes_until_its_session_is_lost(follower, sessi
     assert listed(session) == (0, [(0, 1)], [])
 
 
-def test_without_a_session_the_partition_that_got_records_goes_last(session):
+def test_without_a_fetch_session_the_partition_that_got_records_is_listed_last(session):
     respond(session, session_id=0, records=batch())
     assert listed(session) == (0, [(1, 0), (0, 1)], [])
 
@@ -103,7 +103,7 @@ def test_a_follower_waits_long_only_while_it_is_in_sync_and_knows_the_high_water
     assert session.next_request().max_wait_ms == 500
 
 
-def test_a_held_replica_fetches_only_after_its_release_or_a_leadership(follower, session):
+def test_a_replica_on_hold_does_not_fetch_until_it_is_released_or_becomes_leader(follower, session):
     follower.replicas.hold([FIRST, SECOND])
     follower.change(0, leader=1)
     assert session.next_request() is None

@@ -30,14 +30,14 @@ def error_of(call, *arguments, **keywords):
     return raised.value.code
 
 
-def test_after_the_last_epoch_a_producer_gets_a_new_id_also_in_a_retry(next_id):
+def test_init_producer_id_at_the_maximum_epoch_returns_a_new_id_also_on_retry(next_id):
     rotated = Transaction(*LAST).init(LAST, 1000, 0, 5, next_id)
     assert rotated.next_producer == rotated.init(LAST, 1000, 0, 6, next_id).next_producer == (2, 0)
     assert error_of(rotated.init, Producer(1, 7), 1000, 0, 6, next_id) is E.PRODUCER_FENCED
     assert error_of(rotated.add, LAST, PARTITIONS, 0, 6) is E.INVALID_PRODUCER_ID_MAPPING
 
 
-def test_in_version_2_the_markers_of_the_last_epoch_have_the_old_id_and_the_producer_a_new_one(next_id):
+def test_ending_a_v2_transaction_at_the_maximum_epoch_keeps_the_old_id_only_for_its_markers(next_id):
     prepared = ongoing().end(LAST, 2, 6, next_id, commits=True)
     assert ((prepared.producer_id, prepared.epoch), prepared.next_producer) == ((1, 32767), (2, 0))
     assert error_of(prepared.end, LAST, 2, 6, next_id, commits=True) is E.CONCURRENT_TRANSACTIONS

@@ -64,7 +64,7 @@ def test_the_index_agrees_with_a_scan_through_truncations_and_deletions(seed):
         assert aborted == [each[:2] for each in known if each[3] and each[1] < high and each[2] >= low]
 
 
-def test_late_markers_are_rejected():
+def test_markers_with_a_stale_producer_or_coordinator_epoch_are_rejected():
     producers = log_of(data(1), marker(1, 1, coordinator_epoch=5), data(1, 1)).producers
 
     def error(epoch, coordinator_epoch, *, bumps_epoch):

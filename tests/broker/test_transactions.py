@@ -154,7 +154,7 @@ def test_add_partitions_to_txn_adds_no_partition_if_one_fails(c):
     assert (producer.add(producer.topic, other), producer.describe().transaction_state) == (wanted, "Empty")
 
 
-def test_a_transaction_is_complete_once_the_topic_that_takes_no_marker_is_deleted(c):
+def test_a_transaction_completes_once_the_topic_that_rejects_its_marker_is_deleted(c):
     producer = Producer(c)
     other = producer.new_topic()
     producer.add(producer.topic, other)
