@@ -128,7 +128,7 @@ def commit_or_abort(producer, *offsets):
 
 
 def transactional_produce(flaw):
-    """Each order is a transaction. Every fourth is aborted at first, and sent again with the same timestamp."""
+    """Send each order in its own transaction. Abort every fourth once, and resend it with the same timestamp."""
     producer = transactional_producer("shop", "shop")
     for number, (key, value) in enumerate(orders()):
         timestamp_ms = time.time_ns() // 1_000_000

@@ -63,7 +63,7 @@ class Wire:
     def send(
         self, value, error=None, *, stores=None, at=None, to=0, sequence=None, epoch=0, age_s=0, acks=-1, client="p"
     ):
-        """Each attempt has a new timestamp. With `at`, the broker takes it for a retry of the batch there."""
+        """Record a Produce request with a new timestamp. With `at`, acknowledge it as a retry of that offset."""
         request, log = produce_request_of([b""], partition=to, acks=acks), self.leaders[to]
         batch = encode_batch([(None, str(value).encode())], int((self.now_s - age_s) * 1000))
         if sequence is not None:

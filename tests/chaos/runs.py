@@ -32,7 +32,7 @@ def findings(*arguments, **options):
 
 
 def verdict_of(directory, application, *options, topic="orders:3", **environment):
-    """Return the JSON of a run. The values of `environment` that are no texts become JSON."""
+    """Run `pykraft chaos` and return its parsed JSON. Non-string `environment` values are passed as JSON."""
     texts = {name: each if isinstance(each, str) else json.dumps(each) for name, each in environment.items()}
     command = [*PYKRAFT, "chaos", "--json", "--topic", topic, *map(str, options), "--"]
     done = subprocess.run(

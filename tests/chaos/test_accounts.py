@@ -1,4 +1,4 @@
-"""The oracle of the verdict: the account that an application keeps of its own work."""
+"""Compares chaos verdicts with the log that each test application keeps of its own work."""
 
 import shutil
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The oracle of the verdict: an application with one flaw gets its finding, and a correct one gets none."""
+"""In a chaos run, an application with one flaw gets the matching finding, and a correct one gets none."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -115,8 +115,11 @@ def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, 
 
 @releases("2.6.0", "2.6.1", "stalled")
 def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp_path, release, expected):
-    """The report's trigger is retention. But Kafka's OFFSET_OUT_OF_RANGE has no high watermark, and then the client
-    returns to the leader first. So the application seeks to the end itself."""
+    """The application triggers the bug by seeking to the end.
+
+    The bug report uses retention instead. But Kafka's OFFSET_OUT_OF_RANGE has no high watermark, so the client would
+    return to the leader first.
+    """
     selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
     options = ("--schedule", "backlog", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
     found = findings(

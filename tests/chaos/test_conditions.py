@@ -1,4 +1,4 @@
-"""A client notices each condition of a broker, and a condition that meets nothing is not counted."""
+"""Clients notice each lasting broker fault, such as a freeze. A fault that affects no traffic is not counted."""
 
 import pytest
 
@@ -59,10 +59,10 @@ PROBES = {
     "isolate": does_not_replicate,
     "fail_log_dir": lambda c, _: any(error for error, _ in directories(c.broker(2))),
 }
-"""Each returns whether a client notices the condition at broker 2."""
+"""Maps a fault's name to a function that returns whether a client notices that fault at broker 2."""
 OPTIONS = {"slow": {"delay_s": 60}}
 NEEDS_SASL = {"expire_sessions"}
-"""The tests of the listeners' security have it."""
+"""Faults that need SASL, and are therefore covered by the listener security tests."""
 CONDITIONS = sorted({name for name, kind in f.FAULTS.items() if issubclass(kind, f.Condition)} - NEEDS_SASL)
 
 

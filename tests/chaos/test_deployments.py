@@ -1,4 +1,4 @@
-"""What a deployment does to a service: rebalances, rolling restarts and pauses. And the input that a service needs."""
+"""Chaos runs with rebalances, rolling restarts and pauses of a service, and the input generated for it."""
 
 import json
 import subprocess

@@ -36,7 +36,7 @@ def epochs(finding):
 
 
 def test_a_retry_in_a_higher_epoch_is_the_clients_doing():
-    """librdkafka does so after NOT_ENOUGH_REPLICAS_AFTER_APPEND and OUT_OF_ORDER_SEQUENCE_NUMBER."""
+    """librdkafka retries in a higher epoch after NOT_ENOUGH_REPLICAS_AFTER_APPEND and OUT_OF_ORDER_SEQUENCE_NUMBER."""
     [found] = findings((7, 1, 0))
     assert (found.kind, found.advice, epochs(found)) == ("duplicated", remedies.ACROSS_EPOCHS, {0, 1})
 

@@ -1,4 +1,4 @@
-"""Each fault by name has its effect on clients and in the metadata, and its end undoes it."""
+"""Each named fault affects clients and metadata as described, and ending the fault undoes the effect."""
 
 import socket
 import sys
@@ -49,7 +49,7 @@ def highest_versions(broker):
 
 
 def test_every_fault_is_carried_out():
-    """Conditions share their code, so test_conditions.py looks at the effect of each."""
+    """Lasting broker faults share one implementation, so test_conditions.py checks the effect of each."""
     dispatch = FaultEffects.__dict__["plan"].dispatcher.dispatch
     assert [name for name, kind in FAULTS.items() if dispatch(kind) is dispatch(object)] == []
 

@@ -1,4 +1,4 @@
-"""What further input shows of a service that is behind after the healing, on a clock that the test sets."""
+"""Extra input after the faults tells a stalled service from one that only lags. The tests use a fake clock."""
 
 from dataclasses import replace
 from functools import partial
@@ -185,7 +185,7 @@ def test_an_earlier_pause_without_a_fault_leaves_a_stall_not_checked(run, pause_
     ],
 )
 def test_a_database_that_is_written_only_at_sigterm_shows_no_stall(run, signal, flushes_at, commits, expected):
-    """No request shows when the service stores a result. If it commits, it does so only when it ends."""
+    """The service writes to a database, which Kafka requests do not show, and commits only at shutdown, if at all."""
 
     def store_all():
         run.output.tally.copies.update(set(range(run.end)) - set(run.output.tally.copies))

@@ -54,7 +54,7 @@ class History:
         self.start_offset = self.epoch = self.now_s = 0
         self.stored, self.append_time = [], append_time
         self.producer_id = None
-        """Set it for transactions."""
+        """If set, later batches are transactional and have this producer id."""
 
     @property
     def end_offset(self):
@@ -64,7 +64,7 @@ class History:
         return [each for each in self.stored if offset < read_header(each).next_offset <= end_offset]
 
     def send(self, letters, error=None, *, stores=None, acks=-1, peer="a", at=None, idempotent=False, abandoned=False):
-        """Without an `error`, the batch is stored and acknowledged; with `at`, acknowledged as stored before."""
+        """Record a produce attempt. Without `error` it is acknowledged; with `at`, as a retry of that offset."""
         batch = encode_batch([(None, each.encode()) for each in letters], ord(letters[0]))
         offset = self.end_offset if at is None else at
         self.now_s += 1

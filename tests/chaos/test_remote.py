@@ -1,4 +1,4 @@
-"""Faults by name in the shell, and so over HTTP."""
+"""`pykraft faults inject` starts named faults through the HTTP control interface."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Schedules: their files, their seeds, and a cluster's way through one."""
+"""Chaos schedules: saving and loading them, generating them from seeds, and running them on a cluster."""
 
 from hashlib import sha256
 from itertools import pairwise

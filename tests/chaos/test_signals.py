@@ -1,4 +1,4 @@
-"""The moment of a restart, beside the rules of a schedule."""
+"""The timing of an application's restart while a schedule's fault rules are active."""
 
 import signal
 import threading

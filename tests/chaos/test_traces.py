@@ -31,7 +31,7 @@ RESTART = f.RestartApplication()
 
 
 class CaughtUp:
-    """The end of a run in which the requests show no stall."""
+    """A stub of the catch-up phase that reports no stalled client."""
 
     def conclude(self):
         return Conclusion(has_caught_up=True, evidence=[])

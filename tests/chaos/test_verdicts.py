@@ -23,7 +23,7 @@ def w(monkeypatch):
 
 
 def kinds(observed):
-    """A doubt has a question mark."""
+    """Return the sorted kinds of the observations, with a question mark after each uncertain one."""
     return sorted(f"{each.kinds[0]}?" if isinstance(each, Doubt) else each.kind for each in observed)
 
 

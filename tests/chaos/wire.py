@@ -13,7 +13,7 @@ from tests.support import waiting
 
 TIMEOUT_S = 60
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
-"""Nothing expires by itself, however slow the machine is."""
+"""Cluster options with timeouts so long that no session or ISR membership expires on a slow machine."""
 
 
 def until(condition):
@@ -36,7 +36,7 @@ def produce_request_of(values, topic="t", partition=0, acks=-1, timestamp_ms=1, 
 
 
 def produce(address, *values, **options):
-    """Return the name of the error."""
+    """Produce the values, and return the name of the response's error code."""
     response = send(address, produce_request_of(values, **options), 9)
     return error_name(response.responses[0].partition_responses[0].error_code)
 
@@ -69,7 +69,7 @@ def coordinator(address, group="g"):
 
 
 def commit(address, offset, group="g", topic="t", partition=0):
-    """Return the name of the error."""
+    """Commit an offset, and return the name of the response's error code."""
     m = offset_commit_request
     topics = [m.OffsetCommitRequestTopic(name=topic, partitions=[m.OffsetCommitRequestPartition(partition, offset)])]
     response = send(address, m.OffsetCommitRequestData(group_id=group, topics=topics), 8)

@@ -1,4 +1,4 @@
-"""The account that an application keeps in `account.log`, with an event and a value on each line."""
+"""Lets a test application log its own actions to `account.log`, with an event and a value on each line."""
 
 import os
 import threading
@@ -13,6 +13,6 @@ def note(event, value):
 
 
 def die():
-    """The work ends, and the process lives on."""
+    """Simulate a hang: log `died`, and block until the process is told to stop."""
     note("died", INSTANCE)
     stopping.wait()

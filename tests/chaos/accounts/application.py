@@ -61,7 +61,7 @@ def batches():
 
 
 def through_a_queue(polls):
-    """Records wait for their turn. At a revocation the queue is emptied, and its records count as done."""
+    """Yield polled records through a queue. A revocation drops the queued records, which still count as done."""
     queue = []
     revocations = 0
     for records in polls:

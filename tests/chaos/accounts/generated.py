@@ -67,7 +67,7 @@ END_OF_INPUT = (
     ("flushes", "none", "only-at-end"),
     ("flushes", "none", "long-pauses"),
 )
-"""The same for the applications whose last inputs may get no result or no commit."""
+"""The shape, flaw and oddity of each application whose last inputs may get no result or no commit."""
 OUTPUT_TOPICS = {"producer": None, "consumer": None, "filter": None, "dead-letter": ["invoices", "rejected"]}
 UNDECIDABLE = ("commits no offsets", "rarer than --catch-up", "behind a filter")
 """The only reasons for which a service that hangs may get exit code 0."""
@@ -128,8 +128,11 @@ class Case(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """`harm` has the kinds that the account shows, and `possible` those that it leaves open. `needed` says for
-    each remedy whether the application makes the mistake that the remedy is for."""
+    """A chaos report, with the harm that the application's own log shows.
+
+    `harm` has the kinds of finding that the log proves, and `possible` those that it leaves open. `needed` says for
+    each remedy whether the application makes the mistake that the remedy is for.
+    """
 
     case: Case
     harm: set
@@ -143,7 +146,7 @@ class Outcome(NamedTuple):
 
     @property
     def mistakes(self):
-        """Findings without such harm, false remedies, and harm that passed in a run without a finding."""
+        """The report's errors, such as false findings, wrong remedies, and checks that passed despite real harm."""
         passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
         unseen = passed & {"stalled"} if self.case.oddity in ("only-at-end", "long-pauses") else ()
         false = self.found - self.harm - self.possible
@@ -165,7 +168,7 @@ class Outcome(NamedTuple):
 
     @property
     def false_remedies(self):
-        """The remedies that the account contradicts. That of a missing record must be one that the account confirms."""
+        """The advised remedies that the application's log contradicts or, for missing records, does not confirm."""
         advised = (finding for finding in self.report.findings if finding.advice)
         return {finding.advice for finding in advised if not self.needed.get(finding.advice, finding.kind != "missing")}
 
@@ -185,7 +188,7 @@ class Outcome(NamedTuple):
 
 
 def library_words(library, directory):
-    """Install a library in a directory unless it is there, and return the words that name it to the application."""
+    """Install a client library in `directory` if needed, and return the arguments that make application.py use it."""
     place = directory / library
     if library == "java":
         version, libraries = jars.DEFAULT_VERSION, jars.ensure()
@@ -294,14 +297,14 @@ def command_of(case, words):
 
 
 def abort_open_transactions(c, case):
-    """Do what the next start of each instance would, so that a consumer gets all committed invoices."""
+    """Abort each instance's open transaction, as its next start would, so that all committed invoices are readable."""
     for instance in range(1, case.instances + 1):
         settings = {"transactional.id": f"billing-{instance}", "log_level": 0}
         Producer(c.client_settings("librdkafka") | settings).init_transactions(120)
 
 
 def run(case, directory, words, settings=(), **changes):
-    """Return the outcome of a case. `settings` are the cluster's, and `changes` are options of the run."""
+    """Take the case's application through a chaos run, with cluster `settings` and `changes` to the chaos options."""
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
     options = ChaosOptions(
         **{

@@ -123,7 +123,7 @@ class Aiokafka:
         return [(m.partition, m.offset, m.value.decode()) for each in batches.values() for m in each]
 
     def commit(self, offsets):
-        """aiokafka refuses a whole commit that names a partition of another instance."""
+        """Commit only the assigned partitions, because aiokafka refuses a commit that names any other."""
         own = {place: offsets[place.partition] for place in self.reader.assignment() if place.partition in offsets}
         return bool(own) and self.succeeds(self.reader.commit(own))
 

@@ -41,7 +41,7 @@ HANG_S = 30
 
 
 def polls(*topics):
-    """Yield batches of orders. After an assignment they wait until the changelog is read to its end, and paused."""
+    """Yield batches of orders. After an assignment, first read the changelog to its end and pause it."""
     orders, restoring = [], set()
 
     def on_assign(_, partitions):
@@ -150,7 +150,7 @@ def in_order():
 
 
 def flushing():
-    """Also a service that hangs goes on polling here."""
+    """Buffer orders, and bill them periodically or at shutdown. Polling goes on even after a simulated hang."""
     held, due_s, hangs = [], 0, False
 
     def flush():
@@ -175,7 +175,10 @@ def flushing():
 
 
 def in_transactions():
-    """Every error ends the process. Instance 1 crashes once, while others commit behind its open transaction."""
+    """Bill orders in transactions, and exit on any error.
+
+    Instance 1 crashes once, while others commit behind its open transaction.
+    """
     producer.init_transactions()
     shared_polls = 0
     for orders in polls("orders"):
