@@ -34,7 +34,7 @@ PROVOCATIONS = [
     ],
     ids=lambda case: "-".join(case[1:5]),
 )
-def test_the_verdict_agrees_with_the_account(tmp_path, monkeypatch, case):
+def test_the_verdict_agrees_with_the_applications_own_log(tmp_path, monkeypatch, case):
     monkeypatch.setattr("pykraft.testing.chaos.run.OUTPUT_QUIET_S", 3)
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
     faults = f.MoveLeader(), f.On(rule={"api": "Produce", "lose_response": True, "nth": 3})
@@ -76,7 +76,7 @@ def test_a_service_that_hangs_and_flushes_at_sigterm_has_stalled(tmp_path):
     assert figures.further_inputs > 0
 
 
-def test_results_behind_the_transaction_of_a_crashed_instance_count(tmp_path):
+def test_output_committed_after_a_crashed_instances_open_transaction_is_counted(tmp_path):
     outcome = service(tmp_path, Case(0, "confluent", "transactions", "crashes", "none", instances=2), 120)
     committed = [value for event, value in events_in(tmp_path / "run") if event == "acknowledged"]
     assert outcome.found == {"crashed"}
@@ -105,7 +105,7 @@ def test_a_kill_waits_until_the_coordinator_can_accept_the_early_commit(tmp_path
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")
-def test_generated_applications_get_the_verdict_of_their_accounts(tmp_path):
+def test_verdicts_on_generated_applications_agree_with_their_own_logs(tmp_path):
     results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
     mistaken = [str(outcome) for outcome in results if outcome.mistakes]
     harmed = [each for each in results if each.harm]

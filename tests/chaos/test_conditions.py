@@ -80,13 +80,13 @@ def c(shared):
 
 
 @pytest.mark.parametrize("name", CONDITIONS)
-def test_a_client_notices_each_condition(c, name):
+def test_a_client_notices_each_lasting_broker_fault(c, name):
     with c.inject(name, broker=2, **OPTIONS.get(name, {})):
         assert PROBES[name](c, IN_VAIN_S)
 
 
 @pytest.mark.parametrize("name", ["freeze", "hold_fetches", "stale_metadata", "empty_metadata", "pause_replication"])
-def test_a_condition_that_does_nothing_is_not_noticed(c, name, monkeypatch):
+def test_the_probes_notice_nothing_when_a_faults_effect_is_disabled(c, name, monkeypatch):
     monkeypatch.setattr(f.FAULTS[name], "impairment", lambda _: Impairment())
     with c.inject(name, broker=2):
         assert not PROBES[name](c, TIMEOUT_S)
@@ -102,7 +102,7 @@ def test_a_condition_that_does_nothing_is_not_noticed(c, name, monkeypatch):
         (f.Slow(broker=3), NoEffect.NOT_IN_USE),
     ],
 )
-def test_a_condition_that_meets_nothing_gives_no_verdict(c, fault, note):
+def test_a_run_whose_only_fault_affects_no_traffic_has_no_verdict(c, fault, note):
     def run():
         with c.chaos(schedule=Schedule("idle", "", 0.1, (Step(0, fault),))) as run:
             while not run.wait(0.02):

@@ -83,7 +83,7 @@ def chaos(directory, *words):
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_living_member_gives_up_partitions_and_gets_them_back(c, protocol):
+def test_the_rebalance_fault_revokes_a_live_members_partitions_and_returns_them(c, protocol):
     def has(count):
         consumer.poll(0.05)
         return len(consumer.assignment()) == count
@@ -164,7 +164,7 @@ def test_instances_restart_in_turn_and_one_is_paused_beyond_its_session(tmp_path
 
 
 @pytest.mark.nightly
-def test_a_fault_after_a_kill_meets_the_working_service(tmp_path):
+def test_a_fault_after_a_kill_waits_until_the_service_works_again(tmp_path):
     isolation = Step(5, f.Isolate(broker="leader", topic="invoices", for_s=6))
     report = service(tmp_path, "acks-1", 11, isolation, restarts=2, settings={})
     assert ("lost", remedies.ACKS_ALL) in {(finding.kind, finding.advice) for finding in report.findings}

@@ -35,18 +35,18 @@ def epochs(finding):
     return {int(number) for number in re.findall(r"epoch (\d+)", finding.what)}
 
 
-def test_a_retry_in_a_higher_epoch_is_the_clients_doing():
+def test_a_duplicate_in_a_higher_producer_epoch_is_blamed_on_the_client():
     """librdkafka retries in a higher epoch after NOT_ENOUGH_REPLICAS_AFTER_APPEND and OUT_OF_ORDER_SEQUENCE_NUMBER."""
     [found] = findings((7, 1, 0))
     assert (found.kind, found.advice, epochs(found)) == ("duplicated", remedies.ACROSS_EPOCHS, {0, 1})
 
 
-def test_a_retry_with_a_new_sequence_number_is_the_applications_doing():
+def test_a_duplicate_with_a_new_sequence_number_is_blamed_on_the_application():
     [found] = findings((7, 0, 1))
     assert (found.kind, found.advice, epochs(found)) == ("duplicated", remedies.LEAVE_RETRIES, {0})
 
 
-def test_only_a_broker_that_misses_a_retry_is_blamed(monkeypatch):
+def test_the_broker_is_blamed_only_if_it_fails_to_deduplicate_a_retry(monkeypatch):
     assert findings((7, 0, 0)) == []
     monkeypatch.setattr(ProducerStates, "check", lambda *_, **__: None)
     [found] = findings((7, 0, 0))

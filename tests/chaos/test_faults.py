@@ -48,7 +48,7 @@ def highest_versions(broker):
     return {each.api_key: each.max_version for each in send(broker, ApiVersionsRequestData(), 0).api_keys}
 
 
-def test_every_fault_is_carried_out():
+def test_every_fault_has_an_implementation():
     """Lasting broker faults share one implementation, so test_conditions.py checks the effect of each."""
     dispatch = FaultEffects.__dict__["plan"].dispatcher.dispatch
     assert [name for name, kind in FAULTS.items() if dispatch(kind) is dispatch(object)] == []
@@ -82,7 +82,7 @@ def test_a_fault_ends_after_its_time(c):
     assert fault.ended_ms - fault.began_ms >= 49
 
 
-def test_set_up_goes_on_beside_stale_and_empty_metadata(c):
+def test_stale_and_empty_metadata_faults_change_the_brokers_metadata_response(c):
     with c.inject("stale_metadata", broker=3):
         c.inject("move_leader", topic="t", to=2)
         assert [metadata(c.broker(n)).topics[0].partitions[0].leader_id for n in (1, 2, 3)] == [2, 2, 1]
@@ -92,7 +92,7 @@ def test_set_up_goes_on_beside_stale_and_empty_metadata(c):
         assert (response.brokers, response.topics[0].error_code) == ([], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
-def test_set_up_does_not_wait_for_a_broker_that_a_rule_holds(c):
+def test_create_topic_does_not_wait_for_a_broker_whose_metadata_fetch_is_held(c):
     c.leader.on("Fetch", broker=3, hold=True, times=None)
     c.create_topic("u", assignments=[[1]])
     c.create_topic("v", assignments=[[1]])
@@ -117,7 +117,7 @@ def test_separated_brokers_do_not_replicate_and_still_serve_clients(c):
     until(lambda: fetch(c.broker(1)) == [b"a"])
 
 
-def test_a_coordinator_moves_and_loads(c):
+def test_a_moved_coordinator_reports_load_in_progress_until_the_fault_ends(c):
     old = coordinator(c.broker(1))
     new = old % 3 + 1
     assert commit(c.broker(old), 0) == "NONE"
@@ -217,7 +217,7 @@ def test_a_failed_directory_takes_only_its_replicas_offline(c):
     until(lambda: 1 in state(c).isr)
 
 
-def test_a_fault_that_does_not_fit_changes_nothing(c):
+def test_a_fault_with_invalid_options_is_refused_and_changes_nothing(c):
     for name, given, message in [
         ("freez", {}, "did you mean 'freeze'"),
         ("freeze", {}, "needs broker"),

@@ -292,7 +292,7 @@ def test_a_service_that_drops_its_last_records_and_goes_on_has_not_stalled(run):
         pytest.param((3, LAST), True, ("not_checked", CATCH_UP_S), id="gets no further work"),
     ],
 )
-def test_a_producer_whose_last_write_failed_is_given_work(run, passes_filter, works_again, expected):
+def test_a_producer_whose_last_write_failed_is_checked_with_further_input(run, passes_filter, works_again, expected):
     def handle(number):
         if number == LAST:
             run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")

@@ -151,7 +151,7 @@ def test_deleted_records_are_not_lost(h, was_followed, acks):
     assert h.found() == []
 
 
-def test_a_loss_outlasts_a_deletion(h):
+def test_a_lost_record_is_still_reported_after_its_offset_is_deleted(h):
     h.send("a")
     h.truncate(1)
     h.send("b")
@@ -227,7 +227,7 @@ def test_a_transaction_is_open_until_its_producer_ends_it():
     assert left_open() == []
 
 
-def test_a_retry_duplicates_even_in_other_batches(h):
+def test_a_retry_split_into_other_batches_is_reported_as_duplicated(h):
     h.send("aa", "no response", stores=True)
     h.send("a", peer="b")
     h.send("a", peer="b")
@@ -288,7 +288,7 @@ def skipped(consumers, end=100):
     return [(each.start, each.records, each.advice.split()[0]) for _, each in consumers.skipped({(ID, 0): end})]
 
 
-def test_a_commit_skips_what_exists_and_no_consumer_was_sent():
+def test_a_commit_past_existing_unfetched_records_reports_them_as_skipped():
     consumers = Consumers()
     commit(consumers, 10)
     fetch(consumers, 10, 20)
@@ -300,7 +300,7 @@ def test_a_commit_skips_what_exists_and_no_consumer_was_sent():
 
 
 @pytest.mark.parametrize(("reset_to", "found"), [(60, []), (100, [(60, 40, "use")])])
-def test_a_reset_skips_once(reset_to, found):
+def test_records_skipped_by_an_offset_reset_are_reported_once(reset_to, found):
     consumers = Consumers()
     commit(consumers, 5)
     fetch(consumers, 5, bounds=(60, 100), error=ErrorCode.OFFSET_OUT_OF_RANGE)
@@ -326,7 +326,7 @@ def test_a_read_committed_consumer_is_not_behind_at_an_open_transaction():
     assert [each.wanted for each in consumers.behind(wanted, 0)] == [100]
 
 
-def test_a_group_is_behind_until_any_member_arrives():
+def test_a_group_is_behind_until_any_member_fetches_to_the_end():
     consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     for client, group in [("old", "g"), ("new", "g"), ("idle", "h")]:
         consumers.on_join(client, group, ["t"], 1, 0.0)

@@ -34,7 +34,7 @@ def test_the_pages_have_lag_messages_faults_and_records():
 
 
 @pytest.mark.integration
-def test_the_marker_of_a_transaction_is_no_message():
+def test_a_transaction_marker_is_not_counted_as_a_message():
     with cluster(brokers=1, broker_session_timeout_ms=600_000) as c:
         c.create_topic("t")
         producer = Producer({"bootstrap.servers": c.bootstrap_servers, "transactional.id": "shop", "log_level": 0})

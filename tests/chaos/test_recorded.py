@@ -32,7 +32,7 @@ def health(image):
     }
 
 
-def test_the_steps_are_what_was_done_to_the_recorded_cluster():
+def test_a_schedule_from_a_log_has_the_faults_of_the_recorded_incident():
     steps = steps_of(INCIDENT, 33)
     found = [(each.fault.name, each.fault.options.get("broker") or each.fault.options.get("topic")) for each in steps]
     assert found == [
@@ -65,7 +65,7 @@ def test_the_command_writes_a_schedule_that_loads(tmp_path, capfd):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("first", [228, 424])
-def test_the_end_of_the_incident_step_by_step(first):
+def test_injecting_the_incidents_last_steps_reproduces_the_recorded_state(first):
     steps = steps_of(INCIDENT, first)
     assert steps[0].fault.name == "release_replicas"
     with cluster(from_log=INCIDENT, until=first, **PATIENT) as c:
@@ -75,7 +75,7 @@ def test_the_end_of_the_incident_step_by_step(first):
 
 
 @pytest.mark.integration
-def test_a_follower_that_lags_in_one_idle_partition():
+def test_an_isr_shrink_in_one_idle_partition_becomes_hold_and_release_steps():
     def isrs(image):
         return [set(each.isr) for each in image.topics_by_name["t"].partitions.values()]
 
@@ -103,7 +103,7 @@ def test_a_follower_that_lags_in_one_idle_partition():
 @pytest.mark.nightly
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("first", "last"), [(33, None), (70, 210), (190, 237)])
-def test_the_whole_incident_in_real_time(first, last):
+def test_replaying_the_incident_in_real_time_reproduces_the_recorded_state(first, last):
     log = open_log(INCIDENT)
     expected = log.image(last)
     with cluster(from_log=INCIDENT, until=first) as c:

@@ -19,7 +19,7 @@ def test_the_help_has_every_fault(capsys):
 
 
 @pytest.mark.integration
-def test_a_fault_begins_and_ends_in_the_shell(capsys):
+def test_a_fault_can_be_injected_and_ended_from_the_command_line(capsys):
     words = ["cluster", "--brokers", "1", "--port", "0", "--control", "127.0.0.1:0", "--topic", "7", "--json"]
     with started(*words) as cluster:
         control = cluster.ready["control"]

@@ -273,7 +273,7 @@ def test_an_output_without_tokens_gives_no_verdict(serve, monkeypatch, options, 
 
 
 @pytest.mark.parametrize(("again", "result"), [(0, "passed"), (1, "not_checked")])
-def test_an_output_on_one_line_hides_no_repeat(serve, again, result):
+def test_a_repeated_record_in_single_line_output_does_not_pass(serve, again, result):
     stored = []
     report = serve(lambda values: stored.extend(values + values[:again]), output=stored.__repr__, exactly_once=True)
     assert {each.kind: each.result for each in report.checks}["repeated"] == result
@@ -401,7 +401,7 @@ def test_an_application_that_exits_in_a_transaction_has_left_it_open(tmp_path):
     assert [each["kind"] for each in json.loads(result.stdout)["findings"]] == ["left_open"], result.stderr
 
 
-def test_the_command_ends_its_application_and_tells_an_idle_one(tmp_path):
+def test_the_command_terminates_its_application_and_exits_2_if_it_sent_nothing(tmp_path):
     code = (
         "import signal; signal.signal(signal.SIGTERM, lambda *_: sys.exit(print('terminated') or 5)); produce(a, b'a')"
     )
@@ -410,7 +410,7 @@ def test_the_command_ends_its_application_and_tells_an_idle_one(tmp_path):
     assert chaos(tmp_path, "pass").returncode == 2
 
 
-def test_a_page_that_cannot_be_written_does_not_cost_the_verdict(tmp_path):
+def test_the_verdict_is_printed_even_if_the_html_page_cannot_be_written(tmp_path):
     result = chaos(tmp_path, "produce(a, b'a'); os.mkdir('run.html'); sys.exit(3)", "--json", "--html", "run.html")
     assert (result.returncode, json.loads(result.stdout)["findings"][0]["kind"]) == (1, "crashed")
     assert "run.html was not written" in result.stderr

@@ -32,7 +32,7 @@ def test_a_schedule_is_the_same_after_it_is_saved(load):
         assert load(schedule.to_toml())[1:] == schedule[1:]
 
 
-def test_a_seed_fixes_its_schedule():
+def test_the_same_seed_gives_the_same_schedule():
     assert seeded_schedule(1) == seeded_schedule(1)
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
 

@@ -25,7 +25,9 @@ def about_the_partition(kind, **fields):
     ids=["a reset", "watermarks and a jump", "only watermarks", "a pending commit"],
 )
 @pytest.mark.parametrize("version", [0, 1])
-def test_a_start_at_the_end(error, timestamps, position, group, version):
+def test_a_consumer_that_starts_at_the_log_end_is_detected_from_its_requests(
+    error, timestamps, position, group, version
+):
     starts = Starts()
     no_offset = about_the_partition(response_class(ApiKey.OFFSET_FETCH), committed_offset=-1, error_code=error)
     starts.on_offset_fetch("c", request_class(ApiKey.OFFSET_FETCH)(group_id="g"), no_offset, str)

@@ -157,7 +157,7 @@ def test_a_complete_output_does_not_show_that_other_records_were_sent(s, has_hea
     assert (check_of_abandoned(s) == "passed") != has_heartbeats
 
 
-def test_a_result_whose_write_failed_needs_retries(s):
+def test_output_missing_after_a_failed_write_gets_the_advice_to_retry(s):
     s.write(0, error="NOT_LEADER_OR_FOLLOWER")
     s.write(*all_but(0))
     assert [(found.kind, found.advice) for found in s.report().findings] == [("missing", remedies.RETRY)]
@@ -167,7 +167,9 @@ def test_a_result_whose_write_failed_needs_retries(s):
 @pytest.mark.parametrize(
     ("occasion", "killed_after_s"), [(Occasion.RESTART, None), (Occasion.RESTART, 10), (Occasion.REBALANCE, None)]
 )
-def test_a_commit_without_a_result_has_one_remedy_and_no_cause(s, absent, occasion, killed_after_s):
+def test_a_commit_without_output_gets_the_advice_to_commit_last_and_blames_no_fault(
+    s, absent, occasion, killed_after_s
+):
     s.write(*all_but(*absent))
     s.meet(RESTART if occasion is Occasion.RESTART else f.Rebalance())
     s.hand_over(occasion, committed=10, fetched=12, killed_after_s=killed_after_s)
@@ -275,7 +277,7 @@ def test_only_a_service_that_has_committed_a_record_is_told_to_commit_later(s, c
     assert [found.advice for found in s.report(committed=committed).findings] == [remedy]
 
 
-def test_records_behind_a_start_at_the_end_need_another_reset_policy(s):
+def test_records_skipped_by_a_start_at_the_end_get_the_advice_to_reset_to_earliest(s):
     s.write(*all_but(1, 3, 5))
     s.ledger.consumers.on_start_at_end(("orders", 0), BOUNDS, "c", "g", 6, s.now_s)
     assert {found.advice for found in s.report().findings} == {remedies.EARLIEST}
@@ -305,7 +307,7 @@ def test_the_text_names_the_first_tokens_and_each_restart_near_the_records(s):
     assert flaw.tokens == [TOKENS.text(number) for number in (2, 12, 13)]
 
 
-def test_a_record_that_was_never_fetched_gets_no_guess(s):
+def test_a_record_that_was_never_fetched_is_reported_without_cause_or_advice(s):
     s.write(*all_but(19))
     s.meet(RESTART)
     [found] = s.report(fetched=19).findings
@@ -319,7 +321,7 @@ def test_a_restart_explains_only_the_repeats_that_were_not_committed(s):
     assert [found.offsets for found in s.report(is_exactly_once=True).findings if found.fault] == [[(11, 11)]]
 
 
-def test_the_copy_of_a_restart_is_no_retry_in_another_partition(s):
+def test_a_record_resent_to_another_partition_after_a_restart_is_not_counted_as_a_retry(s):
     s.write(*all_but(7))
     s.write(7, error=SILENCE, stores=True)
     s.write(7)
@@ -339,7 +341,7 @@ def test_the_copy_of_a_restart_is_no_retry_in_another_partition(s):
         ((7,), "no token", False, "failed"),
     ],
 )
-def test_a_new_result_of_an_input_that_came_twice_need_not_be_a_retry(s, delivered, value, keeps_timestamp, result):
+def test_output_repeated_after_a_redelivery_is_not_assumed_to_be_a_retry(s, delivered, value, keeps_timestamp, result):
     s.write(*all_but(7))
     for number in delivered:
         s.deliver(number)

@@ -58,7 +58,7 @@ def test_a_retry_with_a_new_timestamp_is_known_by_its_content(w):
 @pytest.mark.parametrize(
     ("others", "found"), [(range(9), ["duplicated"]), ("aaaaaaaaa", []), ("bbccddefg", ["duplicated?"])]
 )
-def test_a_send_after_the_applications_own_timeout_duplicates_a_content_that_is_otherwise_unique(w, others, found):
+def test_a_resend_after_an_application_timeout_is_a_duplicate_if_other_values_are_unique(w, others, found):
     for each in others:
         w.send(each)
     w.now_s += 5
@@ -68,7 +68,7 @@ def test_a_send_after_the_applications_own_timeout_duplicates_a_content_that_is_
 
 
 @pytest.mark.parametrize(("pause_s", "found"), [(0, ["duplicated"] * 3), (0.8, ["abandoned?", "duplicated?"])])
-def test_copies_that_follow_a_failure_without_a_pause_were_queued(w, pause_s, found):
+def test_equal_records_right_after_a_failed_write_are_reported_as_duplicated(w, pause_s, found):
     w.fill(4)
     w.send("a", SILENCE)
     w.now_s += 4
@@ -132,7 +132,7 @@ def test_a_closed_connection_may_hide_a_request_that_was_not_retried(w, is_idemp
     assert kinds(w.ledger.producers.possible_drops()) == found
 
 
-def test_what_a_restart_interrupts_or_repeats_is_no_finding(w):
+def test_writes_interrupted_or_repeated_by_a_restart_are_not_findings(w):
     w.send("a", SILENCE, stores=True)
     w.send("b", "NOT_ENOUGH_REPLICAS", to=1)
     w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
@@ -180,7 +180,7 @@ def test_a_hang_before_the_offsets_of_a_transaction_names_the_clients_bug(w):
     assert "5511" in w.stalls()[0].advice
 
 
-def test_only_a_successor_clears_a_failed_producer(w):
+def test_a_failed_producer_counts_as_stalled_until_a_new_producer_replaces_it(w):
     w.send("a", sequence=(7, 0))
     w.send("b", sequence=(8, 0))
     w.send("c", "NOT_ENOUGH_REPLICAS", sequence=(8, 1))
@@ -236,7 +236,7 @@ def test_a_silent_producer_is_not_checked(w):
     ("commits", "found"),
     [((1, 2, 3), ["stalled"]), ((), ["stalled?"]), ((15, 30), ["stalled?"]), ((39,), ["stalled?"]), ((1, 40), [])],
 )
-def test_a_group_that_fetches_everything_is_known_by_its_commits(w, commits, found):
+def test_commits_decide_whether_a_group_that_fetched_everything_has_stalled(w, commits, found):
     w.fill(40)
     w.fetch(0, 40)
     w.commit(*commits)
@@ -302,7 +302,7 @@ def test_a_second_handshake_on_a_connection_is_a_reauthentication(w):
     assert w.ledger.reauthenticated == {"a"}
 
 
-def test_a_cause_took_effect_and_can_have_the_effect_and_is_printed_once(w):
+def test_a_finding_blames_only_a_fault_that_took_effect_and_could_cause_it(w):
     for each in (0, 1):
         w.send(each, SILENCE, stores=True, to=each)
         w.send(each, to=each)

@@ -67,7 +67,7 @@ def one_look(c, broker):
         (one_look, []),
     ],
 )
-def test_the_findings_of_an_application(application, found, monkeypatch, tmp_path):
+def test_misleading_request_patterns_get_the_expected_findings(application, found, monkeypatch, tmp_path):
     done = Event()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
