@@ -81,7 +81,7 @@ def _child(words: list[str], directory: Path) -> int:
 
 
 def _outcome(run: dict, directory: Path) -> dict:
-    """Run `words` in a new directory that has `files`, and a link at `place` to the bad file."""
+    """Run one command in a fork, in a directory with its files and the bad file. Return its exit code and output."""
     for name, text in {**run["files"], run["place"]: None}.items():
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)

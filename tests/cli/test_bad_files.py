@@ -158,7 +158,7 @@ WRITTEN_BY = {
 }
 TAKES_ANY_BYTES = {"chaos --input-file"}
 READ_AFTER_CONNECTING = {"zk diff --data"}
-"""`migration finalize --data` reads the same directory with the same function."""
+"""Options left untested because they need a connection. `migration finalize --data` covers the same reading code."""
 
 
 def test_every_argument_that_names_a_file_has_a_reader_here():

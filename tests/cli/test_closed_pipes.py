@@ -1,4 +1,4 @@
-"""A reader that has gone changes no verdict, and stops no work."""
+"""A closed output pipe neither changes a command's exit code nor cuts its work short."""
 
 import os
 import subprocess

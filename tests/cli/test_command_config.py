@@ -1,4 +1,4 @@
-"""Commands that connect to a controller with TLS and SASL, by the file of --command-config."""
+"""Commands connect to a controller with the TLS and SASL settings of --command-config."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_journal_is_replayed(secured: tuple[Controller, Path], capsys: pytest.
 
 
 async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.Nursery) -> None:
-    """`pykraft record` reaches the controller with its own settings, whoever asks it."""
+    """`pykraft record` authenticates to the controller with its own credentials, for any client."""
     c, settings = secured
     host, _, port = c.address.rpartition(":")
     security = ClientSecurity.of_client(KafkaConfig.read(settings))

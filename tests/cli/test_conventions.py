@@ -1,4 +1,4 @@
-"""All commands have one spelling for one meaning, keep the released spellings, and help with slips."""
+"""All commands spell flags consistently, keep the released spellings, and suggest corrections for typos."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ TIMEOUT_S: Final = 60
 
 
 def heed_interrupts() -> None:
-    """A shell has what it starts in the background ignore them, these tests for instance."""
+    """Restore the default action of SIGINT, which is ignored if a shell started the tests in the background."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
@@ -71,7 +71,7 @@ def test_a_log_level_that_does_not_exist(command: list[str]) -> None:
 
 
 def test_no_zookeeper_is_one_line() -> None:
-    """Not one for each attempt to connect."""
+    """The error is printed once, not for each connection attempt."""
     code = (
         "import sys; from pykraft.migration_tools import zk_survey as survey; from pykraft.cli.main import main;"
         "survey.ZOOKEEPER_TIMEOUT_MS = 500; sys.exit(main(['zk', 'dump', '--zookeeper', '127.0.0.1:1']))"

@@ -23,13 +23,13 @@ TIMEOUT_S: Final = 30
 
 @contextmanager
 def process(*words: str) -> Iterator[dict[str, Any]]:
-    """A command that runs until the end of the block; gives its event `ready`."""
+    """Run a pykraft command for the duration of the block, and yield its `ready` event."""
     with started(*words) as command:
         yield command.ready
 
 
 def live(controller: pykraft.testing.Controller, address: str) -> None:
-    """The life of a broker that reaches the controller at an address."""
+    """Run a simulated broker that reaches the controller through `address`, until it is unfenced."""
     host, _, port = address.rpartition(":")
     broker = SimulatedBroker(2, controller.cluster_id, (host, int(port)), fetches=False)
     with running([broker]):
@@ -38,7 +38,7 @@ def live(controller: pykraft.testing.Controller, address: str) -> None:
 
 @pytest.fixture(scope="module")
 def journal(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What `pykraft record` wrote of a broker's start."""
+    """A journal of a broker's startup, written by `pykraft record`."""
     path = tmp_path_factory.mktemp("record") / "journal"
     with (
         pykraft.testing.controller() as controller,
@@ -53,7 +53,7 @@ def journal(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def lines(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> list[str]:
-    """What a command prints."""
+    """Run a command, check its exit code, and return the lines of its stdout."""
     assert main(list(words)) == code
     return capsys.readouterr().out.splitlines()
 

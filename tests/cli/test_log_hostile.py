@@ -1,6 +1,6 @@
-"""`pykraft log` on what is no sound log: a line that says what is wrong, the exit code of the help, never a traceback.
+"""`pykraft log` on invalid input prints a one-line error and exits with the documented code, without a traceback.
 
-More of the drawn logs with PYKRAFT_PROFILE=nightly.
+PYKRAFT_PROFILE=nightly generates more logs.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def run(*arguments: str) -> tuple[int, str, str]:
 
 
 def refused(*arguments: str) -> str:
-    """The one line that a command ends with when it cannot run."""
+    """Run a log command that must exit with 2, and return its one-line error."""
     code, out, err = run(*arguments)
     assert (code, out) == (2, "")
     assert err.startswith("pykraft log: ")
@@ -164,7 +164,7 @@ READERS: Final = (
     ["serve", "--cluster-id", "x"],
     ["bisect"],
 )
-"""The commands that read a whole log, which comes after these words."""
+"""The subcommands that read a whole log, with the arguments that precede its path."""
 
 
 def words(reader: list[str], log: Path) -> list[str]:
@@ -206,7 +206,7 @@ def test_damage_is_said_with_its_place(tmp_path: Path, reader: list[str], conten
     "content", [b"", bytes(100), CONTROLLER_LOG.read_bytes()[:40], CONTROLLER_LOG.read_bytes()[:70]]
 )
 def test_a_segment_without_a_whole_batch_holds_nothing(tmp_path: Path, content: bytes) -> None:
-    """Such as that of a controller that was killed at its first append."""
+    """A controller that is killed during its first append leaves a segment without a whole batch."""
     (tmp_path / SEGMENT).write_bytes(content)
     assert run("verify", str(tmp_path))[0] == bool(content)
     assert run("image", str(tmp_path))[0] == 0

@@ -1,4 +1,4 @@
-"""`pykraft log serve` under control, as a process."""
+"""Runs `pykraft log serve` as a process, and steps or paces the replay."""
 
 import json
 import shutil

@@ -94,7 +94,7 @@ def append(data: Path, *records: tuple[Any, int]) -> Path:
 
 
 def migrated(data: Path, zookeeper: str | None = NOWHERE) -> Any:
-    """A live controller on a directory whose migration cannot go on: its ZooKeeper is away."""
+    """Return a controller on `data` whose ZooKeeper is unreachable by default, so its migration cannot proceed."""
     return pykraft.testing.controller(
         node_id=NODE_ID, data_directory=data, zookeeper=zookeeper, metadata_max_idle_interval_ms=50
     )
@@ -102,7 +102,7 @@ def migrated(data: Path, zookeeper: str | None = NOWHERE) -> Any:
 
 @pytest.fixture
 def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
-    """What the commands find at every --zookeeper."""
+    """An in-memory ZooKeeper that the commands reach whatever --zookeeper says."""
     server = FakeZooKeeper()
 
     @asynccontextmanager
@@ -120,7 +120,7 @@ Run = Callable[..., tuple[int, str]]
 
 @pytest.fixture
 def run(capfd: pytest.CaptureFixture[str]) -> Run:
-    """Runs `pykraft …`: exit code, stdout and stderr in one."""
+    """A function that runs `pykraft …` and returns its exit code and its combined stdout and stderr."""
 
     def run(*arguments: str) -> tuple[int, str]:
         capfd.readouterr()
@@ -219,7 +219,7 @@ def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run:
 
 
 def test_a_log_is_read_on_from_the_middle_of_a_batch(tmp_path: Path) -> None:
-    """What is committed may end there, and the rest of the batch comes with the next read."""
+    """The high watermark may be inside a batch, and then the next read gets the rest of that batch."""
 
     async def read(address: str) -> MetadataImage:
         reader = LogReader(lambda record, offset: None)
@@ -294,7 +294,7 @@ def test_status_of_every_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Pat
     ],
 )
 def test_c39_the_gauges_have_kafkas_names_and_numbers(state: ZkMigrationState, value: int, lag: int) -> None:
-    """4 is a ZooKeeper-mode controller's: no KRaft controller reports it, and no log holds it."""
+    """ZkMigrationState 4 means a ZooKeeper-mode controller: no KRaft controller reports it, and no log holds it."""
     image = MetadataImage()
     image.apply(ZkMigrationStateRecord(zk_migration_state=state), 0, 1)
     for broker_id, in_zk_mode, fenced in ((0, True, True), (1, True, False), (2, False, False)):
@@ -395,7 +395,7 @@ def test_finalize_can_be_forced_and_needs_the_directory_for_itself(run: Run, tmp
 def test_l25_the_controller_znode_is_left_until_it_is_asked_for(
     run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
 ) -> None:
-    """While it is there no broker that is started in ZooKeeper mode by mistake becomes a controller."""
+    """While /controller exists, a broker started in ZooKeeper mode by mistake cannot become the controller."""
     data = append(tmp_path / "data", *COPIED)
     make(zookeeper, {"/controller": controller_znode(NODE_ID, 1)})
     finalize = ("migration", "finalize", "--data", str(data), "--zookeeper", "zk")

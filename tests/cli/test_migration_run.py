@@ -76,7 +76,7 @@ BROKER: Final = (
 
 @pytest.fixture
 def zookeeper(monkeypatch: pytest.MonkeyPatch) -> FakeZooKeeper:
-    """Of two brokers, which do not answer."""
+    """An in-memory ZooKeeper with two registered brokers that are unreachable."""
     server = small_zookeeper()
     for broker in (0, 1):
         registration = BrokerRegistration(
@@ -109,7 +109,7 @@ def register_anew(zookeeper: FakeZooKeeper, broker: int) -> None:
 
 
 class Operator:
-    """The directory of a plan, whose commands write into `log` what they were to do."""
+    """Runs migration commands on a plan whose restart and stop commands only simulate nodes and log their calls."""
 
     def __init__(self, directory: Path, capfd: pytest.CaptureFixture[str]) -> None:
         self.directory, self._capfd = directory, capfd
@@ -119,7 +119,7 @@ class Operator:
             (directory / name).write_text(text)
 
     def __call__(self, action: str, *arguments: str) -> tuple[int, str]:
-        """Exit code and what was printed. The cluster has no time: what is not ready ends the command."""
+        """Run `pykraft migration ACTION` with a timeout of 0, and return its exit code and output."""
         self._capfd.readouterr()
         code = main(["migration", action, str(self.directory / "PLAN.toml"), "--timeout", "0", *arguments])
         printed = self._capfd.readouterr()
@@ -131,7 +131,7 @@ class Operator:
         return path.read_text().splitlines() if path.exists() else []
 
     def now(self) -> dict[str, str]:
-        """The files of the nodes, and what is kept beside them."""
+        """Return the text of the nodes' properties files, their backups and markers, and the initial plan, by name."""
         kept = {path.name: path.read_text() for path in self.directory.iterdir() if ".properties" in path.name}
         return kept | {"PLAN.toml": PLAN}
 
@@ -192,7 +192,7 @@ def test_a_restart_that_failed_is_made_again(operator: Operator) -> None:
 def test_a_run_that_was_killed_before_it_changed_a_file_loses_nothing(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, written: int
 ) -> None:
-    """It was to write two files beside that one: the text that is due, and a copy of the old one."""
+    """Before a run edits a properties file, it saves the new text and a backup. This run dies at either write."""
     done: list[Path] = []
 
     def write(path: Path, text: str, encoding: str) -> None:
@@ -237,7 +237,7 @@ def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Ope
 
 
 def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookeeper: FakeZooKeeper) -> None:
-    """Somebody has migrated by hand: what the brokers had before is not known here."""
+    """The cluster was migrated by hand, so there is no backup of the brokers' earlier properties."""
     (operator.directory / "up-3000").touch()
     for path in operator.directory.glob("*.properties"):
         path.write_text(path.read_text() + "zookeeper.metadata.migration.enable=true\n")
@@ -257,7 +257,7 @@ def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookee
 
 @pytest.mark.parametrize("comment", ["# Küche\n".encode(), "# Küche\n".encode("iso-8859-1")])
 def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
-    """Java reads both."""
+    """Java reads properties files whose comments are in UTF-8 or in ISO-8859-1."""
     path = operator.directory / "controller-3000.properties"
     path.write_bytes(comment + CONTROLLER.encode())
     assert operator("run", "--approve", "never")[0] == 1
@@ -289,7 +289,7 @@ def test_the_file_of_another_node_is_refused(operator: Operator) -> None:
 
 
 def test_a_dry_run_says_how_long_one_can_go_back(operator: Operator, zookeeper: FakeZooKeeper) -> None:
-    """The time since the last change is in ZooKeeper."""
+    """The rollback deadline counts from the last change, whose time is stored in ZooKeeper."""
     plan = operator.directory / "PLAN.toml"
     plan.write_text(PLAN.replace("settle_s = 0", "settle_s = 0\nreversible_days = 3"))
 
@@ -303,7 +303,7 @@ def test_a_dry_run_says_how_long_one_can_go_back(operator: Operator, zookeeper: 
 
 
 async def test_two_processes_do_not_orchestrate_one_migration(operator: Operator, zookeeper: FakeZooKeeper) -> None:
-    """Each has its own plan: they meet in ZooKeeper. The next one waits until the session of the first has ended."""
+    """Orchestrators share a lock in ZooKeeper. The second waits until the session of the first has ended."""
     port = zookeeper.connect()
     assert await MigrationLock().acquire(port) is None
     code, printed = await trio.to_thread.run_sync(operator, "run", "--approve", "never")
@@ -315,7 +315,7 @@ async def test_two_processes_do_not_orchestrate_one_migration(operator: Operator
 
 
 async def test_who_was_replaced_begins_nothing_more(zookeeper: FakeZooKeeper) -> None:
-    """It does not know yet that its session has ended."""
+    """The first orchestrator has not yet noticed that its ZooKeeper session has expired."""
     first, second = MigrationLock(), MigrationLock()
     port = zookeeper.connect()
     assert await first.acquire(port) is None

@@ -131,7 +131,7 @@ def test_a_controller_that_copies_the_log_is_waited_for(monkeypatch: pytest.Monk
 
 
 def test_a_broker_that_has_not_found_the_new_leader_is_waited_for() -> None:
-    """It may know no other way there than the controllers that leave."""
+    """A broker may be able to find the new leader only through the controllers that are leaving."""
     with controller(node_id=1, **QUICK) as first, simulated_brokers(first, 1):
         first.wait(lambda image: any(not broker.fenced for broker in image.brokers.values()))
         facts = trio.run(read_facts, [first.address])
