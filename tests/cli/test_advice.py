@@ -73,7 +73,7 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("faults inject kill 2 --control c1:8080", "is not NAME=VALUE; example: pykraft faults inject "),
     ],
 )
-def test_the_error_says_what_to_write(error_of, line, advice):
+def test_a_usage_error_suggests_the_correct_command_line(error_of, line, advice):
     assert advice in error_of(line)
 
 
@@ -89,7 +89,7 @@ def test_the_error_says_what_to_write(error_of, line, advice):
         ("migration run slip.toml --dry-run", "pykraft migration plan"),
     ],
 )
-def test_no_advice_without_evidence(error_of, line, guess):
+def test_an_error_makes_no_unfounded_suggestion(error_of, line, guess):
     assert guess not in error_of(line)
 
 
@@ -126,14 +126,16 @@ def test_the_error_that_a_controller_logs_gets_advice(tmp_path):
         ("broker.id=1\nnode.id=1", False),
     ],
 )
-def test_a_brokers_file_is_not_to_be_completed_for_a_controller(tmp_path, caplog, mismatch, identity, is_brokers):
+def test_a_controller_given_a_brokers_properties_advises_a_file_of_its_own(
+    tmp_path, caplog, mismatch, identity, is_brokers
+):
     (tmp_path / "file").write_text(f"{identity}\nzookeeper.connect=zk:2181\nlog.dirs={tmp_path}/data\n{mismatch}\n")
     assert main.main(["controller", str(tmp_path / "file"), "--listen", "127.0.0.1:0"]) == 2
     assert ("a file of its own" in caplog.text) == is_brokers
     assert bool(re.search("add (it|the node)", caplog.text)) != is_brokers
 
 
-def test_a_kafka_listener_is_no_control_interface(error_of, kraft_controller):
+def test_a_kafka_listener_given_as_control_address_is_named_in_the_error(error_of, kraft_controller):
     assert "not the one of a Kafka listener" in error_of(f"faults list --control {kraft_controller.address}")
 
 
@@ -190,7 +192,7 @@ def test_an_archive_is_not_taken_for_a_file_in_it(tmp_path):
     assert file_kinds.kind_of(tmp_path / "copy.tar") is None
 
 
-def test_the_kinds_of_files_are_those_of_arguments_that_exist():
+def test_expected_file_kinds_refer_only_to_existing_arguments():
     parser = main.make_parser(main.COMMANDS)
     load_all(parser)
     actions = [action for each in (parser, *subparsers(parser)) for action in each._actions]

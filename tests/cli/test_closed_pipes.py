@@ -25,7 +25,7 @@ def without_reader(*words, with_stderr=False):
     return done.returncode, done.stderr
 
 
-def test_a_verdict_stays_if_only_the_last_flush_fails():
+def test_the_exit_code_is_kept_if_only_the_last_flush_fails():
     assert without_reader("log", "diff", f"{CONTROLLER_DATA}@60", f"{CONTROLLER_DATA}@120") == (1, b"")
 
 

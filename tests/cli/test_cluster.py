@@ -34,7 +34,7 @@ def deliver(producer, topic):
     return results[0]
 
 
-def test_it_says_how_to_connect_and_which_setting_has_no_effect():
+def test_the_cluster_prints_its_address_and_warns_of_settings_without_effect():
     with started(*CLUSTER, "--topic", "orders", "--override", "log.retention.ms=1") as running:
         lines = [" ".join(running.line().split()) for _ in range(6)]
         assert lines[1].startswith("bootstrap.servers 127.0.0.1:")
@@ -43,7 +43,7 @@ def test_it_says_how_to_connect_and_which_setting_has_no_effect():
     assert "log.retention.ms has no effect" in warning
 
 
-def test_the_options_reach_the_clients():
+def test_clients_see_the_cluster_that_the_options_describe():
     arguments = "--json --broker-ids 5,7 --controllers 3 --racks a,b --topic orders:4:2 --topic plain --authorizer"
     more = "--release 4.0 --advertised-host localhost --override num.partitions=2 --max-stored-bytes 100"
     with started(*CLUSTER, *arguments.split(), *more.split()) as running:
@@ -87,7 +87,7 @@ def test_a_topic_is_cleaned_over_http():
         assert send(ready, "POST", "/compact", {"topic": "other"})[0] == 400
 
 
-def test_brokers_are_hurt_over_http():
+def test_broker_faults_can_be_injected_over_http():
     settings = ["--override=replica.lag.time.max.ms=1000", "--override=broker.heartbeat.interval.ms=100"]
     with started(*CLUSTER, "--json", "--control", "127.0.0.1:0", *settings) as running:
         ready = running.ready
@@ -234,14 +234,14 @@ def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics()
         ["--from-log", str(CONTROLLER_DATA), "--brokers", "3"],
     ],
 )
-def test_options_of_a_log_that_cannot_be_obeyed(arguments):
+def test_invalid_options_for_a_cluster_from_a_log_exit_2(arguments):
     assert (
         subprocess.run([*PYKRAFT, *CLUSTER, *arguments], capture_output=True, timeout=WAIT_S, check=False).returncode
         == 2
     )
 
 
-def test_records_and_groups_over_http():
+def test_records_are_written_and_read_and_group_commits_awaited_over_http():
     options = "--json --brokers 1 --topic orders:2 --security sasl_plaintext --control 127.0.0.1:0 --kafka-defaults"
     with started(*CLUSTER, *options.split(), "--override", "group.initial.rebalance.delay.ms=0") as running:
         ready = running.ready

@@ -42,7 +42,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Controll
 
 
 @pytest.mark.parametrize("command", COMMANDS.values(), ids=COMMANDS)
-def test_a_command_with_its_file(
+def test_a_command_reaches_a_secured_controller_only_with_command_config(
     secured: tuple[Controller, Path], capsys: pytest.CaptureFixture[str], command: list[str]
 ) -> None:
     c, settings = secured
@@ -51,7 +51,9 @@ def test_a_command_with_its_file(
     assert main([*command, c.address, "--command-config", str(settings)]) != 2, capsys.readouterr()
 
 
-def test_a_journal_is_replayed(secured: tuple[Controller, Path], capsys: pytest.CaptureFixture[str]) -> None:
+def test_journal_replay_authenticates_with_command_config(
+    secured: tuple[Controller, Path], capsys: pytest.CaptureFixture[str]
+) -> None:
     c, settings = secured
     command = ["journal", "replay", str(JOURNAL), "--to", c.address, "--api", "ApiVersions"]
     assert main(command) == 1
@@ -60,7 +62,9 @@ def test_a_journal_is_replayed(secured: tuple[Controller, Path], capsys: pytest.
     assert "no response" not in capsys.readouterr().out
 
 
-async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.Nursery) -> None:
+async def test_the_recording_proxy_authenticates_with_its_own_credentials(
+    secured: tuple[Controller, Path], nursery: trio.Nursery
+) -> None:
     """`pykraft record` authenticates to the controller with its own credentials, for any client."""
     c, settings = secured
     host, _, port = c.address.rpartition(":")
@@ -80,7 +84,9 @@ async def test_a_proxy_logs_in(secured: tuple[Controller, Path], nursery: trio.N
         ("security.protocol=SSL\nssl.truststore.location=absent", "ssl.truststore.location=absent cannot be read"),
     ],
 )
-def test_a_file_that_cannot_be_used(tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str, reason: str) -> None:
+def test_an_invalid_command_config_is_refused_without_showing_secrets(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str, reason: str
+) -> None:
     path = tmp_path / "client.properties"
     path.write_text(text)
     assert main([*COMMANDS["migration status"], "127.0.0.1:1", "--command-config", str(path)]) == 2

@@ -33,7 +33,7 @@ def test_every_shell_gets_every_subcommand(shell: str, capsys: pytest.CaptureFix
     assert all(word in script for word in ("preflight", "bisect", "delete-controller"))
 
 
-def test_bash_completes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_bash_completes_commands_options_and_paths(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     script = tmp_path / "completion"
     script.write_text(printed("bash", capsys))
     subprocess.run(["bash", "-n", script], check=True)

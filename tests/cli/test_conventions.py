@@ -140,7 +140,7 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
         ("log bisect --from -- --jsn", "argument --from: expected one argument"),
     ],
 )
-def test_a_slip_gets_a_suggestion(words: str, message: str, capsys) -> None:
+def test_a_typo_gets_a_suggestion(words: str, message: str, capsys) -> None:
     assert error_of(words, capsys).splitlines()[-1].partition("; example: ")[0].endswith(message)
 
 

@@ -34,7 +34,7 @@ def heed_interrupts() -> None:
         "migration wait --stage copy --bootstrap-controller ADDRESS",
     ],
 )
-def test_an_interrupt_is_quiet(words: str) -> None:
+def test_sigint_ends_a_command_with_exit_code_2_and_no_output(words: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(TIMEOUT_S)
         address = f"127.0.0.1:{silent.getsockname()[1]}"
@@ -50,14 +50,14 @@ def test_an_interrupt_is_quiet(words: str) -> None:
 
 
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-"])
-def test_without_stdout(closed: str) -> None:
+def test_a_command_succeeds_with_stdout_closed(closed: str) -> None:
     command = ["bash", "-c", f'"$@" {closed}', "bash", *PYKRAFT, "log", "image", str(CONTROLLER_DATA)]
     done = subprocess.run(command, capture_output=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 
 @pytest.mark.parametrize("command", [["controller"], ["log", "serve", str(CONTROLLER_DATA)]])
-def test_a_log_level_that_does_not_exist(command: list[str]) -> None:
+def test_an_unknown_log_level_is_refused_with_the_valid_levels(command: list[str]) -> None:
     done = subprocess.run(
         [*PYKRAFT, *command],
         env={**os.environ, "PYKRAFT_LOG": "loud"},
@@ -70,7 +70,7 @@ def test_a_log_level_that_does_not_exist(command: list[str]) -> None:
     assert (done.returncode, done.stderr) == (2, expected)
 
 
-def test_no_zookeeper_is_one_line() -> None:
+def test_an_unreachable_zookeeper_gives_a_one_line_error() -> None:
     """The error is printed once, not for each connection attempt."""
     code = (
         "import sys; from pykraft.migration_tools import zk_survey as survey; from pykraft.cli.main import main;"

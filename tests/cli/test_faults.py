@@ -26,7 +26,9 @@ def control(tmp_path: Path) -> Iterator[list[str]]:
 
 
 @pytest.mark.integration
-def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_rules_are_added_listed_and_cleared_from_the_command_line(
+    control: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     def run(words: str) -> str:
         assert main.main(["faults", *words.split(), *control]) == 0
         return capsys.readouterr().out
@@ -56,13 +58,15 @@ def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureF
         ("list", f"no control interface at 127.0.0.1:1: [Errno {errno.ECONNREFUSED}] Connection refused"),
     ],
 )
-def test_what_is_wrong_is_said(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_faults_command_exits_2_with_the_reason(
+    words: str, message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main.main(["faults", *words.split(), "--control", "127.0.0.1:1"]) == 2
     assert message in capsys.readouterr().err
 
 
 @pytest.mark.integration
-def test_who_does_not_ask_for_faults_imports_nothing_of_them() -> None:
+def test_a_plain_controller_imports_neither_faults_nor_h11() -> None:
     code = (
         "import sys; import pykraft.cli.controller, pykraft.server.node;"
         "print([name for name in sys.modules if name == 'h11' or name.startswith('pykraft.faults')])"

@@ -45,7 +45,7 @@ def test_a_page_names_the_directory_of_its_temporary_file(tmp_path):
     assert line.endswith(repr(tempfile.gettempdir()))
 
 
-def test_a_copy_does_not_stay_without_its_pseudonyms(tmp_path, monkeypatch, capsys):
+def test_an_anonymised_copy_is_removed_if_the_pseudonym_file_cannot_be_written(tmp_path, monkeypatch, capsys):
     def fail(path, *_):
         raise OSError(errno.ENOSPC, "No space left on device", str(path))
 
@@ -65,7 +65,7 @@ def test_a_controller_that_cannot_start_names_its_directory(tmp_path, is_formatt
     assert any("CRITICAL" in line and str(tmp_path) in line for line in said.splitlines()), said
 
 
-def test_a_damaged_log_is_no_failed_write_and_keeps_its_tables(tmp_path):
+def test_exporting_a_damaged_log_keeps_the_rows_before_the_damage(tmp_path):
     parquet, log = pytest.importorskip("pyarrow.parquet"), Log(tmp_path / "log")
     for number in range(30):
         log.add(*topic(f"topic-{number}", [1, 2]))

@@ -59,7 +59,7 @@ def lines(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> lis
 
 
 @pytest.mark.integration
-def test_a_controller_writes_one(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_controller_writes_requests_to_its_journal(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "journal"
     with process("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--journal", str(path)) as ready:
         host, _, port = ready["listener"].rpartition(":")
@@ -72,7 +72,7 @@ def test_a_controller_writes_one(tmp_path: Path, capsys: pytest.CaptureFixture[s
 
 
 @pytest.mark.integration
-def test_fault_rules_for_any_controller(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_record_applies_fault_rules_to_proxied_requests(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     plan, path = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text("[[on]]\napi = 'BrokerRegistration'\nerror = 'NOT_CONTROLLER'\n")
     with pykraft.testing.controller() as controller:
@@ -86,7 +86,7 @@ def test_fault_rules_for_any_controller(tmp_path: Path, capsys: pytest.CaptureFi
 
 
 @pytest.mark.integration
-def test_show(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_prints_and_filters_requests(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     everything = lines(capsys, "journal", "show", str(journal))
     assert [line.split()[4] for line in everything[:3]] == ["ApiVersions", "BrokerRegistration", "BrokerHeartbeat"]
     some = lines(capsys, "journal", "show", "--json", "--api", "brokerregistration", "--broker", "2", str(journal))
@@ -98,14 +98,14 @@ def test_show(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert not lines(capsys, "journal", "show", "--until", found["time"], "--from", found["time"], str(journal))
 
 
-def test_stats(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stats_counts_requests_by_broker_and_api(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _, *rows = lines(capsys, "journal", "stats", str(journal))
     assert rows[0].split()[:4] == ["broker", "2", "→", "ApiVersions"]
     counted = [json.loads(line) for line in lines(capsys, "journal", "stats", "--json", str(journal))]
     assert {each["api"]: each["requests"] for each in counted}["BrokerRegistration"] == 1
 
 
-def test_diff(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_diff_exits_1_only_if_the_journals_differ(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert not lines(capsys, "journal", "diff", str(journal), str(journal))
     empty = journal.with_name("empty")
     empty.write_bytes(journal.read_bytes().splitlines(keepends=True)[0])
@@ -113,7 +113,9 @@ def test_diff(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert found[1] == f"  only in {journal}"
 
 
-def test_replay(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_replay_reports_responses_that_differ_from_the_journal(
+    journal: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pykraft.testing.controller() as controller:
         *_, last = lines(capsys, "journal", "replay", "--to", controller.address, str(journal))
         assert last.endswith(" requests sent, 0 responses differ")
@@ -138,7 +140,7 @@ def test_replay(journal: Path, capsys: pytest.CaptureFixture[str]) -> None:
         ("journal replay --to 127.0.0.1:1 JOURNAL", "127.0.0.1"),
     ],
 )
-def test_mistakes(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_exit_2_with_the_reason(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
     try:
         journal = Path(__file__).parents[1] / "data/released/9c3c5b1/controller.journal"
         code: object = main([str(journal) if word == "JOURNAL" else word for word in words.split()])

@@ -31,7 +31,7 @@ MIDWAY = "2026-11-21T09:57:55"
 
 
 @pytest.mark.parametrize("name", SUBCOMMANDS)
-def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_subcommands_help_has_an_example(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["log", name, "--help"])
     assert ended.value.code == 0
@@ -39,14 +39,16 @@ def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_dump(release: str, capfdbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dump_prints_the_same_text_as_kafkas_tool(
+    release: str, capfdbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     paths = recorded(release)
     monkeypatch.chdir(paths[0].parent)
     assert main(["log", "dump", "--release", release[:3], *(path.name for path in paths)]) == 0
     assert capfdbinary.readouterr().out.decode() == recorded_text(release)
 
 
-def test_dump_says_what_ends_kafkas_tool(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_dump_exits_1_at_an_invalid_record_size(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     damaged = bytearray(CONTROLLER_LOG.read_bytes())
     damaged[91 + 61] = 0x7F  # the length of a record
     (tmp_path / SEGMENT).write_bytes(damaged)
@@ -56,7 +58,9 @@ def test_dump_says_what_ends_kafkas_tool(tmp_path: Path, capfd: pytest.CaptureFi
     assert "Invalid record size" in printed.err
 
 
-def test_dump_of_what_is_none(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_dump_refuses_files_that_are_not_logs_and_unknown_releases(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     assert main(["log", "dump", str(CONTROLLER_DATA / "meta.properties")]) == 2
     assert main(["log", "dump", "--json", str(CONTROLLER_DATA / "meta.properties")]) == 2
     assert main(["log", "dump", str(CONTROLLER_DATA / "meta.properties"), str(CONTROLLER_LOG)]) == 0
@@ -68,7 +72,7 @@ def test_dump_of_what_is_none(tmp_path: Path, capfd: pytest.CaptureFixture[str])
     assert "use one of 3.4" in capfd.readouterr().err
 
 
-def test_offsets_that_do_not_follow(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_dump_warns_of_non_consecutive_offsets(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     content = CONTROLLER_LOG.read_bytes()
     path = tmp_path / SEGMENT
     path.write_bytes(content[:91] + content[236:400])
@@ -76,7 +80,9 @@ def test_offsets_that_do_not_follow(tmp_path: Path, capfd: pytest.CaptureFixture
     assert capfd.readouterr().err == f"Non-consecutive offsets in {path}\n  0 is followed by 5\n"
 
 
-def test_dump_of_a_data_directory(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_dump_of_a_data_directory_covers_its_checkpoints_and_segments(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     assert main(["log", "dump", str(CONTROLLER_DATA)]) == 0
     printed = capfd.readouterr().out
     assert [line for line in printed.splitlines() if line.startswith("Dumping")] == [
@@ -101,7 +107,7 @@ def test_a_file_of_any_name_is_a_segment(tmp_path: Path, capfd: pytest.CaptureFi
 
 @pytest.mark.integration
 @pytest.mark.parametrize("path", ["-", "/dev/fd/0"])
-def test_stdin_and_pipes(path: str) -> None:
+def test_a_log_can_be_read_from_stdin(path: str) -> None:
     for arguments in (
         ["dump", path],
         ["image", path],
@@ -130,7 +136,9 @@ def test_a_closed_pipe_is_quiet(tmp_path: Path) -> None:
         assert process.wait(TIMEOUT_S) == 0
 
 
-def test_verify(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_passes_an_intact_log_and_reports_a_truncated_one(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["log", "verify", str(CONTROLLER_DATA)]) == 0
     assert capsys.readouterr() == ("", "1 file, 98 batches, 155 records: no findings\n")
     path = tmp_path / SEGMENT
@@ -148,7 +156,7 @@ def test_verify(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", "verify", str(tmp_path / "absent")]) == 2
 
 
-def test_explain(capsys: pytest.CaptureFixture[str]) -> None:
+def test_explain_prints_the_bytes_and_fields_of_the_batch_at_an_offset(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", "explain", str(CONTROLLER_DATA), "6"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == f"{CONTROLLER_LOG}, batch at byte 400, 72 bytes"
@@ -158,7 +166,7 @@ def test_explain(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", "explain", "999", str(CONTROLLER_LOG)]) == 2
 
 
-def test_explain_takes_both_orders(tmp_path: Path, capsys, monkeypatch) -> None:
+def test_explain_takes_path_and_offset_in_either_order(tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("9").symlink_to(CONTROLLER_DATA)
     for words in ("9 6", "6 9", "6 ./9"):
@@ -179,7 +187,7 @@ def test_bisect_takes_times(capsys) -> None:
     assert f"fails at the first offset, {offset}," in err
 
 
-def test_times_of_day_and_before_the_end(capsys) -> None:
+def test_a_log_position_can_be_a_time_of_day_or_a_duration_before_the_end(capsys) -> None:
     log = StoredLog.at(CONTROLLER_DATA)
     *_, last = log
     offset = max(each.offset for each in log if each.timestamp_ms <= last.timestamp_ms - 10_000)
@@ -190,7 +198,7 @@ def test_times_of_day_and_before_the_end(capsys) -> None:
     assert main(["log", "diff", f"{CONTROLLER_DATA}@{MIDWAY}", f"{CONTROLLER_DATA}@{MIDWAY.partition('T')[2]}"]) == 0
 
 
-def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_diff_compares_saved_images_and_log_positions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for point in ("67", MIDWAY):
         assert main(["log", "image", "--until", point, str(CONTROLLER_DATA)]) == 0
         (tmp_path / f"{point}.json").write_text(capsys.readouterr().out)
@@ -204,7 +212,7 @@ def test_image_and_diff(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> N
 
 
 @pytest.mark.integration
-def test_bisect(capsys: pytest.CaptureFixture[str]) -> None:
+def test_bisect_finds_the_first_offset_at_which_a_command_fails(capsys: pytest.CaptureFixture[str]) -> None:
     check = "import json, os; assert 'during-dual-write' not in json.load(open(os.environ['PYKRAFT_IMAGE']))['topics']"
     arguments = ["log", "bisect", "--json", str(CONTROLLER_DATA), "--", sys.executable, "-c", check]
     assert main(arguments) == 0
@@ -220,7 +228,7 @@ def test_bisect(capsys: pytest.CaptureFixture[str]) -> None:
         main(["log", "bisect", str(CONTROLLER_DATA)])
 
 
-def test_edit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_edit_drops_records_and_refuses_invalid_options(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     target = str(tmp_path / "copy")
     assert main(["log", "edit", "--json", str(CONTROLLER_DATA), target, "--drop", "NO_OP_RECORD", "--renumber"]) == 0
     assert json.loads(capsys.readouterr().out)["dropped"] == 81
@@ -230,7 +238,9 @@ def test_edit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert not (tmp_path / "other").exists()
 
 
-def test_bar(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_progress_bar_appears_only_on_a_terminal_and_after_a_delay(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     now = [0.0]
     monkeypatch.setattr("pykraft.common.real_time.monotonic", lambda: now[0])
     with Bar("read") as bar:
@@ -256,7 +266,7 @@ def test_serve_refuses_a_wrong_address_or_pace() -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("until", [[], ["--until", MIDWAY]])
-def test_serve(until: list[str]) -> None:
+def test_serve_reports_its_end_offset_and_exits_0_on_sigterm(until: list[str]) -> None:
     end_offset = StoredLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155
     command = [*PYKRAFT, "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5", *until]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=dict(os.environ)) as process:

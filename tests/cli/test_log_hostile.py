@@ -114,7 +114,9 @@ BESIDE: Final = st.fixed_dictionaries(
 @pytest.mark.timeout(3_600)
 @given(st.dictionaries(st.sampled_from(NAMES), mutated() | st.binary(max_size=200), min_size=1), BESIDE, st.booleans())
 @settings(max_examples=EXAMPLES)
-def test_nothing_ends_with_a_traceback(files: dict[str, bytes], beside: dict[str, bytes], whole: bool) -> None:
+def test_no_command_prints_a_traceback_for_a_mutated_log(
+    files: dict[str, bytes], beside: dict[str, bytes], whole: bool
+) -> None:
     with written(files | beside) as directory:
         log = str(directory if whole else directory / min(files))
         target = str(directory.parent / "copy")
@@ -173,7 +175,7 @@ def words(reader: list[str], log: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("reader", READERS, ids=" ".join)
-def test_no_log_at_all(tmp_path: Path, reader: list[str]) -> None:
+def test_a_path_without_a_log_is_refused(tmp_path: Path, reader: list[str]) -> None:
     foreign = tmp_path / "notes.txt"
     foreign.write_text("notes")
     assert "holds neither segments nor checkpoints" in refused(*words(reader, tmp_path))
@@ -190,7 +192,9 @@ DAMAGED: Final = {
 
 @pytest.mark.parametrize("reader", READERS[1:], ids=" ".join)
 @pytest.mark.parametrize(("content", "reason"), DAMAGED.values(), ids=list(DAMAGED))
-def test_damage_is_said_with_its_place(tmp_path: Path, reader: list[str], content: bytes, reason: str) -> None:
+def test_corruption_is_reported_with_its_byte_position_and_offset(
+    tmp_path: Path, reader: list[str], content: bytes, reason: str
+) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(content)
     said = refused(*words(reader, path))
@@ -214,7 +218,7 @@ def test_a_segment_without_a_whole_batch_holds_nothing(tmp_path: Path, content: 
     assert "names no leader" in refused("serve", str(tmp_path), "--cluster-id", "x")
 
 
-def test_what_is_named_as_a_segment_and_is_none(tmp_path: Path) -> None:
+def test_a_directory_or_symlink_loop_named_like_a_segment_is_refused(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).mkdir()
     assert "directory" in refused("image", str(tmp_path)).lower()
     (tmp_path / "loop").mkdir()
@@ -223,14 +227,14 @@ def test_what_is_named_as_a_segment_and_is_none(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("properties", [b"\\u12", b"version=x"])
-def test_serve_without_a_readable_cluster_id(tmp_path: Path, properties: bytes) -> None:
+def test_serve_refuses_an_invalid_meta_properties(tmp_path: Path, properties: bytes) -> None:
     shutil.copytree(CONTROLLER_DATA, tmp_path / "data")
     (tmp_path / "data/meta.properties").write_bytes(properties)
     assert "meta.properties" in refused("serve", str(tmp_path / "data"))
 
 
 @pytest.mark.parametrize("until", ["9" * 5_000, "-1", "٣", "soon"])
-def test_no_point_in_a_log(until: str) -> None:
+def test_until_refuses_a_value_that_is_neither_offset_nor_time(until: str) -> None:
     assert "is neither an offset nor a time" in refused("image", f"--until={until}", str(CONTROLLER_DATA))
 
 
@@ -245,13 +249,13 @@ def test_no_point_in_a_log(until: str) -> None:
         f"--drop={'9' * 5_000}",
     ],
 )
-def test_edits_that_cannot_be(tmp_path: Path, option: str) -> None:
+def test_an_invalid_edit_is_refused_and_writes_nothing(tmp_path: Path, option: str) -> None:
     refused("edit", str(CONTROLLER_DATA), str(tmp_path / "copy"), option)
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize("content", ["[" * 100_000, "[]", "{", '{"a":' * 900 + "1" + "}" * 900, "\xff"])
-def test_images_that_are_none(tmp_path: Path, content: str) -> None:
+def test_diff_does_not_crash_on_an_invalid_image_file(tmp_path: Path, content: str) -> None:
     path = tmp_path / "image.json"
     path.write_bytes(content.encode("latin-1"))
     code, _, err = run("diff", str(path), str(CONTROLLER_DATA))
@@ -261,7 +265,7 @@ def test_images_that_are_none(tmp_path: Path, content: str) -> None:
 
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS refuses a file name that is not UTF-8")
-def test_names_that_no_terminal_can_show(tmp_path: Path) -> None:
+def test_a_path_that_is_not_utf_8_works_with_ascii_output(tmp_path: Path) -> None:
     """The name of a file may be no UTF-8, and the locale may have no letters beyond ASCII."""
     path = os.fsencode(tmp_path) + b"/\xff"
     Path(os.fsdecode(path)).mkdir()

@@ -162,7 +162,7 @@ def stages(printed: str) -> dict[str, str]:
         ("zk", "diff"),
     ],
 )
-def test_help(command: str, action: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_subcommands_help_has_an_example(command: str, action: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main([command, action, "--help"])
     assert ended.value.code == 0
@@ -172,7 +172,7 @@ def test_help(command: str, action: str, capsys: pytest.CaptureFixture[str]) -> 
 # -- preflight ---------------------------------------------------------------------------------------------------
 
 
-def test_preflight_names_what_is_in_the_way(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_preflight_prints_blockers_and_warnings(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     code, printed = run("migration", "preflight", "--zookeeper", "zk")
     assert (code, printed.splitlines()[-1]) == (0, "0 blockers, 1 warnings in zk and 0 properties files")
@@ -218,7 +218,7 @@ def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run:
         assert read == own
 
 
-def test_a_log_is_read_on_from_the_middle_of_a_batch(tmp_path: Path) -> None:
+def test_reading_a_log_resumes_in_the_middle_of_a_batch(tmp_path: Path) -> None:
     """The high watermark may be inside a batch, and then the next read gets the rest of that batch."""
 
     async def read(address: str) -> MetadataImage:
@@ -237,7 +237,7 @@ def test_a_log_is_read_on_from_the_middle_of_a_batch(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_status_of_every_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     make(zookeeper, {"/controller_epoch": "2", "/controller": controller_znode(NODE_ID, 1)})
     with migrated(data) as controller:
@@ -309,7 +309,9 @@ def test_c39_the_gauges_have_kafkas_names_and_numbers(state: ZkMigrationState, v
 
 
 @pytest.mark.integration
-def test_c16_status_tells_what_the_log_has_no_record_for(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_c16_status_blocks_on_scram_and_tokens_that_the_metadata_version_lacks(
+    run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
+) -> None:
     load(zookeeper, tree("before"))
     format_directory(tmp_path / "data")
     with pykraft.testing.controller(
@@ -322,7 +324,7 @@ def test_c16_status_tells_what_the_log_has_no_record_for(run: Run, zookeeper: Fa
         assert re.search(r"copy +BLOCKED +ZooKeeper has the delegation token gIUbD9FlTd65RugLXNZXiQ", run(*status)[1])
 
 
-def test_l19_status_before_the_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_l19_status_names_what_blocks_the_metadata_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     format_directory(tmp_path / "data")
     with migrated(tmp_path / "data") as controller:
@@ -350,7 +352,7 @@ def test_l19_status_before_the_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path
         assert stages(run(*status, "--zookeeper", "zk", "--json")[1])["copy"] == "blocked"
 
 
-def test_status_of_a_cluster_that_was_never_in_zookeeper(run: Run) -> None:
+def test_status_says_when_a_cluster_was_created_in_kraft_mode(run: Run) -> None:
     with pykraft.testing.controller() as controller:
         code, printed = run("migration", "status", "--bootstrap-controller", controller.address)
     assert code == 1
@@ -380,7 +382,7 @@ def test_finalize_refuses_while_a_zookeeper_broker_is_registered(run: Run, tmp_p
     assert run(*finalize)[0] == 0, "it is so already"
 
 
-def test_finalize_can_be_forced_and_needs_the_directory_for_itself(run: Run, tmp_path: Path) -> None:
+def test_finalize_can_be_forced_but_refuses_a_directory_in_use(run: Run, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED, zk_broker(1))
     with migrated(data):
         code, printed = run("migration", "finalize", "--data", str(data), "--force")
@@ -392,7 +394,7 @@ def test_finalize_can_be_forced_and_needs_the_directory_for_itself(run: Run, tmp
     assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
 
 
-def test_l25_the_controller_znode_is_left_until_it_is_asked_for(
+def test_l25_finalize_deletes_the_controller_znode_only_on_request(
     run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
 ) -> None:
     """While /controller exists, a broker started in ZooKeeper mode by mistake cannot become the controller."""
@@ -427,7 +429,7 @@ def test_dump_gives_each_znode_its_kind(run: Run, zookeeper: FakeZooKeeper) -> N
     assert json.loads(run("zk", "dump", "--zookeeper", "zk", "--raw")[1]).keys() >= set(tree("before"))
 
 
-def test_diff_tells_what_is_missing(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_zk_diff_lists_the_writes_that_zookeeper_lacks(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     data = append(tmp_path / "data", *COPIED)
     diff = ("zk", "diff", "--zookeeper", "zk", "--data", str(data), "--settle", "0")
     code, printed = run(*diff)
@@ -446,7 +448,9 @@ def test_diff_tells_what_is_missing(run: Run, zookeeper: FakeZooKeeper, tmp_path
     assert run(*diff) == (0, "")
 
 
-def test_diff_shows_what_a_tool_has_written(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_zk_diff_shows_znodes_written_by_other_tools_without_secrets(
+    run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
+) -> None:
     data = append(tmp_path / "data", *COPIED)
     config = '{"version":1,"config":{"producer_byte_rate":"4711","SCRAM-SHA-256":"salt=hush"}}'
     make(zookeeper, {"/config/users/alice": config, "/admin/reassign_partitions": '{"version":1,"partitions":[]}'})

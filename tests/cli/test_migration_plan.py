@@ -82,7 +82,7 @@ def replace_in_files(directory, old, new, names="ab"):
         path.write_text(path.read_text().replace(old, new))
 
 
-def test_the_controllers_files_follow_from_the_brokers(zookeeper, tmp_path, capsys):
+def test_controller_properties_are_derived_from_the_brokers_properties(zookeeper, tmp_path, capsys):
     assert plan(*FILES, "--json", voters="3000@root@c1,3001@c2:9000") == 0
     written = [tmp_path / name for name in json.loads(capsys.readouterr().out)["files"]]
     assert [path.stem for path in written] == [
@@ -129,14 +129,14 @@ def test_only_the_commands_are_edited_before_a_dry_run_passes(zookeeper, tmp_pat
     assert "hush" not in printed
 
 
-def test_a_login_handler_of_the_brokers_takes_its_settings_along(zookeeper, tmp_path):
+def test_a_custom_sasl_handlers_settings_are_copied_to_the_controllers(zookeeper, tmp_path):
     handler = "listener.name.peers.plain.sasl.server.callback.handler.class=corp.Ldap"
     replace_in_files(tmp_path, "zookeeper.set.acl", f"{handler}\nldap.url=ldaps://d\nzookeeper.set.acl")
     assert plan(*FILES) == 0
     assert KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")["ldap.url"] == "ldaps://d"
 
 
-def test_scram_brokers_get_a_login_of_its_own_for_the_controllers(zookeeper, tmp_path):
+def test_with_scram_brokers_the_controllers_get_a_separate_plain_login(zookeeper, tmp_path):
     replace_in_files(tmp_path, f"plain.sasl.jaas.config={PLAIN}", f"scram-sha-512.sasl.jaas.config={SCRAM}")
     replace_in_files(tmp_path, "=PLAIN\n", "=SCRAM-SHA-512\n")
     assert plan(*FILES) == 0
@@ -147,7 +147,7 @@ def test_scram_brokers_get_a_login_of_its_own_for_the_controllers(zookeeper, tmp
     assert KafkaConfig.read(tmp_path / found.broker_command_config)["sasl.jaas.config"] == SCRAM
 
 
-def test_brokers_that_differ_are_named(zookeeper, tmp_path, capsys):
+def test_a_setting_that_differs_between_brokers_is_reported_and_left_out(zookeeper, tmp_path, capsys):
     replace_in_files(tmp_path, "factor=2", "factor=3", "b")
     assert plan(*FILES) == 0
     assert "The brokers differ in default.replication.factor: choose a value" in capsys.readouterr().out
@@ -198,7 +198,7 @@ def test_bad_input_is_refused_and_nothing_is_written(zookeeper, tmp_path, capsys
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.properties", "b.properties"]
 
 
-def test_any_text_is_written_as_toml():
+def test_special_characters_survive_in_the_plans_toml():
     text = 'zk:2181/"\\\n\x7f\x00\U0001f600'
     assert parse_plan(first_plan(text, "id", {3000: "c"}, {1: "b"}, zk_tls_config_file=text)).zookeeper == text
 
@@ -247,7 +247,9 @@ SHARED = "shared-directory:controller-3000:0"
         ({"controller_line": "metadata.log.dir=/data\n", "top": f'accept = ["{SHARED}"]\n'}, set(), {SHARED}),
     ],
 )
-def test_a_dry_run_refuses_what_a_controller_would_share(zookeeper, tmp_path, capfd, edits, blockers, warnings):
+def test_a_dry_run_reports_resources_that_a_controller_would_share_with_a_broker(
+    zookeeper, tmp_path, capfd, edits, blockers, warnings
+):
     code, result = dry_run_after(tmp_path, capfd, **edits)
     assert (code, ids(result["waiting_for"]), ids(result["warnings"])) == (bool(blockers), blockers, warnings)
 

@@ -159,7 +159,7 @@ def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None
     assert (operator.now(), operator.log) == (operator.files, [])
 
 
-def test_forward_until_the_cluster_is_not_ready_and_back(operator: Operator) -> None:
+def test_a_run_stops_at_an_unready_quorum_and_rollback_restores_the_files(operator: Operator) -> None:
     code, printed = operator("run", "--approve", "never")
     assert code == 1
     assert "step 1 of 5, quorum: ERROR: no leader of the quorum was found" in printed
@@ -228,7 +228,7 @@ def test_nothing_is_done_that_was_not_approved(
     assert "Type yes to continue:" in printed
 
 
-def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Operator) -> None:
+def test_a_preflight_blocker_stops_the_run_before_the_first_change(operator: Operator) -> None:
     path = operator.directory / "broker-1.properties"
     path.write_text(path.read_text().replace("3.9", "3.3"))
     code, printed = operator("run", "--approve", "never")
@@ -236,7 +236,7 @@ def test_what_the_preflight_finds_stops_it_before_the_first_change(operator: Ope
     assert "inter.broker.protocol.version=3.3: a migration needs 3.4-IV0 or later" in printed
 
 
-def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookeeper: FakeZooKeeper) -> None:
+def test_a_rollback_that_cannot_be_completed_is_not_started(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """The cluster was migrated by hand, so there is no backup of the brokers' earlier properties."""
     (operator.directory / "up-3000").touch()
     for path in operator.directory.glob("*.properties"):
@@ -256,7 +256,7 @@ def test_a_rollback_that_cannot_be_ended_is_not_begun(operator: Operator, zookee
 
 
 @pytest.mark.parametrize("comment", ["# Küche\n".encode(), "# Küche\n".encode("iso-8859-1")])
-def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
+def test_a_properties_file_keeps_its_encoding_through_run_and_rollback(operator: Operator, comment: bytes) -> None:
     """Java reads properties files whose comments are in UTF-8 or in ISO-8859-1."""
     path = operator.directory / "controller-3000.properties"
     path.write_bytes(comment + CONTROLLER.encode())
@@ -288,7 +288,7 @@ def test_the_file_of_another_node_is_refused(operator: Operator) -> None:
     assert "broker-1.properties belongs to node 0: copy the server.properties of broker 1 there" in printed
 
 
-def test_a_dry_run_says_how_long_one_can_go_back(operator: Operator, zookeeper: FakeZooKeeper) -> None:
+def test_the_rollback_deadline_is_known_once_a_change_is_recorded(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """The rollback deadline counts from the last change, whose time is stored in ZooKeeper."""
     plan = operator.directory / "PLAN.toml"
     plan.write_text(PLAN.replace("settle_s = 0", "settle_s = 0\nreversible_days = 3"))
@@ -314,7 +314,7 @@ async def test_two_processes_do_not_orchestrate_one_migration(operator: Operator
     assert operator.log == ["restart 3000"]
 
 
-async def test_who_was_replaced_begins_nothing_more(zookeeper: FakeZooKeeper) -> None:
+async def test_an_orchestrator_that_lost_its_lock_starts_no_further_change(zookeeper: FakeZooKeeper) -> None:
     """The first orchestrator has not yet noticed that its ZooKeeper session has expired."""
     first, second = MigrationLock(), MigrationLock()
     port = zookeeper.connect()
@@ -340,7 +340,7 @@ def test_the_first_plan_has_the_brokers_of_the_cluster(
     assert main(arguments) == 2, "it does not replace a plan"
 
 
-def test_the_first_plan_reaches_zookeeper_as_its_command_did(
+def test_a_generated_plan_keeps_the_zookeeper_tls_config_file(
     tmp_path: Path, zookeeper: FakeZooKeeper, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path, security = tmp_path / "PLAN.toml", tmp_path / "zookeeper.properties"
@@ -452,7 +452,7 @@ def test_a_rehearsal_migrates_a_copy_and_only_reads_the_cluster(
         ("finalize\n", False, False),
     ],
 )
-async def test_finalizing_is_confirmed_with_its_own_word(
+async def test_finalizing_must_be_confirmed_by_typing_finalize(
     monkeypatch: pytest.MonkeyPatch, answer: str, is_irreversible: bool, approved: bool
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
@@ -460,7 +460,7 @@ async def test_finalizing_is_confirmed_with_its_own_word(
 
 
 @pytest.mark.parametrize(("counted", "kraft", "expected"), [(5, 40, 40), (50, 40, 50)])
-async def test_zookeepers_next_controller_counts_on_from_the_highest_epoch(
+async def test_rollback_sets_controller_epoch_to_the_higher_of_the_zk_and_kraft_epochs(
     counted: int, kraft: int, expected: int
 ) -> None:
     server = small_zookeeper()
@@ -494,7 +494,7 @@ async def test_zookeepers_next_controller_counts_on_from_the_highest_epoch(
 
 
 @pytest.mark.integration
-def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zookeeper: FakeZooKeeper) -> None:
+def test_simulated_brokers_migrate_to_dual_write_and_roll_back(operator: Operator, zookeeper: FakeZooKeeper) -> None:
     """Broker 0 becomes ZooKeeper's controller again when the test says so."""
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper) as c, ExitStack() as stack:
         done: list[str] = []
@@ -560,7 +560,7 @@ def test_controllers_of_another_version_are_found_before_a_broker_restarts(
     assert "metadata.version 3.9-IV0, and brokers with inter.broker.protocol.version=3.7 cannot register" in printed
 
 
-def test_a_message_goes_to_a_command_of_the_plan(operator: Operator) -> None:
+def test_notifications_run_the_plans_notify_command_and_report_its_failure(operator: Operator) -> None:
     path = operator.directory / "PLAN.toml"
     path.write_text(PLAN.replace("settle_s = 0", """settle_s = 0\nnotify = "echo {message} > notice; false\""""))
     code, printed = operator("run", "--approve", "never")
@@ -620,7 +620,7 @@ def test_the_last_line_after_a_failed_command_names_the_node(operator: Operator)
     assert re.match(r"\d\d:\d\d:\d\d stopped: controller 3000 may be down. Continue with: pykraft migration run", last)
 
 
-def test_warnings_and_partitions_that_would_stand_still_come_before_the_first_change(
+def test_warnings_and_min_isr_risks_are_reported_before_the_first_change(
     operator: Operator, zookeeper: FakeZooKeeper
 ) -> None:
     make(zookeeper, {paths.delete_topic("payments"): ""})

@@ -35,7 +35,9 @@ def join(node_id: int, known: Controller) -> Any:
 
 
 @pytest.mark.integration
-def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_outgrow_hands_the_quorum_over_to_new_controllers(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     # As Kafka's controllers before 4.2: they wait until somebody makes them voters.
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     with controller(node_id=1, **QUICK) as first:
@@ -90,7 +92,7 @@ def test_a_change_that_cannot_succeed_ends_the_command(monkeypatch, capsys, code
     assert ("will be retried" in printed.err) == (code is ErrorCode.REQUEST_TIMED_OUT)
 
 
-def test_configured_voters_have_to_move_to_the_log_first() -> None:
+def test_a_static_quorum_is_told_to_upgrade_kraft_version_first() -> None:
     with controller(node_id=1, controller_quorum_voters="1@localhost:9093", **QUICK) as first:
         step = next_step(trio.run(read_facts, [first.address]), {1}, 3)
     assert step.turn is Turn.YOURS
@@ -109,7 +111,9 @@ async def test_a_broker_without_kraft_version_stops_the_handover(nursery: trio.N
     assert step.text.startswith("Broker 5 does not support kraft.version 1")
 
 
-def test_a_cluster_with_passwords(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_suggested_commands_include_command_config_on_a_sasl_cluster(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "client.properties"
     file.write_text("\n".join(f"{key}={value}" for key, value in ADMIN.items()))
     with controller(node_id=1, controller_quorum_voters="1@localhost:9093", **QUICK, **sasl()) as first:

@@ -13,7 +13,7 @@ from tests.support.waiting import until
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
-def test_the_private_copy_is_removed(name, tmp_path):
+def test_the_temporary_copy_of_stdin_is_removed_on_a_signal(name, tmp_path):
     # The signal is reset first, since the tests may run under nohup.
     program = (
         f"import signal, sys; signal.signal(signal.{name}, signal.SIG_DFL); from pykraft.cli.main import main;"
