@@ -1,4 +1,4 @@
-"""Who is blamed for what a mutant changes."""
+"""Decides whether a conformance case failed because of an injected defect (a mutant) or for another reason."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
 OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
-"""Cases that check what was seen in another one, and send requests only after they have failed."""
+"""Maps each case that checks another case's traffic to that case. It sends requests only after a failure."""
 
 
 def unrelated_to(mutant: Mutant, result: Result) -> str | None:
@@ -25,7 +25,7 @@ def unrelated_to(mutant: Mutant, result: Result) -> str | None:
 
 
 class Changes(Watcher):
-    """Follows a run with a mutant; `count` says how often it has changed something so far."""
+    """Tracks the cases during which a mutant changed traffic. `count` returns the number of changes so far."""
 
     def __init__(self, count: Callable[[], int]) -> None:
         self._count = count
@@ -35,10 +35,10 @@ class Changes(Watcher):
         self._begun.append((case.id, self._count()))
 
     def wrongly_blamed(self, results: Iterable[Result], api: object = None, *, lasts: bool = False) -> list[str]:
-        """The cases that have failed though the mutant has changed nothing that they check.
+        """Describe the cases that failed although the mutant changed nothing that they check.
 
-        That is their traffic, and earlier requests of the mutant's `api` that they quote. What `lasts` concerns
-        every later case.
+        A case checks its own traffic, and the earlier requests of the mutant's `api` that it quotes. With `lasts`, a
+        change affects every later case.
         """
         ends = [count for _, count in self._begun[1:]] + [self._count()]
         counts = {id_: (begin, end) for (id_, begin), end in zip(self._begun, ends, strict=True)}

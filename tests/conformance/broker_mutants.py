@@ -41,7 +41,7 @@ async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float,
 
 
 def assert_mutants_are_found(directory: Path, cases: Iterable[Case[Any]]) -> None:
-    """Try the mutants in rounds. Each round has longer timeouts, and fewer runs that compete for the GIL."""
+    """Assert that each case fails with its mutant. Retry misses with longer timeouts and less concurrency."""
     for timing, width in zip((*TIMINGS, PATIENT), (AT_ONCE, AT_ONCE // 2, 2, 1), strict=True):
         found = at_once(
             (partial(mutant_problems, directory / str(number), case, timing) for number, case in enumerate(cases)),
@@ -68,7 +68,7 @@ def at_once(runs: Iterable[Callable[[], Awaitable[Any]]], width: int = AT_ONCE) 
 
 
 def not_so(results: Iterable[Result], verdict: Verdict) -> list[str]:
-    """Describe the results that have another verdict."""
+    """Describe each result whose verdict is not `verdict`."""
     return [
         f"{each.id}: {each.verdict}, expected {each.expected}, got {each.got}, {each.reason}"
         for each in results

@@ -38,7 +38,7 @@ class Outcome(NamedTuple):
     changes: int
     wrongly_blamed: list[str]
     needs: dict[str, set[Need]]
-    """The narrowest versions of each API that a case has asked of the client listener."""
+    """Maps each case id to the APIs, with their narrowest version ranges, that it used on the client listener."""
 
 
 def _noting_needs(group: Group[Any], needs: dict[str, set[Need]]) -> Group[Any]:

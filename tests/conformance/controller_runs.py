@@ -33,14 +33,14 @@ from tests.support.waiting import until
 Controllers: TypeAlias = Callable[[Release, Case[Controller]], Sequence[pykraft.testing.Controller]]
 Versions: TypeAlias = Mapping[int, tuple[int, int]]
 CASES: Final = [case for group in groups() for case in group if case.needs is not Option.ZOOKEEPER]
-"""Those about the migration from ZooKeeper need a cluster of their own: test_migration_cases.py."""
+"""All controller cases except those for ZooKeeper migration, which test_migration_cases.py runs."""
 MUTANT_TIMEOUT_S: Final = 0.2
 RELEASE: Final = Release(3, 9)
 SNAPSHOTS: Final = "C-SNP"
 FOLLOWERS: Final = "C-FOL"
 SESSION_MS: Final = 400
 NEEDS_REAL_REJECTION: Final = "C-AV-02"
-"""It sends the next version of ApiVersions with a malformed body, to which no rule can respond."""
+"""The case that sends a too-new ApiVersions request with a malformed body, to which no fault rule can respond."""
 _seeds: Final = count(2)
 OPTIONS: Final[Mapping[str, Mapping[str, object]]] = {
     SNAPSHOTS: {"metadata_log_max_record_bytes_between_snapshots": 1},
@@ -48,11 +48,11 @@ OPTIONS: Final[Mapping[str, Mapping[str, object]]] = {
     "C-TIM": {"broker_session_timeout_ms": SESSION_MS},
     "C-QRM-04": {"controller_quorum_voters": "1@127.0.0.1:9093"},
 }
-"""What the controller needs for a group or a case."""
+"""Extra controller options, by the id of the group or case that needs them."""
 
 
 def releases(case: Case[Controller]) -> list[Release]:
-    """Those as which a case is tried."""
+    """Return the Kafka releases to run a case with: one, or all that apply in the nightly profile."""
     applying = [release for release in RELEASES if case.applies_to(release)]
     return applying if NIGHTLY else [RELEASE if RELEASE in applying else applying[0]]
 
@@ -69,9 +69,10 @@ each_case: Final = pytest.mark.parametrize(
 
 @contextmanager
 def shared_controllers() -> Iterator[Controllers]:
-    """The controller of a release: one for all cases that want the same, as a user's would be, in its second epoch.
+    """Yield a function that returns the running controllers for a release and a case.
 
-    For cases about followers there are three, of which the first leads.
+    Cases with the same options share one controller, which is in its second epoch. Cases about followers get three
+    controllers, with the leader first.
     """
     with ExitStack() as exits:
 
@@ -116,10 +117,9 @@ def run_case(
     *,
     strict: bool = True,
 ) -> Result:
-    """The result of one case, where the last of the nodes does what its mutant says if there is one.
+    """Run one case and return its result, applying `mutant`, if given, to the last node.
 
-    With `listed`, the nodes list only these versions.
-    Raises UnchangedError.
+    With `listed`, the nodes offer only these API versions. Raises UnchangedError if the mutant never applies.
     """
 
     async def run_it() -> Result:
@@ -150,7 +150,7 @@ def run_case(
 
 @contextmanager
 def changed(controller: pykraft.testing.Controller, mutant: Mutant) -> Iterator[None]:
-    """A fault rule changes what the controller does in the block. Raises UnchangedError when it never applied."""
+    """Apply a mutant to the controller as a fault rule for the block. Raises UnchangedError if it never applies."""
     rule = ON.make(controller.rules, {**mutant, "optional": True})
     assert isinstance(rule, RequestRule)
     try:
@@ -201,7 +201,7 @@ def offering(versions: Versions, release: Release = RELEASE) -> Iterator[tuple[s
 
 
 def declared_versions(case: Case[Controller], release: Release, *, oldest: bool) -> dict[int, tuple[int, int]]:
-    """Return the least that a controller of this release can list for the case: its oldest or its newest versions."""
+    """Return the smallest API version ranges that the case needs, at the release's oldest or newest versions."""
     found: dict[int, tuple[int, int]] = {}
     for need in case.apis:
         lowest, highest = release.apis[need.key]

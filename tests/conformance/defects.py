@@ -1,4 +1,4 @@
-"""The defects of brokers that `pykraft.conformance.case.defect` names. Each needs the stimulus of its case."""
+"""Implements the broker defects that `pykraft.conformance.case.defect` names. Each is triggered by its own case."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ def batch(
     headers=b"\0",
     rest=b"",
 ):
-    """Return a batch. `flags` are its attributes, `rest` follows its records, and the others are of each record."""
+    """Encode a batch with the attributes `flags` and trailing bytes `rest`. Record fields apply to every record."""
     records = (
         b"".join(
             _sized(

@@ -1,4 +1,4 @@
-"""A target that does nothing, and cases that end in every way."""
+"""A stub target and made-up conformance cases that pass, fail, warn and skip, for testing the runner."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MARKUP = "<script>alert('&')</script> | *bold* \x00"
 
 
 class Nothing:
-    """Looks like a controller of Kafka 3.9."""
+    """A stub target that describes itself as a Kafka 3.9 controller."""
 
     release = Release(3, 9)
 

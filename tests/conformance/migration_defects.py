@@ -136,7 +136,7 @@ def keeps_first_offset():
 
 @contextmanager
 def _after_an_election(defect):
-    """Apply a defect from the first claim after the copy on."""
+    """Apply a defect once a newly elected controller claims ZooKeeper after the metadata copy."""
 
     def follow(follow, migration_driver, trigger):
         if trigger is Trigger.CLAIMED_AGAIN and not applied:

@@ -28,7 +28,7 @@ CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 def migrating(
     zookeeper: FakeZooKeeper, release: Release, start=pykraft.testing.controller, **other_settings
 ) -> Iterator:
-    """A controller or quorum that migrates from it; it starts once ZooKeeper has the id of the cluster."""
+    """Write the cluster id to `zookeeper`, then yield a controller or quorum that migrates from it."""
 
     async def fill() -> None:
         cluster_id = json.dumps({"version": "1", "id": CLUSTER_ID}).encode()
@@ -50,7 +50,7 @@ def run_cases(
     allowed: Sequence[Option] = (Option.ZOOKEEPER, Option.DISRUPTIVE),
     quiet_s: float = 0.1,
 ) -> list[Result]:
-    """The results of some cases."""
+    """Run the chosen migration cases against a controller or quorum, and return their results."""
     is_quorum = isinstance(c, pykraft.testing.Quorum)
     nodes = list(c.controllers.values()) if is_quorum else [c]
 

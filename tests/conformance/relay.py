@@ -11,7 +11,7 @@ import trio
 
 @asynccontextmanager
 async def keeps_open(address: str) -> AsyncIterator[str]:
-    """The address of a relay to this one."""
+    """Yield the address of a relay to `address` that keeps client connections open after the server closes."""
     host, _, port = address.rpartition(":")
 
     async def relay(stream: trio.SocketStream) -> None:

@@ -1,4 +1,4 @@
-"""Simulated brokers under test; what a mutant changes, a proxy changes between them and their controller."""
+"""Simulated brokers as targets of the conformance suite. A proxy applies mutants to their controller traffic."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 
 
 class SimulatedProcess:
-    """Runs in `nursery`. It is another broker with each cluster, and the same one after a restart.
+    """Runs a simulated broker in `nursery` in place of the process under test.
 
-    It can wait for responses that are twice `quiet_s` late, as the cases have them.
-    With a `zookeeper` it is a broker in ZooKeeper mode, and the mutant also changes what comes to its listener.
+    Each cluster gets a new broker, and a restart keeps it. It tolerates responses that the cases delay by twice
+    `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also changes requests to its listener.
     """
 
     sees_end = True
@@ -153,7 +153,7 @@ class _GivesUp:
 
     @property
     def changes(self) -> int:
-        """How many requests it has not sent; it may also wait for an answer that does not come."""
+        """The number of requests suppressed, plus one if the broker has given up or is stuck on a response."""
         return self._unanswered + (self._has_failed or (self._waiting > 0 and not self._after))
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:

@@ -46,7 +46,7 @@ from pykraft.zookeeper.ops import ensure_paths, get_data
 from pykraft.zookeeper.port import Create
 
 CONTROLLER_EPOCH: Final = 1
-"""Of itself, as the controller in ZooKeeper mode."""
+"""The epoch in which the simulated broker is itself the ZooKeeper-mode controller."""
 
 
 @asynccontextmanager
@@ -97,7 +97,7 @@ class ZkModeApis:
         return await send(connection, request, *arguments, **options)
 
     async def _forward(self, send, request):
-        """The same for AllocateProducerIds and Envelope."""
+        """Forward AllocateProducerIds or Envelope, or reject it if no KRaft controller has taken over yet."""
         if not self._has_kraft_controller:
             return response_class(request.API_KEY)(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
         return await send(request)
@@ -205,7 +205,7 @@ class ZkModeApis:
         return answer
 
     def _lead_or_follow(self, topic: str, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
-        """Lead or follow, as the state says."""
+        """Apply a partition's LeaderAndIsr state, and return the partition's error code."""
         key = TopicPartition(topic_id, state.partition_index)
         if self.broker_id not in state.replicas:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

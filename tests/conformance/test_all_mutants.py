@@ -34,7 +34,7 @@ pytestmark = pytest.mark.nightly  # takes half an hour
 
 
 async def failures(case: Case[Controller]) -> list[str]:
-    """What fails though the mutant of this case has changed nothing there."""
+    """Run the whole suite with this case's mutant, and describe the failures that the mutant did not cause."""
     async with pykraft.testing.async_controller(release=str(RELEASE), seed=1, **OPTIONS) as c:
         await c.restart()
         settings = Settings(

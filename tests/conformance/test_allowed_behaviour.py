@@ -19,7 +19,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def controller(monkeypatch):
-    """It shuffles each changed ISR, elects any eligible replica, and has further habits in its responses."""
+    """A controller that shuffles ISRs, elects any eligible replica, reorders results and lists extra endpoints."""
     shuffle, build = random.Random(1).shuffle, PartitionChangeBuilder.build
 
     def builds_otherwise(builder, topic_id, number, partition, *arguments, **targets):

@@ -1,4 +1,4 @@
-"""A broker that somebody else has changed: the whole run finds it with the right case, and blames no other group."""
+"""A broker defect that no case was written for fails the matching case, and no unrelated group."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ALTERED: Final[dict[str, Mutant]] = {
     "B-ISR-01": on("AlterPartition", change_request={"topics": {"partitions": {"partition_epoch": 99}}}),
     "B-SHD-06": on("BrokerRegistration", change_request={"previous_broker_epoch": 5}),
 }
-"""By the case that has to find it."""
+"""Broker defects, by the id of the case that must detect each."""
 
 pytestmark = pytest.mark.nightly  # takes a minute
 

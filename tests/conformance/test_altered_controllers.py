@@ -1,7 +1,4 @@
-"""A controller that somebody else has changed: a proxy alters its responses, in ways that no case was written for.
-
-The cases whose titles say what is wrong fail, and those about something else do not.
-"""
+"""A proxy alters a controller's responses in ways that no case was written for. Only the matching cases fail."""
 
 from __future__ import annotations
 
@@ -57,7 +54,7 @@ def starts_behind_its_end(partition: Any) -> None:
 
 
 def first_batch_of_a_later_epoch(partition: Any) -> None:
-    """The epoch is in the bytes 12 to 15, which no CRC covers."""
+    """Set the first batch's leader epoch to 99. The CRC does not cover these bytes, 12 to 15."""
     partition.records = partition.records[:12] + (99).to_bytes(4) + partition.records[16:]
 
 
@@ -70,7 +67,7 @@ def isr_without_the_last(partition: Any) -> None:
 
 
 def fenced_brokers_in_the_isr(partition: Any) -> None:
-    """Changes of partitions keep their leaders, but not their ISR."""
+    """Remove the ISR change from each fetched PartitionChangeRecord, and keep its leader change."""
     data = b""
     for batch in iter_batches(partition.records or b""):
         if batch.header.is_control:
@@ -149,7 +146,7 @@ ALTERATIONS: Final[Mapping[str, tuple[str, dict[str, Any], set[str]]]] = {
     "an earlier broker epoch": ("BrokerRegistration", {"change": earlier_broker_epoch}, {"C-REG-17"}),
     "another topic id": ("CreateTopics", {"change": other_topic_id}, {"C-TOP-01"}),
 }
-"""Each with the words of its rule, and the cases whose titles say what is wrong."""
+"""For each alteration: its API, the options of its fault rule, and the cases that must fail."""
 UNRELATED: Final = "C-AV"
 
 

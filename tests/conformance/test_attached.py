@@ -1,4 +1,4 @@
-"""A broker that somebody starts and ends when they are asked to."""
+"""The broker suite in attach mode, where it prompts the user to start and stop the broker."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.conformance.broker_runs import RELEASE
 
 
 class Person:
-    """Reads what they are asked, and does it."""
+    """A simulated user who starts, terminates or kills the broker as each prompt says."""
 
     def __init__(self) -> None:
         self.brokers: list[subprocess.Popen[bytes]] = []

@@ -1,7 +1,4 @@
-"""Every case for brokers passes with a simulated one, and fails when its mutant changes the traffic.
-
-Those for brokers in ZooKeeper mode, too.
-"""
+"""Each KRaft and ZooKeeper-mode broker case passes with a simulated broker, and fails with its mutant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Known failures: a list of your own has to be true, that of Apache Kafka only excuses."""
+"""Lists of known failures: a passing case fails the run if it is in the user's list, but not if it is in Kafka's."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.conformance.made_up import GROUP, Nothing
 async def run_cases(
     folder: Path, name: str = "kafka", **output: object
 ) -> tuple[int, Mapping[str, tuple[Verdict, str]]]:
-    """The exit code, and how the first two cases ended: one passes, one fails."""
+    """Run one passing and one failing case, and return the exit code and each case's verdict and reason."""
     report = folder / "report.json"
     wanted = Output(report=report, **output)  # type: ignore[arg-type]
     code = await run_suite([GROUP], Nothing(name), Selection(run=["C-MUP-0[12]"]), wanted, [])

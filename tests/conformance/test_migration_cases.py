@@ -59,12 +59,12 @@ PARTIAL_MUTANTS: Final = {
     "C-MIG-52": defect("lists_no_kraft_brokers_after_an_election"),
     "C-MIG-53": defect("deletes_without_fence"),
 }
-"""Each breaks its rule only for some data."""
+"""Mutants that break their case's rule only for some data, by case id."""
 
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
 def test_pykraft_passes(release: Release, monkeypatch) -> None:
-    """No quota or ACL of the suite acts on the suite: it is no super user, and no time passes for its quotas."""
+    """The suite's own quotas and ACLs must not block it, even without super user rights or quota refills."""
     draw, zookeeper = ControllerMutationQuotas.draw, FakeZooKeeper()
     monkeypatch.setattr(
         ControllerMutationQuotas,

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.integration
 
 
 def problems(controllers, case, release, *, oldest):
-    """Describe how the case ends when the controller lists only what the case declares, unless that is as usual."""
+    """Run a case with only its declared APIs on offer, and describe the result if it is unexpected."""
     if any(need.key not in release.apis for need in case.apis):
         return []
     nodes = controllers(release, case)

@@ -1,4 +1,4 @@
-"""A controller whose numbers and times differ from Kafka's, where no node reads them so, fails no MUST case."""
+"""A controller whose epochs or timing differ from Kafka's in ways that no node relies on fails no MUST case."""
 
 from collections import Counter
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 def counts_epochs_for_each_broker(_, monkeypatch):
-    """They begin at 0, and are neither offsets nor ordered among brokers."""
+    """Count each broker's epochs from 0, so that they are neither log offsets nor ordered across brokers."""
 
     def register(ctx, request, *others, register=broker_registration.register_broker):
         result = register(ctx, request, *others)

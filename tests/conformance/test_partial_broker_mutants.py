@@ -37,7 +37,7 @@ def deletes_in(*epochs):
 
 
 def applies_although_rejected(api):
-    """The response is right, but the request has its effect."""
+    """Return a mutant that responds STALE_BROKER_EPOCH to a stale request, but applies the request anyway."""
     return on(api, broker_epoch=0, change_request={"broker_epoch": -1}, change={"error_code": "STALE_BROKER_EPOCH"})
 
 

@@ -1,4 +1,4 @@
-"""The brokers of a case keep their sessions while it waits, and a repeated heartbeat never undoes one of the case."""
+"""Background heartbeats keep a case's brokers unfenced, and never override a heartbeat that the case sends."""
 
 from functools import partial
 

@@ -140,7 +140,7 @@ async def test_reports_stand_side_by_side(tmp_path: Path) -> None:
 
 
 class Page(HTMLParser):
-    """The tags of a page, with what they lead to."""
+    """Collects the tags, links and text of an HTML file."""
 
     def __init__(self, path: Path) -> None:
         super().__init__()

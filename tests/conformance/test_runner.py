@@ -74,7 +74,7 @@ def test_a_selection_is_repeated_by_its_arguments() -> None:
 
 
 async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[Result]:
-    """The results of a case for each failure; the first time, it stands still for `stall_s`."""
+    """Run one case for each exception. With `stall_s`, the first attempt blocks for that long and fails."""
     group = Group[Nothing]("C-TMP", "of a test")
     for number, failure in enumerate(failures):
 

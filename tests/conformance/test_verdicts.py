@@ -1,4 +1,4 @@
-"""The rows of a verdict, its causes and abilities, and what each case tells the catalogue."""
+"""How a conformance report shows differing fields, groups failures by cause, and lists what the target can do."""
 
 import re
 from pathlib import Path

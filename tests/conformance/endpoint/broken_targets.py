@@ -32,14 +32,14 @@ from tests.conformance.endpoint.runs import stopped_clients
 AT_ONCE = 6
 STEP_TIMEOUT_S = 30
 PATIENT_STEP_TIMEOUT_S = 240
-"""On a busy host, a client that works may need this long. It gets that time before the suite is blamed."""
+"""The step timeout for a client's second attempt, which rules out a busy host before the suite is blamed."""
 NEEDED = {
     "list": {"describe topics"},
     "produce": {"store records"},
     "consume": {"store records", "serve records", "look up offsets", "run classic groups", "keep committed offsets"},
     "commit": {"run classic groups", "keep committed offsets"},
 }
-"""A report must not claim all of these abilities for a client that fails at that step."""
+"""The abilities that each client step needs. A report must not claim all of them if the step fails."""
 NAMES = {"java": "Java's client"}
 
 
@@ -82,7 +82,11 @@ def changed_at(struct, version, path, unused_port):
 
 
 class Draw(NamedTuple):
-    """`how` is `closes` or `rejects` for the requests with a `use`, or the side in which `use.path` is changed."""
+    """A random proxy fault.
+
+    `how` is `closes` or `rejects` for requests that match `use`, or `request` or `response` to change the field
+    `use.path` there.
+    """
 
     client: str
     how: str
@@ -125,7 +129,7 @@ class Draw(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """`step` is where the client has failed. The suite runs only if it has."""
+    """The step at which a real client failed behind a faulty proxy and, if it failed, the suite's result there."""
 
     draw: Draw
     step: str | None
@@ -138,7 +142,10 @@ class Verdict(NamedTuple):
 
 
 def verdict(draw, directory, command):
-    """Try the beginning of the default run first: what that denies, the whole run denies too."""
+    """Run a real client behind a faulty proxy and, if the client fails, the suite too.
+
+    A short run of the suite comes first, because a full run denies every ability that the short run denies.
+    """
 
     def run(*words):
         options = ["--bootstrap-server", address, "--report", str(path), *words]

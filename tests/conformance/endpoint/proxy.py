@@ -37,7 +37,7 @@ def unchanged(_call):
 
 @dataclass(frozen=True)
 class Fault:
-    """`before` sees a call before the broker does, and `after` before the client. ConnectionError closes the link."""
+    """A proxy defect: `before` may alter a request and `after` its response, or raise ConnectionError to disconnect."""
 
     before: Any = unchanged
     after: Any = unchanged
@@ -47,7 +47,7 @@ class Fault:
 
 
 class Link:
-    """A client's connection, and its own one to the broker. `ports` has the proxy's port for each of a broker."""
+    """A client connection and the matching broker connection. `ports` maps broker ports to proxy ports."""
 
     def __init__(self, client, address, ports, fault):
         self.ports = ports

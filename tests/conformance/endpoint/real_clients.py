@@ -39,7 +39,7 @@ OF_THE_STATE = frozenset(
         "session_epoch",
     }
 )
-"""Of these numbers only the sign is a client's choice."""
+"""Request fields whose value depends on cluster state, so all their positive values count as the same."""
 
 
 class Use(NamedTuple):
@@ -109,7 +109,7 @@ def uses(call):
 
 
 def recorded():
-    """Return each client's name with each of its uses."""
+    """Return the recorded request fields of all clients, as (client name, Use) pairs."""
     return [(client, Use(*use)) for client, *use in map(str.split, RECORDING.read_text().splitlines())]
 
 
@@ -150,7 +150,7 @@ def patient_cluster(brokers=1, **settings):
 
 
 def record(client, directory):
-    """Return all that a client uses."""
+    """Run a real client through a proxy, and return the request fields and kinds of value that it sent."""
     used = set()
     with patient_cluster() as c, proxied(c.bootstrap_servers, Fault(lambda call: used.update(uses(call)))) as address:
         c.create_topic("orders", 2)

@@ -4,11 +4,11 @@ from pykraft.cli.main import main
 from pykraft.conformance.report import load
 
 SHORT = ("--duration", "0")
-"""Only the first round."""
+"""Arguments that limit the suite to its first round of generated requests."""
 
 
 def run(directory, address, *arguments):
-    """Return the exit code and the report."""
+    """Run the endpoint suite against `address`, and return the exit code and the report."""
     path = directory / "report.json"
     words = ["--bootstrap-server", address, "--timeout", "60", "--report", path, *arguments]
     return main(["conformance", "endpoint", *map(str, words)]), load(path)

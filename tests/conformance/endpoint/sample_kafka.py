@@ -18,7 +18,7 @@ SAMPLE = dict.fromkeys(SETTINGS) | {
     "transaction.state.log.min.isr": 1,
     "log.retention.hours": 168,
 }
-"""None leaves a setting at Kafka's default: there is no authorizer, and a new group waits for three seconds."""
+"""Kafka's sample settings. None keeps Kafka's default, such as no authorizer and a 3 s initial rebalance delay."""
 
 
 @contextmanager

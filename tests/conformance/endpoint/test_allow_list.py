@@ -1,4 +1,4 @@
-"""What the allow-list lets out, whatever has made the request."""
+"""The allow-list lets the endpoint suite send only requests that cannot harm other users of the cluster."""
 
 from contextlib import suppress
 from random import Random

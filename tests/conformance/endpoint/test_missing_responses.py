@@ -19,7 +19,7 @@ RECORDS = ("--case", "E-REC", "--skip", "E-TXN", "--settle-time", "0.1")
 
 @pytest.fixture
 def stalls_after_acks_0():
-    """Like Kroxylicious 0.12.0, it keeps later responses back for the one that acks=0 never gets."""
+    """A proxy that, like Kroxylicious 0.12.0, withholds all responses on a connection after a Produce with acks=0."""
     stalled, ended = set(), Event()
 
     def before(call):

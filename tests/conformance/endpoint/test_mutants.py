@@ -8,7 +8,7 @@ from tests.conformance.endpoint.mutants import MUTANTS, mutated
 from tests.conformance.endpoint.runs import run
 
 CAUSES_MAX = {"ignores sequence numbers": 4}
-"""This mutant stores duplicates, accepts gaps and old epochs, and describes no producers."""
+"""Mutants that may have over two causes. Ignoring sequences affects duplicates, gaps, epochs and DescribeProducers."""
 
 
 @pytest.mark.integration

@@ -56,7 +56,7 @@ def overtakes(call):
 
 
 def holds_a_fetch(call):
-    """Keep it open for a client that is slow to send the next request. One that is overtaken does not wait for it."""
+    """Delay a Fetch response, so that it is still pending when even a slow client sends its next request."""
     if call.key == K.FETCH:
         time.sleep(10)
 
@@ -93,7 +93,7 @@ FAULTS = {
     "a message": (writes(K.DESCRIBE_CONFIGS, "error_message", lambda text: text or "NONE"), "E-TOP-3DB32", None),
     "default replicas": (closes(K.CREATE_TOPICS, lambda call: -1 in sent(call, "replication_factor")), "E-TOP", None),
 }
-"""Each with the case or the group that finds it, and an ability that the report must deny."""
+"""Proxy faults, each with the case or group that detects it and the ability, if any, that the report must deny."""
 
 
 @pytest.fixture(scope="module")

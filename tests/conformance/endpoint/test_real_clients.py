@@ -17,7 +17,7 @@ from tests.conformance.endpoint.runs import SHORT, run
 from tests.support.profile import seeds
 
 LEFT_OUT = {"GetTelemetrySubscriptions", "PushTelemetry"}
-"""Clients use these only if a broker has a plug-in for their metrics. The manual lists them."""
+"""APIs that the suite does not send, as the manual says. Clients use them only if the broker has a metrics plug-in."""
 needs_go = pytest.mark.skipif(not shutil.which("go"), reason="needs go")
 
 
