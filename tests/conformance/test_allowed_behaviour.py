@@ -56,6 +56,6 @@ def controller(monkeypatch):
         if case.level == "MUST" and (case.id in IN_CI or case.id.startswith(OF_PARTITIONS))
     ],
 )
-def test_the_case_passes(controller, case):
+def test_a_controller_with_harmless_differences_from_kafka_passes(controller, case):
     result = run_case([controller], RELEASE, case)
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))

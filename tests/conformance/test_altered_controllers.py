@@ -169,7 +169,9 @@ async def failed(address: str, rules: Rules, chosen: Sequence[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("name", ALTERATIONS)
-async def test_the_right_case_finds_it(controller: pykraft.testing.Controller, name: str) -> None:
+async def test_an_altered_controller_response_fails_the_matching_cases(
+    controller: pykraft.testing.Controller, name: str
+) -> None:
     api, words, cases = ALTERATIONS[name]
     rules = Rules()
     options: dict[str, Any] = {"times": None, **words}
@@ -196,12 +198,12 @@ async def test_one_batch_of_a_later_epoch_fails_one_case(controller: pykraft.tes
     assert len(await failed(controller.address, rules, ["C-REG-17", "C-HB-09", "C-TOP-01"])) == 1
 
 
-async def test_an_honest_proxy_changes_nothing(controller: pykraft.testing.Controller) -> None:
+async def test_the_cases_pass_through_a_proxy_without_faults(controller: pykraft.testing.Controller) -> None:
     cases = set.union(*(cases for _, _, cases in ALTERATIONS.values()))
     assert not await failed(controller.address, Rules(), [*cases, UNRELATED])
 
 
-async def test_what_can_be_removed_is_removed(controller: pykraft.testing.Controller) -> None:
+async def test_cleanup_unregisters_brokers_even_if_delete_topics_fails(controller: pykraft.testing.Controller) -> None:
     target = await Controller.find(Settings([controller.address], seed=1, timeout_s=RESPONSE_TIMEOUT_S))
     lost = await trio.to_thread.run_sync(partial(controller.on, "DeleteTopics", close=True))
     async with target.case():

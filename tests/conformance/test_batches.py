@@ -48,7 +48,7 @@ def test_a_batch_that_kafka_cannot_read_is_corrupt(data):
         read(data)
 
 
-def test_no_damage_raises_anything_else():
+def test_a_randomly_damaged_batch_raises_no_unexpected_exception():
     rng, corrupt = random.Random(1), 0
     for _ in range(2000):
         data = bytearray(batch(VALUES, flags=rng.choice((0, 1, CONTROL_ATTRIBUTE))))

@@ -45,7 +45,7 @@ async def read(values):
         ),
     ],
 )
-async def test_spellings_that_mean_the_same_give_the_same_facts(usual, other):
+async def test_equivalent_znode_spellings_are_read_as_equal(usual, other):
     assert await read(usual) == await read(other) != {}
 
 
@@ -58,7 +58,7 @@ async def test_spellings_that_mean_the_same_give_the_same_facts(usual, other):
         user("a%40b", producer_byte_rate=str(2**63 - 1)) | user("a@b"),
     ],
 )
-async def test_what_a_broker_cannot_parse_or_may_lose_is_another_fact(other):
+async def test_a_quota_that_a_broker_would_misread_is_read_as_different(other):
     assert await read(user("a%40b", producer_byte_rate=str(2**63 - 1))) != await read(other)
 
 

@@ -35,7 +35,9 @@ def accept(_: object, response: BrokerRegistrationResponseData) -> None:
 
 
 @pytest.mark.integration
-def test_exit_codes(controller: pykraft.testing.Controller, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_exits_0_for_a_pass_1_for_a_failure_and_2_for_an_error(
+    controller: pykraft.testing.Controller, capsys: pytest.CaptureFixture[str]
+) -> None:
     command_line = "controller", "--bootstrap-controller", controller.address, "--case"
     assert conformance(*command_line, "C-REG") == 0
     rule = controller.on("BrokerRegistration", nth=2, change=accept)
@@ -86,7 +88,7 @@ def test_replay_sends_the_requests_again(
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_the_replay_of_a_registration_that_waits_for_an_expiry_is_as_before(tmp_path: Path) -> None:
+def test_replaying_a_case_that_waits_for_session_expiry_shows_no_difference(tmp_path: Path) -> None:
     path = str(tmp_path / "report.json")
     with pykraft.testing.controller(broker_session_timeout_ms=3000) as controller:
         command_line = "controller", "--bootstrap-controller", controller.address, "--report", path
@@ -154,7 +156,7 @@ def test_a_simulated_broker_that_tries_another_controller_keeps_the_leader_epoch
 
 
 @pytest.mark.integration
-def test_a_broker_that_does_not_start(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_broker_that_does_not_start_exits_2_with_the_end_of_its_log(capsys: pytest.CaptureFixture[str]) -> None:
     assert conformance("broker", "--", sys.executable, "-c", "raise SystemExit('no {properties}')") == 2
     message = capsys.readouterr().err
     assert "expected BrokerRegistration" in message
@@ -237,7 +239,7 @@ def test_the_list_has_all_flags_that_a_case_needs(capsys):
     assert cases["C-REG-01"]["options"] == []
 
 
-def test_the_end_of_a_cut_recording_is_no_difference(controller, tmp_path):
+def test_replaying_a_truncated_recording_shows_no_difference(controller, tmp_path):
     path = tmp_path / "report.json"
     command_line = "controller", "--bootstrap-controller", controller.address, "--report", str(path)
     assert conformance(*command_line, "--case", "C-TOP-08") == 0

@@ -38,7 +38,7 @@ def controllers() -> Iterator[Controllers]:
 
 @pytest.mark.integration
 @each_case
-def test_pykraft_passes(controllers: Controllers, case: Case[Controller], release: Release) -> None:
+def test_pykraft_fails_no_controller_case(controllers: Controllers, case: Case[Controller], release: Release) -> None:
     result = run_case(controllers(release, case), release, case)
     assert result.verdict in (Verdict.PASS, Verdict.SKIP), "\n".join(details(result, ""))
     depends_on_load = case.id.startswith(("C-TIM", "C-SNP-08"))  # Their set-up waits for sessions or a snapshot.
@@ -48,7 +48,9 @@ def test_pykraft_passes(controllers: Controllers, case: Case[Controller], releas
 
 @pytest.mark.integration
 @each_case
-def test_the_mutant_is_found(controllers: Controllers, case: Case[Controller], release: Release) -> None:
+def test_each_controller_case_fails_with_its_mutant(
+    controllers: Controllers, case: Case[Controller], release: Release
+) -> None:
     nodes = controllers(release, case)
     try:
         timeout_s = MUTANT_TIMEOUT_S + WAIT_MS / 1000 * case.id.startswith("C-FET")

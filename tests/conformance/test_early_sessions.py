@@ -53,7 +53,7 @@ def test_the_scenarios_run_during_an_earlier_case_and_remove_their_brokers(contr
     assert controller.read(lambda image: [*image.brokers, *image.topics_by_name]) == []
 
 
-def test_a_broken_rule_fails_its_case(controller):
+def test_a_protocol_violation_seen_in_the_background_run_fails_its_case(controller):
     controller.on("BrokerRegistration", times=None, change={"error_code": "NONE"})
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
     assert result.verdict is Verdict.FAIL

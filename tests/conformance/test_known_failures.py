@@ -28,7 +28,7 @@ async def run_cases(
     return code, {each.id[-2:]: (each.verdict, each.reason or "") for each in load(report).cases}
 
 
-async def test_a_known_failure_is_none(tmp_path: Path) -> None:
+async def test_a_known_failure_does_not_fail_the_run(tmp_path: Path) -> None:
     assert (await run_cases(tmp_path))[0] == 1
     path = tmp_path / "known.txt"
     path.write_text("# ours\n\nC-MUP-02  # why\n")
@@ -70,7 +70,7 @@ async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:
         await run_cases(tmp_path, known_failures=path)
 
 
-async def test_the_list_is_written_anew(tmp_path: Path) -> None:
+async def test_rewrite_known_updates_the_list_and_keeps_the_users_notes(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     assert (await run_cases(tmp_path, known_failures=path, rewrite_known=True))[0] == 0
     written = (
@@ -83,7 +83,9 @@ async def test_the_list_is_written_anew(tmp_path: Path) -> None:
     assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
 
 
-async def test_the_list_of_kafka_only_excuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_bundled_list_applies_only_to_kafka_and_tolerates_passes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(known, "KNOWN", tmp_path)
     (tmp_path / "controller.txt").write_text("C-MUP-01\nC-MUP-02\n")
     code, results = await run_cases(tmp_path)
@@ -94,7 +96,7 @@ async def test_the_list_of_kafka_only_excuses(tmp_path: Path, monkeypatch: pytes
     assert (await run_cases(tmp_path, known_failures=nothing))[0] == 1, "a list of your own takes their place"
 
 
-def test_the_list_that_comes_with_the_suite_names_cases() -> None:
+def test_the_bundled_list_names_only_existing_cases() -> None:
     Selection().require(controller.groups(), KnownFailures.of_file(known.KNOWN / "controller.txt").listed)
 
 

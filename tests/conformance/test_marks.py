@@ -16,7 +16,7 @@ def test_a_path_is_marked_in_the_last_message_that_has_the_actual_value():
     assert marks(messages, [row]) == {(1, "topics", 1, "errorCode"): row}
 
 
-def test_parts_are_told_apart_by_their_order():
+def test_rows_for_the_same_field_are_matched_to_messages_in_order():
     rows = [compared("errorCode", *each) for each in [(0, 0, "a"), (37, 0, "b"), (38, 38, "c")]]
     assert marks([response(0), response(0), response(0), response(38)], rows) == {
         (2, "topics", 0, "errorCode"): rows[1]

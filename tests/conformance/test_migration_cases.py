@@ -63,7 +63,7 @@ PARTIAL_MUTANTS: Final = {
 
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
-def test_pykraft_passes(release: Release, monkeypatch) -> None:
+def test_pykraft_passes_every_migration_case(release: Release, monkeypatch) -> None:
     """The suite's own quotas and ACLs must not block it, even without super user rights or quota refills."""
     draw, zookeeper = ControllerMutationQuotas.draw, FakeZooKeeper()
     monkeypatch.setattr(
@@ -161,7 +161,7 @@ each_mutant = pytest.mark.parametrize(
 
 
 @each_mutant
-def test_the_mutant_is_found(case_id: str, mutant: Mutant) -> None:
+def test_each_migration_case_fails_with_its_mutant(case_id: str, mutant: Mutant) -> None:
     (result,) = with_mutant(mutant, [case_id], *(QUICK_WITH_SESSIONS if case_id in WITH_KRAFT_BROKER else QUICK))
     if unrelated_to(mutant, result):  # On a loaded machine, the short waits may be to blame.
         (result,) = with_mutant(mutant, [case_id], *PATIENT)
@@ -294,7 +294,7 @@ def test_the_command_refuses_a_cluster_in_dual_write_before_any_broker_registers
     assert {each.message.broker_id for each in c.journal if each.api == "BrokerRegistration"} <= brokers
 
 
-def test_the_rerun_line_says_what_it_needs(monkeypatch, capsys):
+def test_the_rerun_line_of_a_migration_case_asks_for_an_empty_zookeeper(monkeypatch, capsys):
     zookeeper = FakeZooKeeper()
     with patch.object(steps, "STEPS", steps.STEPS[:2]), migrating(zookeeper, RELEASE) as c:
         c.on("CreateTopics", change={"topics": {"error_code": "NONE"}}, times=None)

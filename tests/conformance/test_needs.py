@@ -94,7 +94,7 @@ def test_wrong_declarations_are_noticed():
         ]
 
 
-def test_needs_are_read_and_printed():
+def test_api_requirements_round_trip_through_text():
     text = "Envelope, Fetch v13+, Fetch v12, Produce v3-12"
     assert parse_needs(text)[1:3] == (Need(ApiKey.FETCH, 13), Need(ApiKey.FETCH, 12, 12))
     assert ", ".join(map(str, parse_needs(text))) == text

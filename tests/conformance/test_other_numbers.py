@@ -110,13 +110,13 @@ def failures(habit, cases, monkeypatch):
 
 
 @pytest.mark.parametrize("habit", IN_CI)
-def test_the_cases_about_that_number_pass(habit, monkeypatch):
+def test_harmless_differences_in_epochs_or_timing_pass_the_related_cases(habit, monkeypatch):
     lines = failures(habit, [case for case in MUST if case.id in IN_CI[habit]], monkeypatch)
     assert not lines, "\n".join(lines)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("habit", IN_CI)
-def test_all_cases_pass(habit, monkeypatch):
+def test_harmless_differences_in_epochs_or_timing_fail_no_must_case(habit, monkeypatch):
     lines = failures(habit, MUST, monkeypatch)
     assert not lines, "\n".join(lines)

@@ -71,7 +71,7 @@ def controller():
 
 
 @pytest.mark.parametrize("case_id", MUTANTS)
-def test_the_case_of_the_rule_fails(controller, case_id):
+def test_a_controller_that_breaks_part_of_a_rule_fails_that_rules_case(controller, case_id):
     controller.restart()
     controller.restart()
     api, options = MUTANTS[case_id]
@@ -128,7 +128,7 @@ def test_a_case_runs_without_a_part_of_the_set_up_that_fails_and_says_so(control
 
 
 @pytest.mark.parametrize("case_id", ["C-LOG-01", "C-CFG-06", "C-CFG-11", "C-TOP-17", "C-HB-09"])
-def test_the_varied_set_up_is_removed(controller, case_id):
+def test_a_case_removes_all_metadata_that_its_set_up_created(controller, case_id):
     def metadata(image):
         return [*image.brokers, *image.topics_by_name, *image.configs, *image.client_quotas, *image.scram, *image.acls]
 

@@ -25,7 +25,7 @@ def report_file(directory, kind, name="mine"):
 
 
 @pytest.mark.parametrize("kind", ["controllers", "brokers", "zk-brokers"])
-def test_the_column_is_of_the_same_kind_of_target(tmp_path, capsys, kind):
+def test_against_selects_kafkas_results_for_the_same_kind_of_target(tmp_path, capsys, kind):
     path, failed = report_file(tmp_path, kind)
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--json"]) == 0
     rows = {row["id"]: row["verdicts"] for row in map(json.loads, capsys.readouterr().out.splitlines())}
@@ -35,7 +35,7 @@ def test_the_column_is_of_the_same_kind_of_target(tmp_path, capsys, kind):
 
 
 @pytest.mark.integration
-def test_the_differences_of_the_page_are_the_reports_own_below_the_legend(tmp_path):
+def test_the_page_separates_the_reports_failures_from_kafkas(tmp_path):
     report = reference.load_reference("controllers", "kafka-3.9.1")
     for each in report.cases:
         each.verdict = Verdict.FAIL if each.id == "C-HB-03" else Verdict.PASS
@@ -49,7 +49,7 @@ def test_the_differences_of_the_page_are_the_reports_own_below_the_legend(tmp_pa
     assert page.index('class="legend"') < page.index("<table")
 
 
-def test_all_is_each_release_with_results_for_that_kind_once(tmp_path, capsys):
+def test_against_all_adds_each_release_with_results_once(tmp_path, capsys):
     path, _ = report_file(tmp_path, "zk-brokers")
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--against", "all"]) == 0
     assert capsys.readouterr().out.startswith("| | mine | kafka-3.4.1 | kafka-3.7.2 | kafka-3.9.1 |\n")

@@ -114,7 +114,7 @@ async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFix
     assert [(each.to, each.hex) for each in failed.wire] == [("target", "0000000178"), ("suite", "")]
 
 
-async def test_junit_xml_has_the_right_element_for_each_ending(tmp_path: Path) -> None:
+async def test_junit_xml_has_the_right_element_for_each_verdict(tmp_path: Path) -> None:
     path = tmp_path / "junit.xml"
     await report_to(tmp_path, junit_xml=path)
     root = ET.parse(path).getroot()
@@ -128,7 +128,7 @@ async def test_junit_xml_has_the_right_element_for_each_ending(tmp_path: Path) -
     assert "→ 5 bytes 0000000178" in str(suite[1][0].text), "the frames"
 
 
-async def test_reports_stand_side_by_side(tmp_path: Path) -> None:
+async def test_the_matrix_has_one_column_for_each_report(tmp_path: Path) -> None:
     one = load(await report_to(tmp_path))
     other = load(await report_to(tmp_path, Selection(run=["C-MUP-01", "C-MUP-02"])))
     text = Matrix({"one": one, "other": other}).markdown()
@@ -173,7 +173,7 @@ async def test_pages_need_nothing_from_elsewhere_and_escape_everything(tmp_path:
     assert "0000000178" in pages["C-MUP-02.html"].text
 
 
-async def test_a_report_can_be_compressed_and_has_to_be_one(tmp_path: Path) -> None:
+async def test_a_gzipped_report_loads_and_other_json_is_refused(tmp_path: Path) -> None:
     path = await report_to(tmp_path)
     compressed = tmp_path / "report.json.gz"
     compressed.write_bytes(gzip.compress(path.read_bytes()))

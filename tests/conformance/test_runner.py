@@ -25,7 +25,7 @@ async def verdicts(selection: Selection, known: KnownFailures | None = None) -> 
     return {each.id[-2:]: each.verdict for each in await run([GROUP], Nothing(), selection, known)}
 
 
-async def test_a_case_ends_as_its_level_and_the_options_have_it() -> None:
+async def test_a_verdict_depends_on_the_cases_level_and_the_options() -> None:
     passed, failed, skipped = Verdict.PASS, Verdict.FAIL, Verdict.SKIP
     usual = {"01": passed, "02": failed, "03": Verdict.WARN, "04": skipped, "05": skipped, "06": skipped, "07": skipped}
     assert await verdicts(Selection()) == usual
@@ -62,12 +62,12 @@ async def test_run_and_skip_take_ids_groups_and_patterns(selection: Selection, c
         (Selection(skip=["C-MUP"]), "--skip leaves no case"),
     ],
 )
-def test_an_unknown_id_is_an_error_with_the_nearest(selection: Selection, message: str) -> None:
+def test_an_unknown_case_id_is_an_error_with_a_suggestion(selection: Selection, message: str) -> None:
     with pytest.raises(SelectionError, match=re.escape(message)):
         selection.require([GROUP])
 
 
-def test_a_selection_is_repeated_by_its_arguments() -> None:
+def test_a_selection_converts_back_to_command_line_arguments() -> None:
     selection = Selection(["C-MUP"], ["C-MUP-01"], LIKE_KAFKA, strict=True, allowed=[Option.HOSTILE])
     words = ["--case", "C-MUP", "--skip", "C-MUP-01", "--release", "3.9", "--strict", "--hostile"]
     assert list(selection.arguments()) == words
@@ -91,11 +91,11 @@ async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[R
 
 
 @pytest.mark.integration
-async def test_a_failure_while_the_machine_stands_still_does_not_count() -> None:
+async def test_a_case_that_fails_during_a_machine_stall_is_retried() -> None:
     assert [each.verdict for each in await run_cases(None, stall_s=2 * STALL_S)] == [Verdict.PASS]
 
 
-async def test_a_failure_while_the_leader_changes_does_not_count() -> None:
+async def test_a_case_that_fails_during_a_leader_change_is_retried() -> None:
     target = Nothing()
     group = Group[Nothing]("C-TMP", "of a test")
 
@@ -110,7 +110,7 @@ async def test_a_failure_while_the_leader_changes_does_not_count() -> None:
     assert (result.verdict, len(target.tested)) == (Verdict.PASS, 2)
 
 
-async def test_a_failure_after_the_session_of_its_brokers_does_not_count(
+async def test_a_case_that_fails_after_outlasting_broker_sessions_is_retried(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     group = Group[Nothing]("C-TMP", "of a test")
@@ -146,13 +146,13 @@ async def test_the_errors_of_concurrent_tasks_give_one_verdict(errors, verdict):
     assert result.verdict is verdict
 
 
-async def test_of_a_case_that_passes_only_the_beginning_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_recorded_traffic_is_truncated_only_for_passed_cases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "PASSED_BYTES_MAX", 4)
     passed, failed = await run_cases(None, FailedError("this", "that"))
     assert (len(passed.wire), len(failed.wire)) == (0, 2)
 
 
-async def test_nothing_is_asked_of_a_target_that_is_gone() -> None:
+async def test_remaining_cases_are_skipped_once_the_target_is_unreachable() -> None:
     results = await run_cases(None, ConnectionRefusedError("refused"), None)
     assert [each.verdict for each in results] == [Verdict.PASS, Verdict.FAIL, Verdict.SKIP]
     assert results[2].reason == NO_CONNECTION

@@ -233,7 +233,7 @@ def test_topics_are_created_through_the_bootstrap_server(capsys):
         assert not c.read(lambda image: image.topics_by_name)
 
 
-def test_a_bootstrap_server_that_is_of_no_use_is_refused(capsys):
+def test_a_bootstrap_server_of_another_cluster_or_without_create_topics_is_refused(capsys):
     def describe_broker(_, response):
         response.error_code, response.cluster_id = 0, other.cluster_id
 

@@ -45,7 +45,7 @@ def registration_offsets(image, controller, monkeypatch):
         (registration_offsets, "isCaughtUp"),
     ],
 )
-def test_the_case_fails(case_id, forget, symptom, monkeypatch):
+def test_a_new_leader_that_forgets_in_memory_state_fails_the_failover_case(case_id, forget, symptom, monkeypatch):
     def activate(manager, image, now_ms, activate=BrokerHeartbeatManager.activate):
         if image.brokers:
             forget(image, controller, monkeypatch)

@@ -34,7 +34,7 @@ def assert_all_pass(results):
     assert sum(each.verdict is Verdict.PASS for each in results) > 0.9 * len(results)
 
 
-def test_a_controller(voters):
+def test_the_controller_cases_pass_after_repeated_restarts(voters):
     async def run_them():
         addresses = [node.address for node in quorum.controllers.values()]
         restart = partial(trio.to_thread.run_sync, restart_leader, quorum)
@@ -49,7 +49,7 @@ def test_a_controller(voters):
         assert_all_pass(trio.run(run_them))
 
 
-def test_a_migrating_controller(voters):
+def test_the_migration_cases_pass_after_repeated_restarts(voters):
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, RELEASE, partial(pykraft.testing.quorum, voters)) as quorum:
         for _ in range(RESTARTS):

@@ -76,7 +76,7 @@ def test_a_report_with_a_frame_that_is_not_hex_is_refused(not_hex):
         load(not_hex)
 
 
-def test_pages_of_such_a_report_are_an_error_without_a_traceback(not_hex, tmp_path, capsys):
+def test_html_for_a_report_with_invalid_hex_fails_without_a_traceback(not_hex, tmp_path, capsys):
     assert main(["conformance", "matrix", str(not_hex), "--html", str(tmp_path / "pages")]) == 2
     [error] = capsys.readouterr().err.splitlines()
     assert re.search(r"report\.json.*\.hex", error)
@@ -102,7 +102,7 @@ def test_causes_with_the_same_cases_are_printed_together():
     assert lines[-1].startswith("1 case: 1 skipped")
 
 
-def test_a_pass_without_a_part_says_so_in_the_terminal_and_in_junit():
+def test_a_pass_with_incomplete_set_up_says_so_in_the_terminal_and_in_junit():
     reason = "ran without further partitions"
     results = [result(CASES["C-ENV-01"], Verdict.PASS, reason=reason), result(CASES["C-ENV-02"], Verdict.PASS)]
     stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
@@ -146,7 +146,7 @@ def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
         ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, Verdict.PASS, None, "needs --disruptive"),
     ],
 )
-def test_an_ability_needs_a_proof_and_names_its_departures(proof, detail, works, reason):
+def test_an_ability_is_claimed_only_if_its_main_case_passes_and_lists_other_failures(proof, detail, works, reason):
     [found] = abilities([result(CASES["C-REG-01"], **proof), result(CASES["C-REG-10"], detail)])
     assert (found.name, found.works, found.reason) == ("register a broker", works, reason)
 
@@ -181,7 +181,7 @@ def test_cases_that_fail_at_one_step_share_a_cause_whatever_their_rows():
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]
 
 
-def test_abilities_rest_on_required_cases():
+def test_abilities_depend_only_on_must_cases():
     assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 

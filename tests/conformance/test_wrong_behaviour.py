@@ -118,7 +118,7 @@ def test_one_failed_must_stands_above_many_missing_apis(capsys):
     assert "unfence a broker (C-HB-03)" in screen
 
 
-def test_what_no_broker_reads_is_a_warning(capsys):
+def test_a_wrong_field_that_no_broker_reads_is_only_a_warning(capsys):
     def start_offset(_, response):
         response.responses[0].partitions[0].log_start_offset = -1
 

@@ -61,7 +61,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_a_request_is_refused(allowed, name):
+def test_a_request_that_could_harm_other_users_is_refused(allowed, name):
     with pytest.raises(RefusedError):
         allowed.check(*REFUSED[name])
 

@@ -43,7 +43,7 @@ def test_a_cause_is_reported_repeated_and_accepted(tmp_path, capsys):
         assert main(rerun) == 0
 
 
-def test_a_missing_check_is_a_warning(tmp_path):
+def test_a_target_that_omits_an_error_for_an_unknown_topic_gets_a_warning(tmp_path):
     with mutated(error(K.METADATA, E.UNKNOWN_TOPIC_OR_PARTITION, E.NONE)) as address:
         code, report = run(tmp_path, address, *QUICK, "--case", "E-TOP")
     assert (code, report.summary["warn"]) == (0, 1)
@@ -67,7 +67,7 @@ def test_a_target_that_ends_during_the_run_fails(tmp_path, monkeypatch):
     assert (code, [each.title for each in report.causes]) == (1, [UNREACHABLE])
 
 
-def test_a_controller_is_sent_to_its_own_suite(capsys):
+def test_a_controller_as_target_is_refused_with_the_right_command(capsys):
     with controller() as target:
         assert main(["conformance", "endpoint", "--bootstrap-server", str(target.address)]) == 2
     assert "pykraft conformance controller" in capsys.readouterr().err

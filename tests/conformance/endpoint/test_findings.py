@@ -37,7 +37,7 @@ from pykraft.protocol.api import response_class
         (K.DESCRIBE_TRANSACTIONS, "transaction_state", "CompleteAbort", "CompleteCommit", "E-TXN-1C402", "MUST"),
     ],
 )
-def test_the_ids_that_users_have_stored_stay(key, field, expected, actual, id_, level, monkeypatch):
+def test_finding_ids_and_levels_do_not_depend_on_wording(key, field, expected, actual, id_, level, monkeypatch):
     for kind in Kind:
         monkeypatch.setitem(WORDS, kind, "other words")
     assert symptom(key, Difference(field, expected, actual, ""))[:2] == (id_, level)
@@ -53,7 +53,7 @@ def fetched(*sizes, value=b"v"):
     ("actual", "fields"),
     [(fetched(1, 2), []), (fetched(1), []), (fetched(), ["offset"]), (fetched(3, value=b"w"), ["value"])],
 )
-def test_records_may_be_batched_otherwise_and_be_fewer_but_not_none(actual, fields):
+def test_fetch_may_return_other_batches_or_fewer_records_but_not_none(actual, fields):
     view = View(message(K.FETCH, topics=[{"topic": "t", "partitions": [{}]}]), 12, "", 0, {})
     assert [each.field.rpartition(".")[2] for each in view.differences(fetched(3), actual)] == fields
 

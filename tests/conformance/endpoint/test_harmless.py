@@ -88,7 +88,7 @@ def command(target, *arguments):
             process.kill()
 
 
-def test_a_whole_and_an_interrupted_run_change_nothing_of_others():
+def test_complete_and_interrupted_runs_leave_other_users_resources_unchanged():
     with cluster(3, release="4.4", authorizer=True, group_consumer_assignment_interval_ms=1000) as target:
         ask(target, K.CREATE_TOPICS, 7, topics=[{"name": "plain", "num_partitions": 1, "replication_factor": 3}])
         acl = {"resource_type": 2, "resource_name": "secret", "resource_pattern_type": 3, "principal": "User:alice"}

@@ -15,7 +15,7 @@ CAUSES_MAX = {"ignores sequence numbers": 4}
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_mutant_is_found(tmp_path, monkeypatch, name):
+def test_each_broker_mutant_fails_the_run_with_few_causes(tmp_path, monkeypatch, name):
     group = APIS[MUTANTS[name].api].group  # The episodes of the other themes do not try the mutant's API.
     monkeypatch.setattr(suite, "THEMES", [each for each in suite.THEMES if group in each.groups])
     with mutated(MUTANTS[name]) as address:

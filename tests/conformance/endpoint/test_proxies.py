@@ -128,7 +128,7 @@ def test_a_fault_that_the_first_burst_of_writes_misses_is_found(run_with):
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_fault_is_one_cause(run_with, monkeypatch, name):
+def test_each_proxy_fault_is_reported_as_one_cause(run_with, monkeypatch, name):
     fault, selected, denied = FAULTS[name]
     monkeypatch.setattr(connection, "_PIECE_PAUSE_S", 1.5)  # On a busy host, the proxy would read the pieces at once.
     if name != "a message":
@@ -146,7 +146,7 @@ OF_ONE_CLIENT = {
 
 
 @pytest.mark.parametrize("name", OF_ONE_CLIENT)
-def test_a_fault_that_stops_one_client_fails_and_leaves_the_abilities(run_with, monkeypatch, capsys, name):
+def test_a_fault_that_stops_one_client_fails_and_names_that_client(run_with, monkeypatch, capsys, name):
     fault, ability, client = OF_ONE_CLIENT[name]
     monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(fault, *SHORT, "--case", "E-REC", "--skip", "E-TXN")
@@ -169,7 +169,7 @@ def test_a_target_to_which_no_client_can_connect_has_no_ability(run_with, monkey
     assert {(ability.works, bool(ability.works_for_some)) for ability in report.abilities} == {(False, False)}
 
 
-def test_a_client_that_cannot_connect_to_librdkafkas_mock_leaves_the_abilities(tmp_path, monkeypatch, capsys):
+def test_librdkafkas_mock_is_reported_as_working_except_for_javas_client(tmp_path, monkeypatch, capsys):
     """The mock's response to a newer ApiVersions is malformed. Java's client gives up, and librdkafka falls back."""
     monkeypatch.setattr(search, "ROUNDS", (0,))
     mock = Producer({"test.mock.num.brokers": 1, "log_level": 0})
@@ -184,7 +184,7 @@ def test_a_client_that_cannot_connect_to_librdkafkas_mock_leaves_the_abilities(t
     assert "cannot connect" in (tmp_path / "pages" / "index.html").read_text()
 
 
-def test_a_listing_shows_nothing_of_others(run_with, monkeypatch, tmp_path):
+def test_the_report_omits_other_users_topic_names(run_with, monkeypatch, tmp_path):
     monkeypatch.setattr(search, "ROUNDS", (0,))
     fault = writes(K.METADATA, "is_internal", lambda _: True, lambda call: call.request.topics is None)
     _, report = run_with(fault, *SHORT, "--case", "E-TOP")
@@ -194,7 +194,7 @@ def test_a_listing_shows_nothing_of_others(run_with, monkeypatch, tmp_path):
     assert not any(form in written for form in ("another-team", b"another-team".hex()))
 
 
-def test_an_unusual_value_hides_nothing_and_a_released_id_covers_its_parts(run_with, monkeypatch, tmp_path):
+def test_a_known_failure_id_covers_its_variants_but_hides_no_other_difference(run_with, monkeypatch, tmp_path):
     def after(call):
         if call.key == K.FETCH and not call.request.max_wait_ms:
             call.response.responses = []
@@ -234,7 +234,7 @@ def test_a_rewrite_keeps_a_known_failure_whose_part_or_whole_is_skipped(
     assert known.read_text().splitlines()[1:] == [listed.id]
 
 
-def test_the_cases_of_the_connection_do_not_hide_that_nothing_was_compared(run_with, capsys):
+def test_a_run_that_compares_nothing_exits_2_despite_passed_connection_cases(run_with, capsys):
     fault = writes(K.CONSUMER_GROUP_HEARTBEAT, "error_code", lambda _: E.UNSUPPORTED_VERSION)
     code, _ = run_with(fault, *SHORT, *(f"--skip=E-{group}" for group in ("TOP", "REC", "OFF", "GRP", "TXN")))
     assert (code, "nothing of E-CON could be compared" in capsys.readouterr().err) == (2, True)
@@ -257,20 +257,20 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
 
 
 @pytest.mark.parametrize("selection", [(), ("--case", "E-OFF", "--skip", "E-OFF-34D84")])
-def test_a_cause_that_is_not_selected_leaves_its_ability_open(run_with, monkeypatch, selection):
+def test_an_unselected_failure_leaves_its_ability_undecided(run_with, monkeypatch, selection):
     monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(names_the_brokers_port(K.FIND_COORDINATOR), *SHORT, "--case", "E-GRP", *selection)
     [ability] = [ability for ability in report.abilities if ability.name == "run classic groups"]
     assert (code, ability.works) == (0, None)
 
 
-def test_an_address_that_is_never_given_has_not_passed(run_with):
+def test_the_leader_address_case_is_skipped_without_node_endpoints(run_with):
     fault = Fault(after=lambda call: change(call.response, call.version, "node_endpoints", lambda _: []))
     code, report = run_with(fault, "--case", "E-NET-00001", "--case", "E-NET-00009")
     assert (code, [case.verdict for case in report.cases]) == (0, ["pass", "skip"])
 
 
-def test_the_failures_of_the_connection_are_ordered_by_who_meets_them(run_with):
+def test_connection_failures_that_affect_more_clients_come_first(run_with):
     def before(call):
         is_newer = call.key == K.API_VERSIONS and call.version > 4
         is_old = call.key == K.SASL_HANDSHAKE and call.version == 0

@@ -45,7 +45,7 @@ def test_a_response_that_cannot_be_decoded_fails(tmp_path, monkeypatch):
     assert (code, [each.title for each in report.causes]) == (1, ["Fetch gets a response that cannot be decoded"])
 
 
-def test_a_target_that_only_closes_connections_has_ended(tmp_path, monkeypatch):
+def test_a_target_that_closes_every_connection_is_reported_as_unreachable(tmp_path, monkeypatch):
     run_round = Search.run_round
 
     def run_and_end(*arguments):

@@ -122,7 +122,7 @@ def test_a_wrong_log_start_offset_does_not_hide_missing_records(run_workflow):
 
 
 @pytest.mark.integration
-def test_a_new_topic_with_the_producers_of_its_deleted_namesake_fails(run_workflow, monkeypatch):
+def test_a_recreated_topic_that_keeps_the_old_producer_state_fails(run_workflow, monkeypatch):
     append, states = produce._append, {}
 
     def remembering(context, topic, index, *rest):
