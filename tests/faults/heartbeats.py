@@ -28,7 +28,7 @@ def connect(c: Controller, broker: int = 2) -> BlockingConnection:
 
 
 def heartbeat(connection: BlockingConnection, broker: int = 2) -> ErrorCode:
-    """The answer to a heartbeat of a broker that is not registered: STALE_BROKER_EPOCH as usual."""
+    """Send an unregistered broker's heartbeat and return the error code, which is normally STALE_BROKER_EPOCH."""
     return ErrorCode(connection.ask(Heartbeat(broker_id=broker, broker_epoch=9), 1, HeartbeatResponse).error_code)
 
 

@@ -1,5 +1,4 @@
-"""A small cluster that is migrated, with simulated brokers and a ZooKeeper, and clients that remember what was
-acknowledged. For tests of what is lost when something fails on the way: nothing may be."""
+"""A small migrating cluster with simulated brokers, for testing that no failure loses an acknowledged change."""
 
 from __future__ import annotations
 
@@ -39,7 +38,7 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 def fake_zookeeper() -> FakeZooKeeper:
-    """With two brokers, two topics, and some configs."""
+    """Return an in-memory ZooKeeper with two brokers, two topics and some configs."""
     server = tree()
     make(server, {"/cluster/id": f'{{"version":"1","id":"{CLUSTER_ID}"}}'})
     return server
@@ -47,8 +46,7 @@ def fake_zookeeper() -> FakeZooKeeper:
 
 @dataclass
 class MigratingCluster:
-    """The controller `c` of the cluster; `acknowledged` are the topics that must be there at the end,
-    within `deadline_s`."""
+    """A migration on the controller `c`. It must finish within `deadline_s` and keep all `acknowledged` topics."""
 
     c: Controller
     zookeeper: ZooKeeper
@@ -56,7 +54,7 @@ class MigratingCluster:
     deadline_s: float = DEADLINE_S
 
     def create(self, name: str) -> bool:
-        """Ask for a topic; whether it is there. The connection may be lost meanwhile."""
+        """Send CreateTopics, and return whether the response confirms the topic. A lost connection gives False."""
         topic = CreatableTopic(name=name, num_partitions=2, replication_factor=2)
         answer = self._ask(CreateTopicsRequestData(topics=[topic]), 7, CreateTopicsResponseData)
         done = answer is not None and answer.topics[0].error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
@@ -65,7 +63,7 @@ class MigratingCluster:
         return done
 
     def register_another_broker(self) -> None:
-        """Something that is written to the log in every state. It may get no answer."""
+        """Register broker 7, which writes to the log in every migration state. A lost connection is ignored."""
         request = BrokerRegistrationRequestData(
             broker_id=7,
             cluster_id=self.c.cluster_id,
@@ -79,7 +77,7 @@ class MigratingCluster:
         self._ask(request, 4, BrokerRegistrationResponseData)
 
     def _ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT | None:
-        """The answer, None if the connection was lost before."""
+        """Send a request and return its response, or None if the connection is lost."""
         host, _, port = self.c.address.rpartition(":")
         try:
             with BlockingConnection(host, int(port), "test", REQUEST_TIMEOUT_S) as connection:
@@ -88,9 +86,9 @@ class MigratingCluster:
             return None
 
     def finish(self) -> None:
-        """The migration gets to dual writes, topics can be created, nothing is lost, and ZooKeeper equals the log.
+        """Wait until dual write works and ZooKeeper matches the log, and assert that no topic was lost.
 
-        A controller that ends on the way is started again.
+        Restart the controller if it stops meanwhile.
         """
         deadline_s, name = time.monotonic() + self.deadline_s, f"last-{len(self.acknowledged)}"
         while left := self._unfinished(name):
@@ -101,7 +99,7 @@ class MigratingCluster:
                 self.c.restart()
 
     def _unfinished(self, name: str) -> object:
-        """What is not finished yet, if anything."""
+        """Return the reason why the migration is not yet complete, or a false value if it is."""
         if self.c.migration.state != "DUAL_WRITE":
             return self.c.migration.state
         if name not in self.acknowledged and not self.create(name):
@@ -114,7 +112,7 @@ class MigratingCluster:
             return error
 
     def crash_everywhere(self, state: str) -> None:
-        """While the migration is held before the work of `state`, and in it: end the controller at each point."""
+        """Crash and restart the controller at each crash point, while the migration is held at `state` and resumes."""
         c = self.c
         for at, before in product(CrashPoint, (True, False)):
             if at is CrashPoint.ZOOKEEPER_WRITE:
@@ -131,7 +129,7 @@ class MigratingCluster:
         c.migration.go()
 
     def crash(self, at: CrashPoint, before: bool) -> None:
-        """End the controller there, with something to do for it."""
+        """Make the controller crash at a crash point, sending requests until it gets there."""
         rule = self.c.crash(at=at.value, before=before)
         if at is CrashPoint.ZOOKEEPER_WRITE:
             self.c.migration.go()
@@ -145,7 +143,7 @@ _chroots = count()
 
 
 def _filled_chroot(address: str) -> str:
-    """The connect string of a real ZooKeeper, with what `fake_zookeeper` has."""
+    """Copy the `fake_zookeeper` tree into a new chroot of a real ZooKeeper, and return its connect string."""
     connect = f"{address}/migration-{next(_chroots)}"
     copy_tree(fake_zookeeper(), connect)
     return connect
@@ -154,7 +152,7 @@ def _filled_chroot(address: str) -> str:
 def disturbed_migrations(
     disturb: Callable[[Controller, int], Rule[Any]], *, first: int = 1, step: int = 1, address: str | None = None
 ) -> int:
-    """Migrate again and again, each time with a rule for a later step, until there is none; returns that number."""
+    """Repeat the migration with a fault at the nth operation, for rising n. Return the first n that is not reached."""
     nth = first
     while True:
         with migrating_cluster("UNINITIALIZED", address) as cluster:

@@ -85,7 +85,7 @@ def test_what_is_there_after_a_crash(
 
 
 def test_a_reply_inside_an_envelope_still_leaves(c: Controller, broker: SimulatedBroker) -> None:
-    """A broker forwards what clients ask it; the crash is that of the request inside."""
+    """A crash rule matches the forwarded request inside an Envelope."""
     request = CreateTopicsRequestData(topics=[CreatableTopic(name="orders", num_partitions=1, replication_factor=1)])
     crash = c.crash(at="reply", api="CreateTopics")
     with connect(c) as connection:

@@ -24,7 +24,7 @@ def c() -> Iterator[Controller]:
 @pytest.mark.integration
 @pytest.mark.parametrize(("op", "error"), [("append", "ENOSPC"), ("fsync", "EIO")])
 def test_a_controller_whose_log_cannot_be_written_ends_and_can_be_restarted(c: Controller, op: Any, error: str) -> None:
-    """The NoOpRecord that comes twice a second is enough to find out."""
+    """The periodic NoOpRecord, written twice a second, triggers the disk fault."""
     c.wait(lambda image: image.offset > 0)
     rule = c.on_disk(op, error=error)
     c.wait_end()

@@ -69,7 +69,7 @@ def test_a_state_that_there_is_not_and_one_that_does_not_come() -> None:
 
 
 async def test_going_on_while_the_driver_is_told_of_the_hold() -> None:
-    """`go()` right after a start, which is when the first event brings the hold to the driver."""
+    """Simulate `go()` right after startup, while the hold is being delivered to the migration driver."""
     hold = MigrationHold()
     hold.before = frozenset({MigrationDriverState.UNINITIALIZED})
     delivered: list[Event] = []

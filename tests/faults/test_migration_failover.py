@@ -21,7 +21,7 @@ FIRST_ID = 3000
 
 @dataclass
 class MigratingQuorum(MigratingCluster):
-    """Clients ask whichever controller leads."""
+    """A migrating cluster whose requests go to the current quorum leader."""
 
     q: Quorum | None = None
 
@@ -33,7 +33,7 @@ class MigratingQuorum(MigratingCluster):
 
 @contextmanager
 def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quorum]:
-    """Three controllers that migrate two simulated brokers, each of them only until it comes to a state."""
+    """Yield three controllers that migrate two simulated brokers, each held before the state `held_before`."""
     with quorum(3, node_id=FIRST_ID, zookeeper=zookeeper, seed=1) as q:
         for c in q.controllers.values():
             c.migration.hold(before=held_before)
@@ -46,7 +46,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 @pytest.mark.expiry
 def test_the_active_controller_fails_in_each_state(state: str) -> None:
-    """The first one before it does the work of the state, the second one in the middle of it."""
+    """The first leader dies before the state's work, and the second one during it."""
     zookeeper = fake_zookeeper()
     with migrating_quorum(zookeeper, state) as q:
         q.leader.migration.wait_held()
@@ -63,7 +63,7 @@ def test_the_active_controller_fails_in_each_state(state: str) -> None:
 
 
 def _check_claim(zookeeper: FakeZooKeeper, leader: Controller) -> None:
-    """The last controller holds ZooKeeper, in its own epoch."""
+    """Assert that /controller and /migration name the leader, and that the epochs in ZooKeeper fit its epoch."""
     holder, migration = content(zookeeper, "/controller"), content(zookeeper, "/migration")
     assert (holder["brokerid"], holder["kraftControllerEpoch"]) == (leader.node_id, leader.leader_epoch)
     assert migration["kraft_controller_id"] == leader.node_id

@@ -23,7 +23,7 @@ from .migrating_cluster import disturbed_migrations, migrating_cluster
 pytestmark = pytest.mark.integration
 
 REQUESTS_MIN: Final = 45
-"""That a migration sends to ZooKeeper."""
+"""A lower bound on the number of requests that a migration sends to ZooKeeper."""
 
 FAULTS: Final[list[dict[str, Any]]] = [
     {"error": "ConnectionLoss"},
@@ -42,7 +42,7 @@ REFUSALS: Final[list[dict[str, Any]]] = [
 
 @pytest.fixture(params=["fake", pytest.param("real", marks=[pytest.mark.kafka, pytest.mark.nightly])])
 def address(request: pytest.FixtureRequest) -> str | None:
-    """Of a real ZooKeeper; None for a fake one."""
+    """The address of a real ZooKeeper, or None for an in-memory one."""
     if request.param == "fake":
         return None
     node: Node = request.getfixturevalue("zookeeper_node")

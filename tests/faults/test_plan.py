@@ -1,4 +1,4 @@
-"""Rules in a TOML file do what the same words do in Python."""
+"""Fault rules in a TOML file behave like the same options in Python."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ def test_what_is_wrong_is_said(text: str, message: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 def test_the_words_are_those_that_python_has(kind: Kind) -> None:
-    """A function that takes fields of the request, too, may have some of its words among them."""
+    """A method that takes `**fields` may receive some of the plan's options through it."""
     parameters = inspect.signature(getattr(Controller, kind.name)).parameters
     named = {name for name, each in parameters.items() if each.kind is not each.VAR_KEYWORD and name != "self"}
     assert named <= set(kind.words)

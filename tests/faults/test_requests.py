@@ -1,4 +1,4 @@
-"""What a test says the controller does with requests, as simulated brokers see it."""
+"""Fault rules for a controller's requests, as its clients see them."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def test_a_function_that_fails_fails_the_test(c: Controller) -> None:
 
 
 def test_the_answer_to_an_unknown_version_can_be_changed(c: Controller) -> None:
-    """It is in version 0 (KIP-511), with which the client goes on."""
+    """The response to an unknown ApiVersions version is encoded as version 0 (KIP-511)."""
     c.on("ApiVersions", change=lambda request, response: replace(response, error_code=REFUSED))
     host, _, port = c.address.rpartition(":")
     header = RequestHeaderData(ApiKey.API_VERSIONS, 99, 7, "2")
@@ -287,7 +287,7 @@ def test_a_fetch_without_records_was_not_corrupted(c: Controller) -> None:
 
 
 def test_a_wait_looks_once_at_each_request(c: Controller, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With hundreds of brokers there are thousands, and more come all the time."""
+    """Rescanning would be slow, because hundreds of brokers keep adding to thousands of requests."""
     looked: Counter[int] = Counter()
     usual = Match.__call__
 

@@ -30,7 +30,7 @@ from pykraft.zookeeper.port import (
 
 
 class Side:
-    """A port with rules, on a tree with /a and /a/b."""
+    """A connection with fault rules to an in-memory ZooKeeper that has /a and /a/b."""
 
     def __init__(self) -> None:
         self.rules = Rules(seed=1)
