@@ -61,7 +61,7 @@ def broker(c: Controller) -> Iterator[SimulatedBroker]:
         ("reply", False, True, True),
     ],
 )
-def test_what_is_there_after_a_crash(
+def test_the_crash_point_decides_whether_a_change_is_durable_and_acknowledged(
     c: Controller, broker: SimulatedBroker, at: Any, before: bool, written: bool, answered: bool
 ) -> None:
     with connect(c) as connection:
@@ -84,7 +84,9 @@ def test_what_is_there_after_a_crash(
         assert create(connection, "later") is ErrorCode.NONE
 
 
-def test_a_reply_inside_an_envelope_still_leaves(c: Controller, broker: SimulatedBroker) -> None:
+def test_a_crash_after_a_forwarded_reply_still_sends_the_envelope_response(
+    c: Controller, broker: SimulatedBroker
+) -> None:
     """A crash rule matches the forwarded request inside an Envelope."""
     request = CreateTopicsRequestData(topics=[CreatableTopic(name="orders", num_partitions=1, replication_factor=1)])
     crash = c.crash(at="reply", api="CreateTopics")
@@ -108,12 +110,12 @@ def test_a_reply_inside_an_envelope_still_leaves(c: Controller, broker: Simulate
         ({"at": "reply", "nth": 0}, "nth=0: give a whole number of at least 1"),
     ],
 )
-def test_what_makes_no_sense_is_refused(options: dict[str, Any], message: str) -> None:
+def test_a_crash_rule_with_invalid_options_is_refused(options: dict[str, Any], message: str) -> None:
     with pytest.raises(FaultError, match=message.replace("?", r"\?")):
         crash_rule(Rules(), **options)
 
 
-def test_a_condition_that_fails_fails_the_test(c: Controller) -> None:
+def test_an_exception_in_a_rules_condition_is_raised_by_wait(c: Controller) -> None:
     rule = c.crash(at="reply", api="CreateTopics", when=lambda request: request.message.no_such_field)
     with connect(c) as connection:
         create(connection, "orders")
@@ -122,7 +124,7 @@ def test_a_condition_that_fails_fails_the_test(c: Controller) -> None:
     rule.remove()
 
 
-def test_a_reply_to_whoever_the_test_means(c: Controller) -> None:
+def test_a_crash_rule_with_a_client_id_ignores_other_clients(c: Controller) -> None:
     crash = c.crash(at="reply", client_id="another")
     host, _, port = c.address.rpartition(":")
     with connect(c) as connection, BlockingConnection(host, int(port), "another", TIMEOUT_S) as another:

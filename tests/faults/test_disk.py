@@ -44,7 +44,7 @@ def test_a_slow_disk_delays_what_is_committed(c: Controller) -> None:
     assert registration.duration_s >= 0.1
 
 
-def test_small_files_are_chosen_by_their_path(c: Controller) -> None:
+def test_a_disk_rule_selects_files_by_path_pattern(c: Controller) -> None:
     rule = c.on_disk("replace", "*/quorum-state", delay_s=0.001)
     c.restart()
     assert [operation.path.name for operation in rule.met] == ["quorum-state"]
@@ -59,6 +59,6 @@ def test_small_files_are_chosen_by_their_path(c: Controller) -> None:
         ("fsync", {"hold": True, "tims": 2}, "'tims' is not a known option: did you mean 'times'?"),
     ],
 )
-def test_what_makes_no_sense_is_refused(op: str, options: dict[str, Any], message: str) -> None:
+def test_a_disk_rule_with_invalid_options_is_refused(op: str, options: dict[str, Any], message: str) -> None:
     with pytest.raises(FaultError, match=message.replace("?", r"\?")):
         disk_rule(Rules(), op, **options)

@@ -19,7 +19,7 @@ from .migrating_cluster import migrating_cluster
 
 
 @pytest.mark.integration
-def test_step_by_step() -> None:
+def test_a_held_migration_advances_one_state_per_step() -> None:
     with migrating_cluster(held_before="WAIT_FOR_BROKERS") as cluster:
         assert isinstance(cluster.zookeeper, FakeZooKeeper)
         migration, nodes = cluster.c.migration, cluster.zookeeper.tree.nodes
@@ -57,7 +57,7 @@ def test_a_topic_that_is_marked_for_deletion_while_it_is_copied_is_deleted() -> 
         assert not cluster.zookeeper.tree.nodes[paths.DELETE_TOPICS].children
 
 
-def test_a_state_that_there_is_not_and_one_that_does_not_come() -> None:
+def test_holding_at_an_unknown_or_unreached_state_raises() -> None:
     with pykraft.testing.controller() as c:
         with pytest.raises(
             FaultError, match=r"'DUAL_WRITES' is not a known migration state: did you mean 'DUAL_WRITE'\?"
@@ -68,7 +68,7 @@ def test_a_state_that_there_is_not_and_one_that_does_not_come() -> None:
             c.migration.wait_held(timeout_s=0.01)
 
 
-async def test_going_on_while_the_driver_is_told_of_the_hold() -> None:
+async def test_a_release_during_delivery_of_the_hold_reaches_the_driver() -> None:
     """Simulate `go()` right after startup, while the hold is being delivered to the migration driver."""
     hold = MigrationHold()
     hold.before = frozenset({MigrationDriverState.UNINITIALIZED})

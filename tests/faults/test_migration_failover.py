@@ -45,7 +45,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
 @pytest.mark.integration
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 @pytest.mark.expiry
-def test_the_active_controller_fails_in_each_state(state: str) -> None:
+def test_the_migration_survives_leader_failures_in_each_state(state: str) -> None:
     """The first leader dies before the state's work, and the second one during it."""
     zookeeper = fake_zookeeper()
     with migrating_quorum(zookeeper, state) as q:

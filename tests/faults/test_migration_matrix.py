@@ -50,14 +50,14 @@ def address(request: pytest.FixtureRequest) -> str | None:
 
 
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
-def test_a_crash_at_each_point_in_each_state(state: str, address: str | None) -> None:
+def test_the_migration_survives_each_crash_point_in_each_state(state: str, address: str | None) -> None:
     with migrating_cluster(state, address) as cluster:
         cluster.crash_everywhere(state)
         cluster.finish()
 
 
 @pytest.mark.parametrize("number", range(len(FAULTS)))
-def test_a_fault_at_each_request_to_zookeeper(number: int, address: str | None) -> None:
+def test_the_migration_survives_a_fault_at_each_zookeeper_request(number: int, address: str | None) -> None:
     """Each request has one of the faults, and all of them in the nightly build."""
     first, step = (1, 1) if NIGHTLY else (number + 1, len(FAULTS))
 
@@ -68,17 +68,17 @@ def test_a_fault_at_each_request_to_zookeeper(number: int, address: str | None) 
 
 
 @pytest.mark.parametrize("options", REFUSALS, ids=str)
-def test_a_refusal_of_each_transaction_and_stale_reads(options: dict[str, Any]) -> None:
+def test_the_migration_survives_rejected_zookeeper_transactions_and_stale_reads(options: dict[str, Any]) -> None:
     assert disturbed_migrations(lambda c, nth: c.on_zookeeper(**options, nth=nth, optional=True)) > 4
 
 
 @pytest.mark.parametrize("before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("at", [point.value for point in CrashPoint])
-def test_a_crash_at_each_step(at: Any, before: bool) -> None:
+def test_the_migration_survives_a_crash_at_each_step(at: Any, before: bool) -> None:
     step = 5 if at == CrashPoint.REPLY.value else 1  # There are many, most of them alike.
     assert disturbed_migrations(lambda c, nth: c.crash(at=at, before=before, nth=nth, optional=True), step=step) > 5
 
 
 @pytest.mark.parametrize(("op", "error"), [("append", "ENOSPC"), ("fsync", "EIO")])
-def test_a_disk_that_fails_at_each_step(op: Any, error: str) -> None:
+def test_the_migration_survives_a_disk_error_at_each_write(op: Any, error: str) -> None:
     assert disturbed_migrations(lambda c, nth: c.on_disk(op, error=error, nth=nth, optional=True)) > 5

@@ -45,7 +45,7 @@ def test_a_newer_format_is_rejected_before_its_unknown_rules(tmp_path):
         load_plan(plan(tmp_path, "format = 2\n[[on_clock]]\nskew_s = 5"), Rules())
 
 
-def test_a_plan_is_obeyed(c: Controller, tmp_path: Path) -> None:
+def test_rules_from_a_plan_change_the_controllers_responses(c: Controller, tmp_path: Path) -> None:
     text = """
 [[on]]
 api = "BrokerHeartbeat"
@@ -69,7 +69,7 @@ nth = 3
     ]
 
 
-def test_fields_inside_arrays(c: Controller, tmp_path: Path) -> None:
+def test_a_plan_can_match_and_change_fields_inside_arrays(c: Controller, tmp_path: Path) -> None:
     text = """
 [[on]]
 api = "Fetch"
@@ -142,7 +142,7 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
         ),
     ],
 )
-def test_what_is_wrong_is_said(text: str, message: str, tmp_path: Path) -> None:
+def test_an_invalid_plan_is_refused_with_its_path_and_the_reason(text: str, message: str, tmp_path: Path) -> None:
     path = plan(tmp_path, text)
     with pytest.raises(FaultError) as refused:
         load_plan(path, Rules())
@@ -150,7 +150,7 @@ def test_what_is_wrong_is_said(text: str, message: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
-def test_the_words_are_those_that_python_has(kind: Kind) -> None:
+def test_plan_options_match_the_python_parameters(kind: Kind) -> None:
     """A method that takes `**fields` may receive some of the plan's options through it."""
     parameters = inspect.signature(getattr(Controller, kind.name)).parameters
     named = {name for name, each in parameters.items() if each.kind is not each.VAR_KEYWORD and name != "self"}
@@ -187,7 +187,7 @@ VALUES = st.recursive(
 @pytest.mark.integration
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 @given(data=st.data())
-def test_any_value_is_taken_or_refused(kind: Kind, data: st.DataObject) -> None:
+def test_arbitrary_option_values_raise_only_fault_error(kind: Kind, data: st.DataObject) -> None:
     names = st.sampled_from([*kind.words, "topics", "x"])
     options = data.draw(st.dictionaries(names, VALUES, max_size=4))
     if "api" in kind.words:
@@ -197,7 +197,7 @@ def test_any_value_is_taken_or_refused(kind: Kind, data: st.DataObject) -> None:
 
 
 @pytest.mark.integration
-def test_a_controller_with_a_plan(tmp_path: Path) -> None:
+def test_a_controller_process_applies_its_plan_and_reports_unused_rules(tmp_path: Path) -> None:
     text = """
 [[on]]
 api = "BrokerHeartbeat"
@@ -232,7 +232,7 @@ before = true
         assert controller.process.wait(timeout=30) == -signal.SIGKILL
 
 
-def test_faults_below_the_wire_have_the_same_words(tmp_path: Path) -> None:
+def test_a_plan_can_have_crash_disk_and_zookeeper_rules(tmp_path: Path) -> None:
     text = """
 [[on_zookeeper]]
 op = "set"
@@ -260,7 +260,7 @@ before = true
 
 
 @pytest.mark.integration
-def test_a_proxy_with_a_plan(c: Controller, tmp_path: Path) -> None:
+def test_the_recording_proxy_applies_a_fault_plan(c: Controller, tmp_path: Path) -> None:
     path = plan(tmp_path, "[[on]]\napi = 'BrokerHeartbeat'\nerror = 'NOT_CONTROLLER'")
     options = ["--listen", "127.0.0.1:0", "--to", c.address, "--faults", str(path), "--json"]
     with started("record", *options) as proxy:

@@ -32,7 +32,7 @@ from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heart
 __all__ = ["c"]
 
 
-def test_once_and_as_usual_afterwards(c: Controller) -> None:
+def test_a_rule_applies_once_by_default(c: Controller) -> None:
     refused = c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
     with connect(c) as connection:
         assert [heartbeat(connection, broker) for broker in (3, 2, 2)] == [USUAL, REFUSED, USUAL]
@@ -44,7 +44,7 @@ def test_once_and_as_usual_afterwards(c: Controller) -> None:
     ]
 
 
-def test_the_answer_is_there_after_the_wait(c: Controller) -> None:
+def test_the_response_is_recorded_when_wait_returns(c: Controller) -> None:
     slow = c.on("BrokerHeartbeat", delay_s=0.05)
     with connect(c) as connection:
         connection.send(Heartbeat(broker_id=2, broker_epoch=9), 1)
@@ -81,13 +81,13 @@ def test_a_wait_ends_when_the_rule_holds_the_request(c: Controller) -> None:
         ({"want_fence": True, "optional": True}, "........"),
     ],
 )
-def test_which(c: Controller, options: dict[str, Any], refused: str) -> None:
+def test_rule_options_select_the_requests_that_fail(c: Controller, options: dict[str, Any], refused: str) -> None:
     c.on("BrokerHeartbeat", error="NOT_CONTROLLER", **options)
     with connect(c) as connection:
         assert "".join("x" if heartbeat(connection) is REFUSED else "." for _ in refused) == refused
 
 
-def test_rules_for_a_number_of_times_come_first(c: Controller) -> None:
+def test_rules_with_a_count_take_precedence_over_unlimited_rules(c: Controller) -> None:
     c.on("BrokerHeartbeat", error="UNKNOWN_SERVER_ERROR", times=None)
     c.on("BrokerHeartbeat", error="NOT_CONTROLLER")
     c.on("BrokerHeartbeat", error="STALE_BROKER_EPOCH")
@@ -96,7 +96,7 @@ def test_rules_for_a_number_of_times_come_first(c: Controller) -> None:
     assert found == ["NOT_CONTROLLER", "STALE_BROKER_EPOCH", "UNKNOWN_SERVER_ERROR", "UNKNOWN_SERVER_ERROR"]
 
 
-def test_functions_give_and_change_messages(c: Controller) -> None:
+def test_callbacks_can_supply_or_change_responses_and_change_requests(c: Controller) -> None:
     def respond(request: Request) -> HeartbeatResponse:
         return HeartbeatResponse(error_code=request.message.broker_id)
 
@@ -115,7 +115,7 @@ def test_functions_give_and_change_messages(c: Controller) -> None:
     assert changed.requests[0].message.broker_id == 2
 
 
-def test_a_function_that_fails_fails_the_test(c: Controller) -> None:
+def test_a_callback_with_a_wrong_return_type_fails_the_test(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", respond=lambda request: 7)
     with connect(c) as connection, pytest.raises(ConnectionResetError):
         heartbeat(connection)
@@ -126,7 +126,7 @@ def test_a_function_that_fails_fails_the_test(c: Controller) -> None:
     rule.remove()
 
 
-def test_the_answer_to_an_unknown_version_can_be_changed(c: Controller) -> None:
+def test_the_response_to_an_unknown_version_can_be_changed(c: Controller) -> None:
     """The response to an unknown ApiVersions version is encoded as version 0 (KIP-511)."""
     c.on("ApiVersions", change=lambda request, response: replace(response, error_code=REFUSED))
     host, _, port = c.address.rpartition(":")
@@ -139,7 +139,7 @@ def test_the_answer_to_an_unknown_version_can_be_changed(c: Controller) -> None:
     assert length == 4 + 2 + 4 + 6
 
 
-def test_connections_break(c: Controller) -> None:
+def test_close_and_truncate_reset_the_connection_and_drop_sends_nothing(c: Controller) -> None:
     c.on("BrokerHeartbeat", close=True)
     c.on("BrokerHeartbeat", truncate=3)
     c.on("BrokerHeartbeat", drop=True)
@@ -156,7 +156,7 @@ def test_connections_break(c: Controller) -> None:
         assert heartbeat(connection) is USUAL
 
 
-def test_held_until_released(c: Controller) -> None:
+def test_a_held_request_gets_its_response_after_release(c: Controller) -> None:
     held = c.on("BrokerHeartbeat", hold=True)
     with connect(c) as connection:
         connection.send(Heartbeat(broker_id=2), 1)
@@ -178,7 +178,7 @@ def fetch(c: Controller) -> FetchRequestData:
     )
 
 
-def test_the_error_of_a_fetch_stands_where_the_leader_puts_it(c: Controller) -> None:
+def test_an_injected_fetch_error_is_top_level_or_per_partition_as_in_kafka(c: Controller) -> None:
     c.on("Fetch", error="FENCED_LEADER_EPOCH")
     c.on("Fetch", error="INCONSISTENT_CLUSTER_ID")
     with connect(c) as connection:
@@ -190,7 +190,7 @@ def test_the_error_of_a_fetch_stands_where_the_leader_puts_it(c: Controller) -> 
 
 
 @pytest.mark.parametrize("corrupt", ["crc", "length", "offset", "epoch"])
-def test_records_are_corrupted(c: Controller, corrupt: Any) -> None:
+def test_corrupt_changes_one_byte_of_the_chosen_batch_field(c: Controller, corrupt: Any) -> None:
     rule = c.on("Fetch", broker=2, corrupt=corrupt)
     with connect(c) as connection:
         answers = [connection.ask(fetch(c), 17, FetchResponseData) for _ in range(2)]
@@ -217,7 +217,9 @@ def test_records_are_corrupted(c: Controller, corrupt: Any) -> None:
         ("Fetch", {"drop": True, "probability": 2}, "above 0, at most 1"),
     ],
 )
-def test_a_rule_that_makes_no_sense_is_refused(c: Controller, api: str, options: dict[str, Any], message: str) -> None:
+def test_a_request_rule_with_invalid_options_is_refused(
+    c: Controller, api: str, options: dict[str, Any], message: str
+) -> None:
     with pytest.raises(FaultError, match=message):
         c.on(api, **options)
 
@@ -232,7 +234,7 @@ def test_a_rule_that_never_applied_fails_the_test() -> None:
             stack.close()
 
 
-def test_requests_past_and_to_come(c: Controller) -> None:
+def test_wait_request_finds_a_past_request_or_times_out(c: Controller) -> None:
     with connect(c) as connection:
         heartbeat(connection)
         request = c.wait_request("BrokerHeartbeat", broker=2)
@@ -273,7 +275,7 @@ def test_a_rule_is_shown_with_every_number_that_was_given() -> None:
     assert request_rule(Rules(), "Fetch", drop=True, times=1, delay_s=0.0).description == "on('Fetch', drop=True)"
 
 
-def test_a_fetch_without_records_was_not_corrupted(c: Controller) -> None:
+def test_a_corrupt_rule_skips_fetches_without_records(c: Controller) -> None:
     rule = c.on("Fetch", broker=2, corrupt="crc")
     request = fetch(c)
     request.topics[0].partitions[0].fetch_offset = c.read(lambda image: image.offset) + 1

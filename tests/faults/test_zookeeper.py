@@ -51,7 +51,9 @@ async def side() -> Side:
 @pytest.mark.parametrize(
     ("name", "error"), [("ConnectionLoss", ConnectionLossError), ("SessionExpired", SessionExpiredError)]
 )
-async def test_a_lost_answer(side: Side, name: str, error: type[ZooKeeperError], applied: bool) -> None:
+async def test_a_write_that_loses_its_response_takes_effect_only_with_applied(
+    side: Side, name: str, error: type[ZooKeeperError], applied: bool
+) -> None:
     rule = zookeeper_rule(side.rules, "set", "/a*", error=name, applied=applied)
     before = side.port.session.status
     assert (await get_data(side.port, "/a")) is not None
@@ -72,7 +74,7 @@ async def test_a_lost_answer(side: Side, name: str, error: type[ZooKeeperError],
         ("multi", [ZkCode.OK, ZkCode.OK, ZkCode.BAD_VERSION, ZkCode.RUNTIME_INCONSISTENCY]),
     ],
 )
-async def test_a_transaction_that_is_refused_at_an_operation(side: Side, op: str, codes: list[ZkCode]) -> None:
+async def test_an_error_in_one_operation_rolls_back_the_transaction(side: Side, op: str, codes: list[ZkCode]) -> None:
     zookeeper_rule(side.rules, op, error="BadVersion")
     ops: list[Op] = [Create("/c"), SetData("/a", b"1", 0), Delete("/a/b", 0), SetData("/a", b"2", 1)]
     assert [result.code for result in await side.port.multi(ops)] == codes
@@ -80,7 +82,7 @@ async def test_a_transaction_that_is_refused_at_an_operation(side: Side, op: str
     assert [result.code for result in await side.port.multi(ops)] == [ZkCode.OK] * 4
 
 
-async def test_one_read_of_many_fails(side: Side) -> None:
+async def test_a_rule_fails_only_the_matching_read_of_a_batch(side: Side) -> None:
     rule = zookeeper_rule(side.rules, "children", "/a", error="NoAuth")
     reads: list[ReadRequest] = [GetData("/a"), GetChildren("/a"), GetChildren("/a/b")]
     assert [type(result) for result in await side.port.read_many(reads)] == [DataResult, ReadError, ChildrenResult]
@@ -89,7 +91,7 @@ async def test_one_read_of_many_fails(side: Side) -> None:
     assert await side.port.read_acls(["/a"]) == [ReadError(ZkCode.NO_NODE)]
 
 
-async def test_a_stale_read_is_answered_as_the_last_one(side: Side) -> None:
+async def test_a_stale_read_returns_the_previous_result(side: Side) -> None:
     rule = zookeeper_rule(side.rules, "get", "/a", stale=True)
     found = []
     for number in range(4):
@@ -101,7 +103,7 @@ async def test_a_stale_read_is_answered_as_the_last_one(side: Side) -> None:
     assert rule.applied == 1
 
 
-async def test_a_rule_that_met_nothing_says_what_came_instead(side: Side) -> None:
+async def test_an_unmatched_rule_reports_the_operations_that_were_seen(side: Side) -> None:
     zookeeper_rule(side.rules, "delete", error="NotEmpty")
     await get_data(side.port, "/a/b/c/d")
     with pytest.raises(UnmetRuleError, match=r"on_zookeeper\('delete'.* applied to 0 of 0.*1 get /a/b"):
@@ -124,7 +126,7 @@ async def test_a_rule_that_met_nothing_says_what_came_instead(side: Side) -> Non
         ("get", {"delay_s": -1}, "delay_s=-1: give the seconds to wait"),
     ],
 )
-def test_what_makes_no_sense_is_refused(op: str, options: dict[str, Any], message: str) -> None:
+def test_a_zookeeper_rule_with_invalid_options_is_refused(op: str, options: dict[str, Any], message: str) -> None:
     rules = Rules()
     with pytest.raises(FaultError, match=message.replace("?", r"\?")):
         zookeeper_rule(rules, op, **options)
