@@ -1,4 +1,4 @@
-"""Journals that are shown to others say nothing of who is in them."""
+"""An anonymised journal has no real user names, topic names or addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two runs are compared by what was asked and answered, without what differs in each run."""
+"""Journals are compared by their requests and responses, ignoring values that differ in every run."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ def test_what_is_written_can_be_read(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_every_beginning_can_be_read_and_appended_to(tmp_path: Path) -> None:
-    """As a kill at any moment leaves it."""
+    """A killed writer can leave the journal truncated at any byte."""
     path = tmp_path / "journal"
     write(path, [request(1), request(2)])
     whole = path.read_bytes()

@@ -1,4 +1,4 @@
-"""The journal keeps what was said, both ways, decoded when asked for."""
+"""The in-memory journal keeps requests and responses, and decodes them on demand."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A journal sent to another controller: its own ids and epochs take the place of those in the journal."""
+"""Replaying a journal against another controller substitutes that controller's ids and epochs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from pykraft.server.node import Node
 from tests.server.client import connected, create, envelope, fetch, heartbeat, register, registration
 
 RECORDED: Final = Path(__file__).parents[1] / "data/journal/kafka-3.9.1.journal"
-"""A broker's life with Kafka's own controller; tests/with_kafka/kafka/test_record.py records one like it."""
+"""A journal of a broker's traffic with Kafka's controller, as tests/with_kafka/kafka/test_record.py records it."""
 
 
 async def lived(node: Node) -> Journal:
@@ -49,7 +49,7 @@ async def lived(node: Node) -> Journal:
 
 
 async def replayed(journal: Iterable[Request], node: Node) -> tuple[Counter[str], dict[str, list[str]]]:
-    """How often each API was sent, and the differences by API."""
+    """Replay a journal against `node`, and return the request counts and the differences, both by API."""
     sent: Counter[str] = Counter()
     found: dict[str, list[str]] = {}
     host, _, port = node.address.rpartition(":")

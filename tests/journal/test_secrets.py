@@ -71,12 +71,12 @@ NOT_SECRET: Final = {
 
 
 def structs(cls: type[AnyStruct]) -> list[type[AnyStruct]]:
-    """A class and those within."""
+    """Return a struct class and all struct classes nested in it."""
     return [cls, *(each for field in layout(cls) if field.struct is not None for each in structs(field.struct))]
 
 
 def test_no_field_that_could_hold_a_secret_is_forgotten() -> None:
-    """A new one belongs into SECRET_FIELDS or into NOT_SECRET."""
+    """Add each new field with a secret-sounding name to SECRET_FIELDS or to NOT_SECRET."""
     names = {field.attr for name in MODULES for cls in structs(message_class(name)) for field in layout(cls)}
     suspicious = {name for name in names if any(word in name for word in SUSPICIOUS)}
     assert suspicious - NOT_SECRET == SECRET_FIELDS
@@ -138,7 +138,7 @@ def secrets_in(struct: Any) -> set[bytes]:
 
 
 def kept(request: Message, version: int) -> Any:
-    """What a journal has of a request."""
+    """Return a request as the journal stores it, with its secrets blanked."""
     return Request(
         KafkaRequest(blank_request(encode_request(header(request.API_KEY, version), request)), "", True), 0
     ).message
@@ -242,7 +242,7 @@ def test_what_has_no_secrets_is_kept_as_it_is() -> None:
     st.sampled_from([*APIS_WITH_SECRETS, (1, "Fetch"), (58, "Envelope"), (59, "FetchSnapshot")]),
 )
 def test_any_bytes_can_be_kept(data: bytes, api: tuple[int, str]) -> None:
-    """An answer is sent whatever the journal makes of it."""
+    """Blanking must never raise, because the journal must not keep a response from being sent."""
     cls = request_class(api[0])
     request = encode_request(header(api[0], cls.MAX_VERSION), cls())
     for kept_frame in (

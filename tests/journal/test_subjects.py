@@ -1,4 +1,4 @@
-"""The subjects and the other sides of requests, from Kafka's own traffic and from clients' requests."""
+"""How the journal names a request's peer and its subjects: the topics, brokers or users that it concerns."""
 
 from __future__ import annotations
 
