@@ -52,13 +52,13 @@ def without_names(message: Message, version: int) -> Any:
         (CreateTopicsRequestData([CreatableTopic(NUMBER, 1, 1)]), 7),
     ],
 )
-def test_a_name_can_look_like_a_number(message: Message, version: int) -> None:
+def test_names_that_look_like_numbers_are_anonymised(message: Message, version: int) -> None:
     found = repr(without_names(message, version))
     assert ADDRESS not in found
     assert NUMBER not in found
 
 
-def test_users_are_users_and_numbers_stay() -> None:
+def test_users_and_topics_get_pseudonyms_and_numeric_configs_stay() -> None:
     assert without_names(DescribeUserScramCredentialsRequestData([UserName("alice")]), 0).users[0].name == "user-1"
     topic = CreatableTopic("orders", 1, 1, configs=[CreatableTopicConfig("retention.ms", "5000")])
     found = without_names(CreateTopicsRequestData([topic]), 7).topics[0]

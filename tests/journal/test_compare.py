@@ -35,7 +35,7 @@ def topics(*errors: int, names: str = "ab", uuid: bytes = bytes(16)) -> CreateTo
     )
 
 
-def test_what_differs_in_each_run_does_not_count() -> None:
+def test_order_epochs_and_topic_ids_are_ignored() -> None:
     first = [heartbeat(), heartbeat(), request(create("a"), 7, topics(0, 36))]
     second = [request(create("a"), 7, topics(36, 0, names="ba", uuid=b"0123456789abcdef")), heartbeat(epoch=9)]
     assert not list(compare(summarize(first), summarize(second)))
@@ -44,7 +44,7 @@ def test_what_differs_in_each_run_does_not_count() -> None:
     assert not summarize([cancelled])
 
 
-def test_what_counts() -> None:
+def test_different_responses_and_unmatched_requests_are_reported() -> None:
     first = [heartbeat(is_fenced=True), heartbeat(is_fenced=False), heartbeat(broker=3)]
     second = [heartbeat(is_fenced=False), request(create("a"), 7, None)]
     fenced, only_first, only_second = compare(summarize(first), summarize(second))
@@ -70,6 +70,6 @@ def test_differences_name_the_field(old: Any, new: Any, expected: list[str]) -> 
     assert found[0].startswith(expected[0])
 
 
-def test_errors_of_newer_releases_have_a_number() -> None:
+def test_an_unknown_error_code_is_shown_as_a_number() -> None:
     assert 9999 not in list(ErrorCode)
     assert heartbeat(error_code=9999).errors == ["9999"]

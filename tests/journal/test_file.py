@@ -44,7 +44,7 @@ def write(path: Path, requests: list[Request]) -> None:
                 file.end(each)
 
 
-def test_what_is_written_can_be_read(tmp_path: Path) -> None:
+def test_requests_round_trip_through_a_journal_file(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     write(path, [request(1), request(2, answered=False), request(3)])
     write(path, [request(1)])
@@ -59,7 +59,7 @@ def test_what_is_written_can_be_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_every_beginning_can_be_read_and_appended_to(tmp_path: Path) -> None:
+def test_a_truncated_journal_can_be_read_and_appended_to(tmp_path: Path) -> None:
     """A killed writer can leave the journal truncated at any byte."""
     path = tmp_path / "journal"
     write(path, [request(1), request(2)])
@@ -118,7 +118,7 @@ def test_a_slow_disk_leaves_requests_out_and_says_so(monkeypatch: pytest.MonkeyP
     ]
 
 
-def test_a_disk_that_is_full(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_disk_ends_the_journal_with_a_log_message(caplog: pytest.LogCaptureFixture) -> None:
     if not os.access("/dev/full", os.W_OK):
         pytest.skip("there is no /dev/full")
     with closing(JournalFile(Path("/dev/full"), "a test")) as file:
@@ -127,7 +127,7 @@ def test_a_disk_that_is_full(caplog: pytest.LogCaptureFixture) -> None:
     assert "No space left on device; the journal ends here" in caplog.text
 
 
-def test_files_that_are_no_journals(tmp_path: Path) -> None:
+def test_a_foreign_or_locked_file_is_refused_and_left_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "other"
     for content in (
         b"",
@@ -148,7 +148,7 @@ def test_files_that_are_no_journals(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_following(tmp_path: Path) -> None:
+def test_follow_yields_each_request_as_soon_as_it_has_a_response(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     with closing(JournalFile(path, "a test")) as file, path.open("rb") as stream:
         file.begin(request(1))  # without an answer yet: the next one need not wait for it
@@ -160,7 +160,7 @@ def test_following(tmp_path: Path) -> None:
         assert next(followed).number == 1
 
 
-def test_an_impossible_time_is_damage(tmp_path: Path) -> None:
+def test_a_line_with_an_out_of_range_time_is_reported_as_a_gap(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     request = '{"type":"request","number":%d,"time_ms":%d,"peer":"a:1","frame":"AAA="}\n'
     begin = '{"type":"journal","format":1,"time_ms":0,"writer":""}\n'

@@ -20,7 +20,7 @@ async def answer(request: KafkaRequest) -> bytes:
     return ANSWER
 
 
-async def test_requests_and_answers_are_kept(node: Node) -> None:
+async def test_requests_and_responses_are_kept(node: Node) -> None:
     journal = Journal()
     node.services.gate.interceptors = (journal,)
     async with connected(node) as client:
@@ -37,7 +37,7 @@ async def test_requests_and_answers_are_kept(node: Node) -> None:
     assert inner.duration_s is not None
 
 
-async def test_the_records_that_a_request_led_to(node: Node) -> None:
+async def test_a_request_lists_the_offsets_of_the_records_that_it_wrote(node: Node) -> None:
     journal = Journal()
     node.services.gate.interceptors = (journal,)
     async with connected(node) as client:
@@ -53,7 +53,9 @@ async def test_the_records_that_a_request_led_to(node: Node) -> None:
     ("requests_max", "bytes_max", "kept"),
     [(3, 9999, 3), (0, 9999, 0), (9, 2 * len(HEARTBEAT.frame + ANSWER), 2), (9, 1, 0)],
 )
-async def test_limits_are_exact(monkeypatch: pytest.MonkeyPatch, requests_max: int, bytes_max: int, kept: int) -> None:
+async def test_the_journal_keeps_the_newest_requests_within_its_count_and_byte_limits(
+    monkeypatch: pytest.MonkeyPatch, requests_max: int, bytes_max: int, kept: int
+) -> None:
     monkeypatch.setattr(module, "BYTES_KEPT_MAX", bytes_max)
     journal = Journal(requests_kept_max=requests_max)
     gate = Gate(journal)
@@ -74,7 +76,7 @@ async def test_limits_are_exact(monkeypatch: pytest.MonkeyPatch, requests_max: i
     assert [each.number for each in journal] == [5, 6, 7][3 - kept :]
 
 
-async def test_requests_without_an_answer() -> None:
+async def test_a_request_without_a_response_records_the_reason() -> None:
     journal = Journal()
     gate = Gate(journal)
 

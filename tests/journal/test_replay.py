@@ -64,7 +64,7 @@ async def replayed(journal: Iterable[Request], node: Node) -> tuple[Counter[str]
 
 
 @pytest.mark.integration
-async def test_another_controller_answers_the_same(nursery: trio.Nursery, node: Node) -> None:
+async def test_replay_against_another_controller_shows_no_difference(nursery: trio.Nursery, node: Node) -> None:
     journal = await lived(node)
     other = await pykraft.testing.serve_controller(nursery, seed=2)
     async with connected(other) as client:
@@ -81,7 +81,7 @@ async def test_another_controller_answers_the_same(nursery: trio.Nursery, node: 
 
 
 @pytest.mark.integration
-async def test_differences_are_found(nursery: trio.Nursery, node: Node) -> None:
+async def test_replay_reports_a_different_error_code(nursery: trio.Nursery, node: Node) -> None:
     journal = await lived(node)
     other = await pykraft.testing.serve_controller(nursery, seed=2)
     async with connected(other) as client:
@@ -92,7 +92,7 @@ async def test_differences_are_found(nursery: trio.Nursery, node: Node) -> None:
 
 
 @pytest.mark.integration
-async def test_pykraft_answers_as_kafkas_controller_did(nursery: trio.Nursery) -> None:
+async def test_pykraft_responds_as_kafkas_recorded_controller_did(nursery: trio.Nursery) -> None:
     other = await pykraft.testing.serve_controller(
         nursery,
         seed=1,
@@ -108,7 +108,7 @@ async def test_pykraft_answers_as_kafkas_controller_did(nursery: trio.Nursery) -
     assert sent.total() == 71
 
 
-async def test_nobody_is_there(node: Node) -> None:
+async def test_replay_to_a_closed_port_raises_os_error(node: Node) -> None:
     with pytest.raises(OSError, match="all attempts to connect"):
         async with Replay("127.0.0.1", 1):
             pass

@@ -155,7 +155,7 @@ def kept(request: Message, version: int) -> Any:
         (2, "ssl.key.password", True),
     ],
 )
-def test_values_of_configs(resource_type: int, name: str, is_secret: bool) -> None:
+def test_only_secret_config_values_are_blanked(resource_type: int, name: str, is_secret: bool) -> None:
     value = "päss"
     changes = [incremental.AlterableConfig(name=name, config_operation=0, value=value)]
     resource = incremental.AlterConfigsResource(resource_type=resource_type, resource_name="1", configs=changes)
@@ -166,7 +166,7 @@ def test_values_of_configs(resource_type: int, name: str, is_secret: bool) -> No
     assert found.resources[0].configs[0].value == ("*****" if is_secret else value)
 
 
-def test_inside_envelopes() -> None:
+def test_secrets_inside_envelopes_are_blanked() -> None:
     credential = ScramCredentialUpsertion(
         name="alice", mechanism=1, iterations=4096, salt=SECRET, salted_password=SECRET
     )
@@ -187,7 +187,7 @@ def test_inside_envelopes() -> None:
     assert SECRET not in blanked
 
 
-def test_records_of_the_metadata_log() -> None:
+def test_secrets_in_fetched_metadata_records_are_blanked() -> None:
     values = [
         encode_record(TopicRecord(name="orders", topic_id=bytes(16)), 0),
         encode_record(UserScramCredentialRecord("alice", 1, SECRET, SECRET, SECRET, 4096), 0),
@@ -230,7 +230,7 @@ def test_what_cannot_be_decoded_is_blanked_if_it_could_hold_a_secret() -> None:
     assert blank_records(SECRET * 9) == bytes(len(SECRET) * 9)
 
 
-def test_what_has_no_secrets_is_kept_as_it_is() -> None:
+def test_a_frame_without_secrets_is_unchanged() -> None:
     frame = encode_request(header(63, 1), request_class(63)())
     assert blank_request(frame) is frame
     assert sum(may_hold_secrets(record_class(key)) for key in RECORDS) == 2
@@ -241,7 +241,7 @@ def test_what_has_no_secrets_is_kept_as_it_is() -> None:
     st.binary(max_size=200),
     st.sampled_from([*APIS_WITH_SECRETS, (1, "Fetch"), (58, "Envelope"), (59, "FetchSnapshot")]),
 )
-def test_any_bytes_can_be_kept(data: bytes, api: tuple[int, str]) -> None:
+def test_blanking_arbitrary_bytes_never_raises(data: bytes, api: tuple[int, str]) -> None:
     """Blanking must never raise, because the journal must not keep a response from being sent."""
     cls = request_class(api[0])
     request = encode_request(header(api[0], cls.MAX_VERSION), cls())

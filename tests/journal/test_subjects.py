@@ -20,7 +20,7 @@ from tests.log_tools.samples import DATA
 TOPIC_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 
 
-def test_the_subjects_of_a_real_broker():
+def test_a_real_brokers_requests_are_labelled_with_their_topics_brokers_and_users():
     subjects = Subjects()
     with (DATA / "journal/kafka-3.9.1.journal").open("rb") as stream:
         found = {(each.api, *subjects.of(each)) for each in read_journal(stream, "journal")}
@@ -53,7 +53,7 @@ def test_the_subjects_of_a_real_broker():
         ("UnregisterBroker", 0, {"broker_id": 5}, ["broker 5"]),
     ],
 )
-def test_the_subjects_of_a_request(api, version, fields, expected):
+def test_a_request_is_labelled_with_the_resources_that_it_names(api, version, fields, expected):
     assert Subjects().of(exchange(api, version, fields)) == expected
 
 
