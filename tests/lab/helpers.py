@@ -1,4 +1,4 @@
-"""What only the tests need of a lab."""
+"""Lab helpers that only tests use: a check of message counts, and fetching extra jars."""
 
 from pykraft.lab import downloads, jars
 from pykraft.lab.errors import LabError

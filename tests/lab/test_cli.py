@@ -1,4 +1,4 @@
-"""`pykraft lab`: what is left running can be ended, wrong use is refused, jars are looked for where they were put."""
+"""`pykraft lab`: starting and stopping clusters, refusing invalid arguments, and finding jars."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def runs(pid: int) -> bool:
 
 
 def start_sleepers(lab: Lab, *_: object) -> None:
-    """Processes in place of a cluster's."""
+    """Start sleeping processes that stand in for ZooKeeper, two brokers and a controller."""
     for name in ("zookeeper", "broker-0", "controller-3000", "broker-1"):
         sleeper = Process(name, [sys.executable, "-c", "import time; time.sleep(600)"], lab.folder / name)
         lab.nodes[name] = Node(sleeper.start(), 1, lab.folder / name)

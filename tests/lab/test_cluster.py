@@ -1,4 +1,4 @@
-"""A node serves when it answers, not when its port is open."""
+"""Starting lab nodes: a node is ready once it responds, not once its port is open."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_a_refused_finalize_is_told_with_its_reason(tmp_path: Path) -> None:
 
 @pytest.mark.oracle
 def test_a_cluster_id_may_begin_with_a_dash(tmp_path: Path) -> None:
-    """Those that brokers in ZooKeeper mode draw sometimes do; options must not take them for another option."""
+    """ZooKeeper-mode brokers sometimes generate a cluster id with a leading dash, which looks like an option."""
     cluster_id = "-gQHPQh8SxSWHV6MTe3ufw"
     with Lab(tmp_path) as lab:
         started = lab.kraft_controller(1, cluster_id), lab.pykraft(2, cluster_id=cluster_id)

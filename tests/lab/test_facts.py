@@ -1,4 +1,4 @@
-"""Facts: the same cluster gives the same facts from ZooKeeper's tree and from the dump of the log."""
+"""ZooKeeper's tree and a dump of the metadata log yield the same key-value facts for the same cluster."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ SECURITY_RECORDS = (
     ),
     ("PRODUCER_IDS_RECORD", {"brokerId": 0, "brokerEpoch": -1, "nextProducerId": 1000}),
 )
-"""The same as records."""
+"""The metadata records that correspond to SECURITY_ZNODES."""
 
 
 def test_acls_scram_tokens_and_producer_ids_are_the_same_from_both() -> None:

@@ -35,7 +35,7 @@ sys.stdin.read()
 
 @pytest.fixture(params=["as it is", "without /proc"])
 def script(request, tmp_path, monkeypatch):
-    """The guard's script on this system, and on one that has neither /proc nor pidfds."""
+    """The path of the script that kills orphaned processes, either unchanged or with /proc and pidfds disabled."""
     if request.param == "as it is":
         return guard.__file__
     if shutil.which("ps") is None:

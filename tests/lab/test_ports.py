@@ -60,7 +60,7 @@ def test_a_port_is_also_free_for_udp_as_a_kdc_needs():
 
 @pytest.fixture
 def udp_ports(monkeypatch):
-    """Give a new process an imitated machine, on which every TCP port is free, and return the bound UDP ports."""
+    """Reset the port allocator, fake sockets so that every TCP port is free, and return the set of bound UDP ports."""
     bound = set()
 
     class Socket(AbstractContextManager):

@@ -1,4 +1,4 @@
-"""A release is prepared once; its JVMs take its classes from the archive where they can."""
+"""A Kafka release's class data sharing archive is built once, and its JVMs use it where they can."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def libs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def archives(folder: Path, class_path: str) -> list[str]:
-    """Those that a JVM with this class path would take."""
+    """Return the class data sharing archives that a JVM with this class path would use."""
     command = jvm_command(VERSION, folder, "Main", [], class_path=class_path)
     return [option.partition("=")[2] for option in command if option.startswith("-XX:SharedArchiveFile=")]
 

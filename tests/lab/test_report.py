@@ -1,4 +1,4 @@
-"""The report of a run, its exit, and the checks it rests on."""
+"""The report of a lab migration, and the checks that decide whether it has passed."""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def test_without_zookeeper_only_brokers_receive_changes() -> None:
 
 
 def test_stages_and_messages_share_one_time_line() -> None:
-    """100 messages a second, but none from 40 s to 60 s, and all of them by 70 s."""
+    """The consumer gets 100 messages a second, except for a gap from 40 s to 60 s."""
     run = Run()
     for second in range(10, 101):
         run.now_s = float(second)
