@@ -55,7 +55,7 @@ def test_up_prints_how_to_connect(
 
 
 @pytest.mark.integration
-def test_up_passes_on_what_the_controller_does_wrong(
+def test_up_passes_the_fault_plan_to_the_controller(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def start_no_broker(lab: Lab, broker: int, *_: object, **__: object) -> Node:
@@ -91,7 +91,7 @@ def test_down_ends_what_was_left_running(tmp_path: Path, capsys: pytest.CaptureF
     assert run("down", "--data", str(tmp_path)) == 2
 
 
-def test_a_folder_in_use_is_refused(
+def test_a_data_directory_that_is_not_empty_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pykraft.cli.lab.prepare_all", lambda *_, **__: None)
@@ -118,18 +118,18 @@ def test_releases_that_cannot_be_migrated_are_refused(capsys: pytest.CaptureFixt
     ("text", "version"),
     [("4.4", "4.4.0"), ("4.4.0", "4.4.0"), ("4.4-IV2", "4.4.0"), ("3.9", "3.9.1"), ("3.9.2", "3.9.2")],
 )
-def test_names_of_a_release(text: str, version: str) -> None:
+def test_a_release_name_resolves_to_a_patch_release(text: str, version: str) -> None:
     assert jars.patch_release(text) == version
 
 
-def test_a_mixed_cluster_gets_the_level_of_its_oldest_release() -> None:
+def test_a_mixed_cluster_gets_the_metadata_version_of_its_oldest_release() -> None:
     settings = Settings(("3.9.1", "3.6.2", "3.8.1"), brokers=4)
     assert [settings.version_of(broker) for broker in range(4)] == ["3.9.1", "3.6.2", "3.8.1", "3.9.1"]
     assert (settings.metadata_version, settings.newest) == ("3.6-IV2", "3.9.1")
     assert settings.has_tokens
 
 
-def test_what_a_release_cannot_take_along_is_left_out_and_said() -> None:
+def test_features_that_a_release_cannot_migrate_are_listed_as_left_out() -> None:
     assert not Settings(("3.5.2",)).has_tokens
     assert Settings(("3.6.2",)).has_tokens
     assert releases.left_out(["3.9.1", "3.4.1"]).keys() == {"ACLs", "SCRAM users", "delegation tokens"}
@@ -155,14 +155,14 @@ def test_down_ends_the_others_when_one_ends_by_itself(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("number", ["0", "x"])
-def test_wrong_numbers_are_refused(number: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_broker_count_must_be_a_positive_integer(number: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as caught:
         run("migrate", "--brokers", number)
     assert caught.value.code == 2
     assert f"'{number}' is not a positive integer" in capsys.readouterr().err
 
 
-def test_missing_jars_are_told_with_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_missing_jars_says_how_to_fetch_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
     with pytest.raises(LabError, match=r"the jars of Kafka 3\.6\.2 are not in .*: fetch them with"):
         jars.class_path("3.6.2")

@@ -28,7 +28,7 @@ def answer_once(listener: socket.socket, answer: bytes) -> None:
 
 
 @pytest.mark.parametrize(("answer", "serves"), [(SERVING, True), (NOT_SERVING, False), (b"", False)])
-def test_a_zookeeper_serves_when_it_tells_its_mode(answer: bytes, serves: bool) -> None:
+def test_zookeeper_is_ready_when_srvr_reports_its_mode(answer: bytes, serves: bool) -> None:
     with socket.create_server((HOST, 0)) as listener:
         server = threading.Thread(target=answer_once, args=(listener, answer))
         server.start()
@@ -36,7 +36,9 @@ def test_a_zookeeper_serves_when_it_tells_its_mode(answer: bytes, serves: bool) 
         server.join()
 
 
-def test_an_open_port_that_answers_nothing_is_not_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_open_port_without_a_response_does_not_count_as_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(nodes, "SRVR_TIMEOUT_S", 0.05)
     with socket.create_server((HOST, 0)) as listener:
         port = listener.getsockname()[1]
@@ -48,7 +50,7 @@ def test_an_open_port_that_answers_nothing_is_not_enough(tmp_path: Path, monkeyp
 
 
 @pytest.mark.integration
-def test_a_refused_finalize_is_told_with_its_reason(tmp_path: Path) -> None:
+def test_a_refused_finalize_raises_with_the_reason(tmp_path: Path) -> None:
     node = PykraftNode(EventProcess("controller-1", ["true"], tmp_path), 1, tmp_path)
     with pytest.raises(LabError, match=r"controller-1-finalize: was rejected(.|\n)*data"):
         node.finalize(60.0)

@@ -50,7 +50,7 @@ def partition(partition_id: int = 0, **more: Any) -> tuple[str, dict[str, Any]]:
 TOPIC = ("TOPIC_RECORD", {"name": "pay", "topicId": TOPIC_ID})
 
 
-def test_a_topic_is_the_same_from_both() -> None:
+def test_a_topic_reads_the_same_from_zookeeper_and_the_log() -> None:
     nodes = {
         "/brokers/topics/pay": {
             "version": 3,
@@ -122,7 +122,7 @@ def test_a_transaction_counts_when_it_ends_and_not_when_it_is_aborted() -> None:
         ("/config/ips/127.0.0.1", {"ip": "127.0.0.1"}, "quota/ip=127.0.0.1/producer_byte_rate"),
     ],
 )
-def test_a_quota_is_the_same_from_both(path: str, entity: dict[str, str | None], fact: str) -> None:
+def test_a_quota_reads_the_same_from_zookeeper_and_the_log(path: str, entity: dict[str, str | None], fact: str) -> None:
     nodes = {path: {"version": 1, "config": {"producer_byte_rate": "1024.0"}}}
     named = [{"entityType": kind, "entityName": name} for kind, name in entity.items()]
     record = {"entity": named, "key": "producer_byte_rate", "value": 1024, "remove": False}
@@ -214,7 +214,7 @@ SECURITY_RECORDS = (
 """The metadata records that correspond to SECURITY_ZNODES."""
 
 
-def test_acls_scram_tokens_and_producer_ids_are_the_same_from_both() -> None:
+def test_acls_scram_tokens_and_producer_ids_read_the_same_from_zookeeper_and_the_log() -> None:
     image = LogImage.from_dump(dump(*SECURITY_RECORDS))
     facts = facts_of_tree(tree(**SECURITY_ZNODES))
     assert differences(facts, image.facts, "ZooKeeper", "image") == []

@@ -45,7 +45,9 @@ def test_an_archive_is_made_once_and_used(libs: str, tmp_path: Path, monkeypatch
     assert archives(tmp_path, f"before:{libs}") == []
 
 
-def test_without_an_archive_all_goes_on(libs: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prepare_succeeds_even_if_no_class_archive_can_be_built(
+    libs: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     tries: list[str] = []
     said: list[str] = []
 

@@ -83,7 +83,7 @@ def test_a_second_start_waits_for_lines_of_the_second_run(sleeper: Process) -> N
 
 
 @pytest.mark.integration
-def test_waiting_in_vain_names_process_log_and_last_lines(sleeper: Process) -> None:
+def test_a_wait_timeout_names_the_process_its_log_and_the_last_lines(sleeper: Process) -> None:
     sleeper.start()
     sleeper.wait_log("up", DEADLINE_S)
     with pytest.raises(LabError, match="sleeper: has not logged 'down' within 0 s") as caught:

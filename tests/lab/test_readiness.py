@@ -25,12 +25,12 @@ def test_the_wait_outlasts_incomplete_metadata(kraft_cluster, incomplete, caplog
     assert "broker-1" not in caplog.text
 
 
-def test_a_lasting_fault_is_only_a_warning(kraft_cluster, caplog):
+def test_a_broker_that_never_becomes_usable_only_logs_a_warning(kraft_cluster, caplog):
     wait_usable(as_nodes(kraft_cluster), 0.1, ["orders"])
     assert "broker-1" in caplog.text
 
 
-def test_a_start_is_awaited_only_of_a_running_broker():
+def test_wait_started_ignores_stopped_brokers():
     answers = [False, False, True]
     starting = SimpleNamespace(is_running=True, process=SimpleNamespace(has_logged=lambda _: answers.pop(0)))
     stopped = SimpleNamespace(is_running=False, process=SimpleNamespace(has_logged=lambda _: False))

@@ -44,7 +44,7 @@ WHOLE = Accounts.from_report(
         {"drained": False},
     ],
 )
-def test_accounts_are_whole_only_when_nothing_is_amiss(bad: dict[str, int]) -> None:
+def test_any_lost_duplicated_or_reordered_message_fails_the_message_check(bad: dict[str, int]) -> None:
     assert WHOLE.is_whole
     require_whole(WHOLE)
     accounts = replace(WHOLE, **bad)  # type: ignore[arg-type]  # the fields are ints and a bool
@@ -105,7 +105,9 @@ def test_what_was_left_out_is_named_with_the_reason() -> None:
         (("pykraft", "pykraft", "3.9.1"), "3 controllers (pykraft, 3.9.1)"),
     ],
 )
-def test_the_report_begins_with_what_is_migrated_where(controllers: tuple[str, ...], name: str) -> None:
+def test_the_reports_first_line_names_the_brokers_and_the_target_controllers(
+    controllers: tuple[str, ...], name: str
+) -> None:
     made = report(Check("one"))
     made.controllers = controllers
     first, _, _ = made.to_text().partition("\n")
@@ -121,7 +123,7 @@ def test_the_json_report_has_controller_beside_controllers(controllers: tuple[st
     assert (content["controller"], content["controllers"]) == (summary, controllers)
 
 
-def test_the_machine_report_is_json() -> None:
+def test_the_json_report_has_checks_driver_states_and_message_figures() -> None:
     content = json.loads(json.dumps(report(Check("one", detail="5 facts")).to_json()))
     assert content["passed"] is True
     assert content["checks"] == [{"name": "one", "passed": True, "detail": "5 facts", "problems": []}]
@@ -144,12 +146,12 @@ def claim(
     return claim_problems(tree, 3000, 4, 100)
 
 
-def test_a_claim_as_kafka_makes_it_has_no_problems() -> None:
+def test_controller_znodes_as_kafka_writes_them_pass_the_check() -> None:
     assert claim() == []
     assert claim_problems({}, 3000, 0, 0) == ["/controller is missing"]
 
 
-def test_what_is_wrong_with_a_claim_is_told() -> None:
+def test_each_wrong_value_in_the_controller_znodes_is_reported() -> None:
     assert claim(ephemeral=True) == ["/controller is ephemeral"]
     assert claim(epoch=b"4") == ["/controller_epoch is 4"]
     assert claim(b'{"version":2,"brokerid":0,"timestamp":1,"kraftControllerEpoch":7}') == [
@@ -166,7 +168,7 @@ def test_what_is_wrong_with_a_claim_is_told() -> None:
     ]
 
 
-def test_expectations_that_are_not_met_are_told_with_their_source() -> None:
+def test_unexpected_metadata_is_reported_with_its_source() -> None:
     scenario = Scenario(3, 50, expected={"config/topics/a/x": "1", "acl/gone": None}, gone_topics={"doomed"})
     assert scenario.missed({"config/topics/a/x": "1"}, "the image") == []
     facts: dict[str, object] = {"config/topics/a/x": "2", "acl/gone": True, "config/topics/doomed/y": "3"}

@@ -151,7 +151,7 @@ def test_plain_lines_say_the_same_without_a_terminal() -> None:
     ]
 
 
-def test_a_picture_needs_rich(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_svg_output_needs_the_rich_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(make_view(json=False, svg=None), PlainView)
     assert isinstance(make_view(json=True, svg=tmp_path / "run.svg"), Dashboard)
     monkeypatch.setitem(sys.modules, "rich", None)
