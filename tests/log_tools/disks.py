@@ -35,7 +35,7 @@ def messages(count, epoch):
 
 
 def write_segment(directory, base_offset, batches):
-    """Write a segment, and an index that has each batch but the first as one offset."""
+    """Write a segment, and an index entry for each batch after the first, assuming one offset per batch."""
     (directory / f"{base_offset:020}.log").write_bytes(b"".join(batches))
     positions = enumerate([*accumulate(map(len, batches))][:-1], 1)
     entries = b"".join(number.to_bytes(4) + position.to_bytes(4) for number, position in positions)

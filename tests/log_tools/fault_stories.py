@@ -14,7 +14,10 @@ BROKERS = 1, 2, 3
 
 
 class FaultStory:
-    """`outages` has the last offset before each unplanned outage of the quorum, and its length in seconds."""
+    """Writes a metadata log with random faults, and records them.
+
+    `outages` maps the last offset before each unplanned quorum outage to its length in seconds.
+    """
 
     def __init__(self, seed, path):
         draw = self.draw = random.Random(seed)

@@ -23,7 +23,7 @@ def metadata_at(port):
 
 
 def metadata_of(image):
-    """Kafka names no leader that is fenced."""
+    """Return the brokers and partitions that Metadata should show for an image. A fenced leader appears as -1."""
     alive = {key: each.rack for key, each in image.brokers.items() if not each.fenced}
     return alive, {
         (topic.name, topic.id, n): (p.leader if p.leader in alive else -1, p.leader_epoch, [*p.replicas], [*p.isr])

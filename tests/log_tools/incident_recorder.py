@@ -61,7 +61,7 @@ class Incident:
         self.wait(lambda image: sum(not each.fenced for each in image.brokers.values()) == 4)
 
     def wait(self, condition):
-        """Wait until the leader's log says so. An admin client could wait for a dead node instead."""
+        """Poll the leader's log until its image meets `condition`. An admin client could block on a dead node."""
         data = self.quorum.nodes[self.quorum.wait_leader()].folder / "data"
         assert poll(lambda: condition(pykraft.open_log(data).image()), 180, interval_s=0.5)
 

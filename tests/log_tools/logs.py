@@ -1,4 +1,4 @@
-"""Small logs for the tests of the answers, written batch by batch."""
+"""Builds small metadata logs batch by batch, for the tests of the `pykraft log` commands."""
 
 import json
 from pathlib import Path

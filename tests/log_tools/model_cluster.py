@@ -32,7 +32,7 @@ class Replica:
     messages: list = field(default_factory=list)
     start: int = 0
     led: tuple | None = None
-    """The epoch in which it leads, with its start offset, as in the leader-epoch-checkpoint."""
+    """The epoch in which this replica leads and that epoch's start offset, as in leader-epoch-checkpoint."""
 
     @property
     def readable(self):
@@ -48,7 +48,10 @@ class Broker:
 
 
 class ModelCluster:
-    """`acknowledged` has, by (topic id, partition), the messages that the cluster has not deleted or truncated."""
+    """A model of brokers that replicate under pykraft's controller logic.
+
+    `acknowledged` has the acknowledged messages that were neither deleted nor truncated, by (topic id, partition).
+    """
 
     def __init__(self, draw, broker_ids, *, has_elr, is_unclean):
         self.draw, self._serials = draw, count(1)
@@ -156,7 +159,10 @@ class ModelCluster:
                 self.fetch(key, node)
 
     def produce(self, key, fetch_chance=1.0):
-        """Append a message. As for a producer that retries, all that the whole ISR has is then acknowledged."""
+        """Append a message.
+
+        If the whole ISR then matches the leader, count all the leader's messages as acknowledged.
+        """
         if (leader := self.leader(key)) is None:
             return
         state = self.image.partition(*key)

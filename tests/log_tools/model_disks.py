@@ -93,7 +93,7 @@ def apply_retention(directory, before):
 
 
 def delete_records(directory, before):
-    """Raise the log start offset since the last log-start-offset-checkpoint."""
+    """Simulate a DeleteRecords up to `before` that log-start-offset-checkpoint does not show yet."""
     remove_local_segments(directory, before)
     _trim_epochs(directory, before)
 
@@ -173,7 +173,7 @@ def _remove_renamed(directory):
 
 
 def damage_visibly(draw, directory):
-    """Do what neither Kafka nor a crash does, and leave its trace. Return the kind, or None if none is possible."""
+    """Damage a replica detectably, as neither Kafka nor a crash would. Return the kind, or None if none is possible."""
     *closed, _ = sorted(directory.glob("*.log"))
     is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
     unflushed = max(int(file.stem) for file in directory.glob("*.log") if int(file.stem) <= _recovery_point(directory))
@@ -195,7 +195,7 @@ def damage_visibly(draw, directory):
 
 
 def _recovery_point(directory):
-    """Kafka raises it to the first segment when it removes earlier ones."""
+    """Return a replica's recovery point, raised to the first segment's base offset as Kafka does."""
     return max(_checkpoint(directory, "recovery-point"), int(min(directory.glob("*.log")).stem))
 
 

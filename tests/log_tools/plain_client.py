@@ -15,7 +15,7 @@ from tests.support.waiting import until
 
 DEADLINE_S = 120
 STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quorum_fetch_timeout_ms": 3000}
-"""With the quick defaults of a test quorum, a loaded machine causes elections that no test has asked for."""
+"""Longer quorum timeouts, because the test defaults cause unwanted elections on a loaded machine."""
 
 
 def eventually(attempt, what):

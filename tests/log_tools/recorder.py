@@ -62,7 +62,7 @@ ODD_TEXT = 'quote " backslash \\ bell \x07 del \x7f tab \t umlaut ü line \u2028
 
 
 def record(folder: Path, release: str) -> Path:
-    """Run the controller of `release` in `folder`; its data directory once it has ended, with a checkpoint in it."""
+    """Run Kafka's controller of `release` until it has logged sample records and snapshots. Return its directory."""
     jars.ensure(release)
     cluster_id = new_cluster_id()
     with Lab(folder, release) as lab:
@@ -89,7 +89,7 @@ def record(folder: Path, release: str) -> Path:
 
 
 def kafkas_text(release: str, folder: Path, names: list[str], *options: str) -> str:
-    """What the release's tool prints of files in a folder, as far as it goes."""
+    """Return what the release's kafka-dump-log prints for the files, even if it fails partway."""
     command = [
         *quick_java(),
         "-Dfile.encoding=UTF-8",
@@ -114,7 +114,7 @@ def kafkas_text(release: str, folder: Path, names: list[str], *options: str) -> 
 
 
 def write_sample(release: str) -> None:
-    """The first segment of a new log and its last checkpoint, with what the release's own tool prints of them."""
+    """Record a release's sample in tests/data: a segment, a checkpoint, and kafka-dump-log's output for both."""
     kept = DATA / "replay" / release
     kept.mkdir(exist_ok=True)
     for old in kept.iterdir():

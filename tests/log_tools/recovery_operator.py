@@ -44,7 +44,7 @@ def saved_segments(log_dir, partition):
 
 
 def as_of_0_5_0(survey):
-    """Return a copy of a survey without the field that 0.6.0 has added. No later release has added one."""
+    """Copy a survey without its `config_file` field, which pykraft 0.5.0 did not write, and return the new path."""
     target = f"{survey}.old"
     with zipfile.ZipFile(survey) as new, zipfile.ZipFile(target, "w") as old:
         for name in new.namelist():

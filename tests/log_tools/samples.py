@@ -27,7 +27,7 @@ TIMESTAMP_MS = 1_795_255_047_007
 
 
 def kafka_logs() -> list[Path]:
-    """The directory of each log in tests/data that is no sample of a release. Kafka wrote most."""
+    """Return the directory of each log in tests/data, except pykraft's release samples. Kafka wrote most of them."""
     found = {path.parent for path in DATA.rglob(SEGMENT) if "released" not in path.parts}
     return sorted(each.parent if each.name.startswith("__") else each for each in found)
 
@@ -39,12 +39,12 @@ def recorded(release: str) -> list[Path]:
 
 
 def recorded_text(release: str) -> str:
-    """What the release's own tool prints of them."""
+    """Return the saved output of the release's kafka-dump-log for its sample segment and checkpoint."""
     return lzma.decompress((DATA / "replay" / release / "dump.txt.xz").read_bytes()).decode()
 
 
 def dump_text(path: Path, release: str, *, skip_record_metadata: bool = False, shown: str | None = None) -> str:
-    """What we print of a file, `Dumping …` included, as far as it goes."""
+    """Return pykraft's dump of a file, from the `Dumping …` line to the end or the first unreadable part."""
     pieces = [f"Dumping {shown or path.name}\n"]
     with contextlib.suppress(UnreadableError):
         pieces.extend(KafkaDump(path, release_named(release), skip_record_metadata=skip_record_metadata).lines())
@@ -67,7 +67,7 @@ def batches(records: list[tuple[Message, int]], base_offset: int, epoch: int = 1
 
 
 def partitions_log(topics: int, partitions: int, *, seed: int = 1) -> tuple[bytes, int]:
-    """A log of many like records, and the offset after the last."""
+    """Return a segment with many topic and partition records, and its end offset."""
     rng = random.Random(seed)
     directories = [random_uuid(rng) for _ in range(5)]
     records: list[tuple[Message, int]] = []

@@ -89,7 +89,7 @@ class Cluster:
             self.client.wait_state(via, topic, _is_healthy, "all are in sync")
 
     def tell_story(self):
-        """Create topics, restart a broker, which is the quorum's leader if that is one, and delete a topic."""
+        """Create topics, restart a broker (the quorum leader, if it is also a broker), and delete a topic."""
         brokers = [*self.client.ports]
         topics = {"orders": brokers, "payments": brokers[::-1], "views": brokers[:1], "old": brokers[-1:]}
         self.settle([])

@@ -132,7 +132,7 @@ def test_the_table_is_never_in_the_copy_and_replaces_nothing(tmp_path, table):
 
 
 def test_what_kafka_enumerates_stays_and_free_text_does_not():
-    """The table is generated from Kafka's jars."""
+    """The table of configs and their allowed values is generated from Kafka's jars."""
     for line in TABLE.read_text().splitlines():
         resource, name, kind, default, validator, *_ = line.split("\t")
         check, *allowed = validator.split() or [""]

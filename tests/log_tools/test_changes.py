@@ -1,4 +1,4 @@
-"""What a step of a log changed, in words."""
+"""The sentences that describe each change in a metadata log."""
 
 from __future__ import annotations
 

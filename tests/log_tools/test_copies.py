@@ -1,4 +1,4 @@
-"""`log compare`."""
+"""`log compare` ranks copies of a metadata log and finds where they diverge."""
 
 import pykraft
 from tests.log_tools.logs import Log, broker, objects

@@ -106,7 +106,7 @@ def test_anonymised(tmp_path: Path) -> None:
 
 
 def directory_of(release: str, folder: Path, tail: int = 0) -> Path:
-    """What a controller of that release left, and `tail` records behind its checkpoint; that of nothing as well."""
+    """Build a data directory from a release's sample, with `tail` extra records and a bootstrap.checkpoint."""
     directory = folder / "recorded/__cluster_metadata-0"
     directory.mkdir(parents=True)
     for path in recorded(release):
@@ -119,7 +119,7 @@ def directory_of(release: str, folder: Path, tail: int = 0) -> Path:
 
 
 def edited_checkpoint(source: StoredLog, target: Path, edits: Edits) -> tuple[StoredLog, StoredLog]:
-    """The copy, and its only checkpoint by itself."""
+    """Write and verify an edited copy. Return it as a log, and its only checkpoint as a separate log."""
     edit(source, target, edits)
     log = StoredLog.at(target)
     assert list(Verifier(log).findings()) == []

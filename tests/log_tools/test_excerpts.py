@@ -121,7 +121,7 @@ def check_statements(whole, found):
 
 
 NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
-"""The first needs the NoOpRecords, and the second the voters, which Kafka's tool prints only from 4.1 on."""
+"""Findings that a text dump may miss: they need NoOpRecords, or the voters, which Kafka prints only from 4.1 on."""
 
 
 def check_outages(whole, found, offsets):

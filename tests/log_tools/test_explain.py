@@ -1,4 +1,4 @@
-"""A batch byte by byte: every byte is told of once, and the values are those the codec reads."""
+"""`log explain` labels each byte of a batch exactly once, with its decoded value."""
 
 from __future__ import annotations
 

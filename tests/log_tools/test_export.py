@@ -1,4 +1,4 @@
-"""A table for each record type."""
+"""`log export` writes a Parquet table for each record type."""
 
 from __future__ import annotations
 

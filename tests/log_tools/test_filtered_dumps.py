@@ -1,4 +1,4 @@
-"""What a dump has lost in `grep` does not become a statement about the cluster. The whole log is the oracle."""
+"""Records that `grep` removed from a dump cause no false claims, as checked against the whole log."""
 
 import json
 import re

@@ -252,7 +252,7 @@ def test_a_log_without_its_beginning(log, run, name):
 
 
 def test_a_segment_that_begins_before_its_snapshot(log, run):
-    """Retention leaves this. The deletion of b, at offset 7, must not be applied to the snapshot again."""
+    """After retention, a segment overlaps the snapshot. The deletion at offset 7 must not be applied twice."""
     (log / SEGMENT).unlink()
     (log / segment_name(7)).write_bytes(b"".join(encoded()[5:]))
     assert "no findings" in run("verify", log)[1]

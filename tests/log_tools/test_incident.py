@@ -1,5 +1,4 @@
-"""An on-call engineer's questions to a log of Kafka 3.9.1, checked against what recorder.py did to the cluster and
-what Kafka's own tools said of it."""
+"""The log commands on a Kafka 3.9.1 incident agree with incident_recorder.py's actions and with Kafka's tools."""
 
 import json
 import re

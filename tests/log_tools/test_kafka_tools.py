@@ -1,4 +1,4 @@
-"""Kafka's own dump tool, of each release, beside ours: on logs that its controller writes now, and on damaged ones."""
+"""Compares `log dump` with kafka-dump-log, on freshly written logs and on damaged ones."""
 
 from __future__ import annotations
 
@@ -102,9 +102,9 @@ GOING_ON = [
     cut(PLACES[4] + 18),
     cut(0),
 ]
-"""Damage that Kafka's tool reads on behind."""
+"""Kinds of damage that kafka-dump-log survives."""
 GIVING_UP = [flip(PLACES[1] + 61), flip(PLACES[2] + 61 + 7, 0x20), flip(PLACES[1] + 60, 2), flip(PLACES[3] + 9, 0xFF)]
-"""Damage that ends it with an exception."""
+"""Kinds of damage that end kafka-dump-log with an exception."""
 
 
 def test_damaged_logs(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The steps of a log can be played again from anywhere."""
+"""`History` can rebuild the image at any step of a log, in any order."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.log_tools.samples import CONTROLLER_DATA, DATA, recorded
 
 
 def whole(found: History, log: StoredLog) -> Iterator[Step]:
-    """The steps that are there by now."""
+    """Return an iterator over the steps up to the log's current end."""
     return itertools.takewhile(lambda step: step is not None, found.read(log))  # type: ignore[arg-type]
 
 

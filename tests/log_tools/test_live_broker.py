@@ -60,7 +60,7 @@ def test_a_broker_answers_from_a_recorded_log(lab: Lab) -> None:
 
 
 def _metadata(port: int) -> MetadataResponseData:
-    """The broker's answer once it names every topic."""
+    """Poll the broker's Metadata until it lists every expected topic, and return that response."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:

@@ -1,4 +1,4 @@
-"""The cluster at a point of a log, two points compared, and the first bad one found."""
+"""Metadata images at an offset or a time, their differences, and bisecting a log."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_a_checkpoint_is_the_log_up_to_it(release: str) -> None:
 
 
 def test_eligible_leader_replicas_are_kept_and_cleared() -> None:
-    """4.1.2: the log has them of both topics, then a ClearElrRecord of one."""
+    """The Kafka 4.1.2 log gives two topics eligible leader replicas, and then has a ClearElrRecord for one."""
     segment, checkpoint = recorded("4.1.2")
     for image in (StoredLog.at(segment).image(), StoredLog.at(checkpoint).image()):
         found = {
@@ -110,7 +110,7 @@ def test_a_log_that_begins_with_a_checkpoint(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_its_records(release: str) -> None:
-    """Those of a segment and those of a checkpoint lead to the images that replay finds."""
+    """Applying each record of a segment or a checkpoint gives the same image as `image()`."""
     for path in recorded(release):
         log = StoredLog.at(path)
         image = MetadataImage()
@@ -173,7 +173,7 @@ def test_the_cluster_before_damage(tmp_path: Path, caplog: pytest.LogCaptureFixt
 
 
 def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
-    """The checkpoint is what else is left of the cluster."""
+    """A checkpoint after the damage still has the cluster's state."""
     segment, checkpoint = recorded("3.9.1")
     (tmp_path / SEGMENT).write_bytes(damaged(segment.read_bytes(), 10))
     shutil.copy(checkpoint, tmp_path)

@@ -27,7 +27,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.integration
 SEEDS = seeds(1, nightly=25)
 TOPICS = {"safe": ([1, 2, 3], 2), "tight": ([2, 3, 1], 3), "single": ([3], 2)}
-"""The replicas and min.insync.replicas."""
+"""Each topic's replicas and min.insync.replicas."""
 OUTAGES = {"offline-partition", "under-min-isr"}
 LOSSES = {"empty-leader", "unclean-election"}
 SILENCING = {"kill", "power_off", "freeze", "cut_off", "isolate"}
@@ -93,7 +93,7 @@ def leader_of_single(image):
 
 
 def saved_log(c, tmp_path):
-    """Return the active controller's log, without the files that tell of that moment's election."""
+    """Copy and open the active controller's segments, without quorum-state and other files."""
     source, target = c.leader.data_directory / "__cluster_metadata-0", tmp_path / "log"
     return pykraft.open_log(
         shutil.copytree(source, target, ignore=lambda _, names: [each for each in names if not each.endswith(".log")])

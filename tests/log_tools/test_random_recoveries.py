@@ -122,7 +122,7 @@ def formatted_again(directory, cluster_id, above_epoch):
 
 
 def lose_the_majority(run, tmp_path):
-    """Return the directories that are left, and the id of the surviving controller."""
+    """Run random actions, then kill the cluster. Return the surviving directories and controller id."""
     c, draw = run.c, run.draw
     cluster_id, steps = c.cluster_id, draw.randrange(3, 7)
     survivor = next(each for each in c.controllers.values() if each is not c.leader)

@@ -32,7 +32,7 @@ from tests.support.command import PYKRAFT
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 NODE_IDS = {"behind": 3000, "leader": 3001, "successor": 11}
-"""The most advanced copy passes for a broker's."""
+"""The node id for each copy of the log. The most advanced copy gets a broker's id."""
 
 
 @pytest.fixture(autouse=True)

@@ -1,4 +1,4 @@
-"""The decision and its check are written apart, so they must agree on any surveys, with retention and compaction."""
+"""The recovery planner and its independent safety check agree on random disks with retention and compaction."""
 
 import random
 from itertools import pairwise

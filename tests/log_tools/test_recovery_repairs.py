@@ -127,7 +127,7 @@ def test_a_replica_ends_at_damage_only_where_kafka_validates(recovery_point, is_
 
 
 def lacked(found):
-    """Return the offsets that are only saved, by directory."""
+    """Return the offsets that survive only in saved files, by replica directory."""
     return {copy["directory"]: copy["offsets"] for copy in found["saved_replicas"] if copy["offsets"]}
 
 
@@ -237,7 +237,7 @@ def test_a_future_copy_that_has_missed_a_truncation_does_not_lead(log, tmp_path,
 
 
 def test_an_empty_future_copy_cannot_replace_a_replica_that_is_not_named(log, tmp_path, capsys):
-    """Kafka would load the copy, since the log names its directory."""
+    """Kafka would load the empty future replica, because the metadata log assigns the partition to its directory."""
     future = future_replica(tmp_path, 0)
     write_meta_properties(future.parent, MetaProperties(CLUSTER_ID, 1, DIRECTORIES[0]))
     found, _, _ = recovered(capsys, "c", "b1-second")

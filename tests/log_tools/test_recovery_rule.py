@@ -60,7 +60,7 @@ from tests.support.profile import seeds
 BROKERS = 1, 2, 3, 4
 UNCLEAN = "unclean.leader.election.enable"
 WITHOUT_EFFECT = "Stop all", "Never start", "Copy ", "For more contr", "Set the configs", "Some brokers were not"
-"""The steps about files and settings, which tests/with_kafka/kafka follows."""
+"""The prefixes of printed steps that the model skips. The tests with real Kafka carry them out."""
 
 
 class RefusedByTheCheckError(AssertionError):
@@ -284,7 +284,7 @@ class Story:
                 c.replicate()
 
     def follow(self, step):
-        """Take a step, and return whether the next may follow."""
+        """Carry out one printed recovery step, and return whether the later steps may run."""
         c = self.c
         if step.startswith("On node"):
             if int(re.match("On node ([0-9]+)", step)[1]) in self.named:
@@ -311,7 +311,9 @@ class Story:
         return [directory for directory in found if directory.exists()]
 
     def shown(self, key, image):
-        """Return the messages in the inputs, without deleted ones, and truncated ones at the offsets of these."""
+        """Return a partition's messages in the recovery inputs, except unacknowledged ones below
+        the log start offset.
+        """
         c = self.c
         start = max([0, *(broker.replicas[key].start for broker in c.brokers.values() if key in broker.replicas)])
         found = messages_in(
@@ -323,7 +325,7 @@ class Story:
         return {message for message, offset in found.items() if offset >= start or message in c.acknowledged[key]}
 
     def to_be_readable(self, key, image):
-        """Return the messages for which saving is not enough."""
+        """Return the messages that must be readable after the recovery, and not only saved in files."""
         state = image.partition(*key)
         acknowledged = self.c.acknowledged[key]
         copies = [load(directory) for directory in self.directories(key, self.named) if key_of(directory)]
@@ -571,7 +573,7 @@ class DamageStory(RemovalStory):
         self.c.replicate()
 
     def save_replica(self, data, key, replica, may_tear, suffix=""):
-        """Brokers flush each segment that they close, so a crash mostly finds only the last one unflushed."""
+        """Write a replica and return its recovery point. As after most crashes, only the last segment may be torn."""
         flushed = super().save_replica(data, key, replica, may_tear=False)
         last = max((data / f"{replica.topic}-{key[1]}").glob("*.log"))
         if may_tear and self.draw.random() < 0.5:

@@ -73,7 +73,7 @@ def checkpoint(node, kind, offset):
 
 
 def recover(*inputs):
-    """Return the JSON, and the brokers that may lead."""
+    """Run `log recover`, and return its JSON and the brokers in the ISR or ELR of a-0."""
     found = json.loads(output_of("recover", *(inputs or DISKS.values()), "--to=new", "--node-id=9", "--json"))
     state = pykraft.open_log("new").image().partition(topic_id("a"), 0)
     return found, {*state.isr, *state.elr}
@@ -565,7 +565,7 @@ def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, 
 
 
 def test_equal_replicas_in_two_log_directories_are_not_taken_for_one(log):
-    """Only one of them would be moved, and the other would rejoin without its beginning."""
+    """If two equal replicas counted as one, only one would be moved, and the other would rejoin incomplete."""
     log.add(register(2, epoch=20, log_dirs=[b"%16d" % 2, b"s" * 16]))
     replica(1, WHOLE)
     replica(2, TAIL)

@@ -1,4 +1,4 @@
-"""A recorded log served: what a broker is answered."""
+"""The responses that a broker gets from `log serve`, which serves a recorded metadata log."""
 
 from __future__ import annotations
 

@@ -86,7 +86,7 @@ def recorded_replicas(image, broker_id):
     "shape", [pytest.param(each, marks=[] if each in IN_CI else [pytest.mark.nightly]) for each in SHAPES]
 )
 def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_address(shape, trap, tmp_path):
-    """The observer's replay has the default id. The other has it too, unless a recorded broker needs that id."""
+    """Both replays use the default controller id, except where the recorded broker has that id itself."""
     log, release = with_addresses_at(trap, shape, tmp_path / "log"), SHAPES[shape][1]
     with ExitStack() as stack:
         watched = stack.enter_context(replay(log))

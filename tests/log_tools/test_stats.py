@@ -1,4 +1,4 @@
-"""`log stats`."""
+"""`log stats` counts records and bytes by type, hour and topic."""
 
 from collections import Counter
 

@@ -1,4 +1,4 @@
-"""What is said of a log: nothing of a sound one, the place of every damage else."""
+"""`log verify` reports nothing for an intact log, and the position of each damage otherwise."""
 
 from __future__ import annotations
 
