@@ -94,7 +94,7 @@ def decisions(path):
 
 
 @pytest.mark.parametrize("seed", seeds(40, nightly=500))
-def test_every_authorization_decision_stays(tmp_path, seed):
+def test_anonymising_changes_no_authorization_decision(tmp_path, seed):
     original, copy = anonymised(tmp_path, generated_records(Random(seed)))
     expected = decisions(original)
     assert set(expected) == {True, False}
@@ -124,14 +124,14 @@ def test_a_pseudonym_shows_only_which_acls_match(tmp_path):
 
 
 @pytest.mark.parametrize("table", ["again", "again/names", "copy.log", "none/names"])
-def test_the_table_is_never_in_the_copy_and_replaces_nothing(tmp_path, table):
+def test_the_pseudonym_file_must_be_new_and_outside_the_copy(tmp_path, table):
     original, _ = anonymised(tmp_path, [TopicRecord("orders", b"t" * 16)])
     words = [original, tmp_path / "again", "--anonymise", "--pseudonyms", tmp_path / table]
     assert main(["log", "edit", *map(str, words)]) == 2
     assert not (tmp_path / "again").exists()
 
 
-def test_what_kafka_enumerates_stays_and_free_text_does_not():
+def test_enumerated_config_values_are_kept_and_free_text_is_anonymised():
     """The table of configs and their allowed values is generated from Kafka's jars."""
     for line in TABLE.read_text().splitlines():
         resource, name, kind, default, validator, *_ = line.split("\t")
@@ -155,5 +155,5 @@ def test_what_kafka_enumerates_stays_and_free_text_does_not():
         ("GROUP", "share.auto.offset.reset", "by_duration:PT1H"),
     ],
 )
-def test_other_spellings_stay(resource, name, value):
+def test_alternative_spellings_of_known_config_values_are_kept(resource, name, value):
     assert Names().config_value(ResourceType[resource], name, value) == value

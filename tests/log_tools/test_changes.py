@@ -23,7 +23,7 @@ def texts(path: str) -> dict[int, list[tuple[str, str]]]:
     return {step.offset: [(each.text, each.tone) for each in changes(step)] for step in steps if step is not None}
 
 
-def test_a_broker_that_shuts_down() -> None:
+def test_a_controlled_shutdown_is_described_with_its_leader_and_isr_changes() -> None:
     found = texts("replay/4.4.0")
     assert found[86][:3] == [
         ("Broker 2 in controlled shutdown", WARN),
@@ -33,7 +33,7 @@ def test_a_broker_that_shuts_down() -> None:
     assert found[88][0] == ("topic-2-0: ELR 2 → none", "")
 
 
-def test_a_migration() -> None:
+def test_a_migration_is_described_with_the_copied_topics_acls_and_quotas() -> None:
     found = [text for text, _ in texts("log/controller-3.9.1")[113]]
     assert found[:3] == [
         "Migration from ZooKeeper: PRE_MIGRATION → MIGRATION",
@@ -46,14 +46,14 @@ def test_a_migration() -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_every_step_says_something(release: str) -> None:
+def test_every_step_of_a_log_has_a_description(release: str) -> None:
     for step in History().read(StoredLog.at(DATA / "replay" / release)):
         if step is None:
             break
         assert [*changes(step)]
 
 
-def test_the_time_line_of_a_broker() -> None:
+def test_the_timeline_tracks_broker_states_migration_and_under_replication() -> None:
     tracks, health = Tracks(), HealthTracker(MetadataImage())
     for step in History().read(StoredLog.at(CONTROLLER_DATA), observer=lambda _, *entry: health.add(*entry)):
         if step is None:

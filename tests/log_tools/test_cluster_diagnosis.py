@@ -64,7 +64,7 @@ def controller(key, level=21, incarnation=OLD):
     return RegisterControllerRecord(key, incarnation, features=features)
 
 
-def test_routine_work_on_kafka_gives_nothing_and_says_what_was_checked(diagnosed, capsys):
+def test_routine_operations_give_no_finding_and_list_the_checks(diagnosed, capsys):
     assert diagnosed(KAFKAS / "routine", 0) == {}
     assert main(["log", "diagnose", str(KAFKAS / "routine")]) == 0
     printed = capsys.readouterr().out
@@ -73,7 +73,7 @@ def test_routine_work_on_kafka_gives_nothing_and_says_what_was_checked(diagnosed
     )
 
 
-def test_the_last_in_sync_replica_returns_with_an_empty_disk(diagnosed, capsys):
+def test_a_last_in_sync_replica_that_returns_with_an_empty_disk_is_reported(diagnosed, capsys):
     found = diagnosed(KAFKAS / "empty-disk", 1)
     assert (found["empty-leader"]["topic"], found["empty-leader"]["offset"]) == ("orders", 28)
     assert (found["replaced-directory"]["broker"], found["replaced-directory"]["offset"]) == (2, 23)
@@ -110,7 +110,7 @@ def test_kafka_caps_min_isr_at_the_number_of_replicas(diagnosed):
 
 
 @pytest.mark.parametrize(("level", "code"), [(14, 1), (19, 0), (99, 0)])
-def test_the_cap_depends_on_the_leaders_release(level, code, log, diagnosed):
+def test_capping_min_isr_at_the_replica_count_depends_on_the_leaders_release(level, code, log, diagnosed):
     log.add(register(1, **release(level)), *topic("b", [1]), config(2, "b", "min.insync.replicas", "2"))
     assert ("under-min-isr" in diagnosed(log.path, code)) == bool(code)
 
@@ -122,7 +122,7 @@ def test_stops_of_a_broker_that_leads_nothing_are_not_called_crashes(diagnosed):
     assert "lagging-replica" not in found
 
 
-def test_two_brokers_with_one_address(diagnosed, capsys):
+def test_two_brokers_with_one_address_are_reported(diagnosed, capsys):
     found = objects(capsys, "diagnose", KAFKAS / "same-address", code=1)
     assert [(each["kind"], each.get("broker")) for each in found] == [
         ("shared-address", 1),
@@ -139,7 +139,7 @@ def test_a_local_listener_on_each_host_is_no_shared_address(log, diagnosed):
     assert diagnosed(log.path, 0) == {}
 
 
-def test_a_failed_log_directory(diagnosed, capsys):
+def test_a_failed_log_directory_is_reported_with_its_replicas(diagnosed, capsys):
     found = diagnosed(KAFKAS / "failed-directory", 1)
     assert (found["failed-directory"]["broker"], found["failed-directory"]["offset"]) == (1, 61)
     assert "EfH1liZzrY2QbIofFsJwfw held its replicas of events-0, events-2" in found["failed-directory"]["text"]
@@ -154,7 +154,7 @@ def test_a_failure_from_before_the_snapshot_is_found_from_the_replicas(log, diag
     assert diagnosed(log.path, 1)["failed-directory"]["timestamp_ms"] is None
 
 
-def test_a_crash_loop(log, diagnosed):
+def test_a_crash_loop_is_reported_with_the_number_of_starts(log, diagnosed):
     for epoch in range(17):
         log.add(register(58, fenced=True, epoch=epoch), after_s=30)
     found = diagnosed(log.path, 1)["fenced-broker"]
@@ -175,14 +175,14 @@ def test_faults_that_are_over_are_named_and_give_exit_code_0(log, diagnosed):
 @pytest.mark.parametrize(
     ("leader", "epoch", "kinds"), [(-1, 5, ["no-quorum-leader"]), (7, 5, ["outdated-copy"]), (-1, 1, [])]
 )
-def test_the_quorum_state_of_a_copy(leader, epoch, kinds, log, diagnosed):
+def test_quorum_state_reveals_a_missing_leader_or_an_outdated_copy(leader, epoch, kinds, log, diagnosed):
     write_quorum_state(log.path, QuorumStateData(leader_id=leader, leader_epoch=epoch))
     assert [*diagnosed(log.path, int(kinds == ["no-quorum-leader"]))] == kinds
     assert diagnosed(log.path, 0, "--until", 3) == {}
 
 
 @pytest.mark.parametrize(("elections", "gap_s", "code"), [(20, 3, 1), (9, 3, 0), (20, 3600, 0)])
-def test_an_election_storm(elections, gap_s, code, log, diagnosed):
+def test_many_elections_in_a_short_time_are_reported_as_a_storm(elections, gap_s, code, log, diagnosed):
     for number in range(elections):
         log.elect(100 + number % 3, after_s=gap_s)
     found = diagnosed(log.path, code)
@@ -217,7 +217,7 @@ def test_a_controller_that_is_no_voter_may_have_to_be_added(log, diagnosed):
 @pytest.mark.parametrize(
     ("fenced", "kind", "code"), [(False, "zookeeper-mode-broker", 1), (True, "leftover-broker", 0)]
 )
-def test_a_zookeeper_mode_broker_after_finalizing(fenced, kind, code, log, diagnosed):
+def test_a_zookeeper_mode_broker_after_finalizing_is_a_problem_unless_fenced(fenced, kind, code, log, diagnosed):
     log.add(ZkMigrationStateRecord(1), register(3, fenced=fenced, is_migrating_zk_broker=True))
     log.add(ZkMigrationStateRecord(3))
     assert [(each["kind"], each["broker"]) for each in diagnosed(log.path, code).values()] == [(kind, 3)]
@@ -242,7 +242,7 @@ def test_no_upgrade_is_advised_before_every_voter_has_registered(log, diagnosed)
 
 
 @pytest.mark.integration
-def test_a_running_quorum_with_a_lost_voter_and_then_without_a_leader(capsys, monkeypatch):
+def test_a_live_quorum_is_diagnosed_with_a_lost_voter_and_then_no_leader(capsys, monkeypatch):
     with quorum(3, **STEADY_QUORUM) as q:
         words = "diagnose", "--bootstrap-controller", ",".join(each.address for each in q.controllers.values())
         leader = q.leader
@@ -288,7 +288,7 @@ def test_a_risk_alone_gives_exit_code_0(kind, log, diagnosed, monkeypatch):
     assert ([*diagnosed(log.path, 0)], KINDS[kind].level) == ([kind], RISK)
 
 
-def test_risks_of_the_voters_and_of_an_empty_log(tmp_path, diagnosed):
+def test_two_voters_an_unregistered_voter_and_an_empty_cluster_are_risks(tmp_path, diagnosed):
     log = Log(tmp_path, brokers=())
     log.elect(100, voters=[100, 101])
     log.add(FeatureLevelRecord("metadata.version", 21), controller(100))

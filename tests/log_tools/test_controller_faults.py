@@ -28,7 +28,7 @@ def found(path, **options):
         ("endless-roll", {}, [("repeated-stops", 11, 24), ("repeated-stops", 12, 35), ("repeated-stops", 13, 46)]),
     ],
 )
-def test_recorded_faults(name, options, expected):
+def test_logs_of_recorded_faults_give_the_expected_findings(name, options, expected):
     assert found(DATA / "diagnosis" / name, **options) == expected
 
 
@@ -54,7 +54,7 @@ def test_starts_are_counted_by_incarnation(incarnations, kinds, tmp_path):
         ([("localhost", 1), ("localhost", 2), ("127.0.0.1", 3)], []),
     ],
 )
-def test_voters_at_loopback_addresses(addresses, named, tmp_path):
+def test_voters_with_unreachable_loopback_addresses_are_reported(addresses, named, tmp_path):
     log = Log(tmp_path)
     voters = VoterSet([VoterNode(ReplicaKey(key, b"d" * 16), {"C": each}) for key, each in enumerate(addresses)])
     place = {"base_offset": log.offset + 1, "leader_epoch": 1, "timestamp_ms": log.time_ms}
@@ -62,7 +62,7 @@ def test_voters_at_loopback_addresses(addresses, named, tmp_path):
     assert [each.controller for each in open_log(tmp_path).diagnose(risks=True)] == named
 
 
-def test_the_rhythm_is_that_of_the_epoch(tmp_path):
+def test_a_longer_no_op_interval_in_a_new_epoch_is_not_an_outage(tmp_path):
     log = Log(tmp_path)
     log.idle(20)
     log.elect(100)
@@ -81,7 +81,7 @@ def test_too_few_brokers_for_the_offsets_topic_are_only_a_hint(brokers, has_hint
 
 
 @pytest.mark.parametrize("seed", seeds(60, nightly=500))
-def test_the_diagnosis_tells_the_faults_of_a_random_story(seed, tmp_path):
+def test_the_findings_match_randomly_injected_faults(seed, tmp_path):
     story = FaultStory(seed, tmp_path)
     expected = {("flapping-broker" if times > 2 else "past-fencing", key) for key, times in story.crashes.items()}
     expected |= {("repeated-stops", key) for key in BROKERS if story.rolls > 4}

@@ -133,7 +133,7 @@ def test_a_second_topic_of_one_name_points_at_a_split_brain(log, capsys):
 @pytest.mark.parametrize(
     ("hosts", "sharing"), [("c0 C0 c2 c3", [100, 101]), ("c0 c1 c2 c2", []), ("0.0.0.0 0.0.0.0 c2 c3", [])]
 )
-def test_voters_that_have_registered_one_address(hosts, sharing, log, capsys):
+def test_voters_that_share_an_address_are_reported(hosts, sharing, log, capsys):
     log.elect(100, voters=(100, 101, 102))
     for key, host in enumerate(hosts.split(), 100):
         log.add(RegisterControllerRecord(key, end_points=[ControllerEndpoint("CONTROLLER", host, 9093)]))

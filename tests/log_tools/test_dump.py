@@ -37,7 +37,7 @@ FRAME_VERSION_2 = (
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_recorded_text(release: str) -> None:
+def test_the_dump_equals_each_releases_recorded_output(release: str) -> None:
     assert "".join(dump_text(path, release) for path in recorded(release)) == recorded_text(release)
 
 
@@ -49,7 +49,9 @@ def one_by_one(path: Path, release: str, *, skip_record_metadata: bool = False) 
 @pytest.mark.integration
 @pytest.mark.parametrize("skip", [False, True])
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 9_990), (400, 7), (2, 6_000)])
-def test_rows_say_what_single_records_say(tmp_path: Path, topics: int, partitions: int, skip: bool) -> None:
+def test_bulk_decoding_prints_the_same_as_decoding_each_record(
+    tmp_path: Path, topics: int, partitions: int, skip: bool
+) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(partitions_log(topics, partitions)[0])
     found = dump_text(path, "3.9", skip_record_metadata=skip)
@@ -57,7 +59,7 @@ def test_rows_say_what_single_records_say(tmp_path: Path, topics: int, partition
     assert found.count("PARTITION_RECORD") == topics * partitions
 
 
-def test_rows_are_looked_for(tmp_path: Path) -> None:
+def test_runs_of_similar_records_are_decoded_in_bulk(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(partitions_log(2, 3_000)[0])
     with mock.patch("pykraft.log_tools.kafka_dump.payload", side_effect=payload) as single:
@@ -66,7 +68,7 @@ def test_rows_are_looked_for(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("replicas", [0, 1, record_runs.ITEMS_MAX, record_runs.ITEMS_MAX + 1])
-def test_rows_of_arrays_that_all_differ(tmp_path: Path, replicas: int) -> None:
+def test_bulk_decoding_handles_distinct_arrays_up_to_its_length_limit(tmp_path: Path, replicas: int) -> None:
     rng = random.Random(replicas)
     partitions = [
         PartitionRecord(
@@ -88,7 +90,7 @@ def test_rows_of_arrays_that_all_differ(tmp_path: Path, replicas: int) -> None:
 
 
 @pytest.mark.integration
-def test_damage_in_a_row(tmp_path: Path) -> None:
+def test_bulk_decoding_prints_the_same_for_damaged_records(tmp_path: Path) -> None:
     rng = random.Random(5)
     sound = partitions_log(4, 60)[0]
     path = tmp_path / SEGMENT
@@ -99,7 +101,7 @@ def test_damage_in_a_row(tmp_path: Path) -> None:
         assert dump_text(path, "3.9") == one_by_one(path, "3.9")
 
 
-def test_compiled_json_is_that_of_the_converters() -> None:
+def test_the_dumps_json_equals_that_of_to_json() -> None:
     seen = set()
     for release in RELEASES:
         for batch in iter_batches(recorded(release)[0].read_bytes()):
@@ -127,11 +129,11 @@ def test_compiled_json_is_that_of_the_converters() -> None:
         (b"\x01\x02\x00\x05", "Failed to deserialize record with type 2"),
     ],
 )
-def test_unreadable_records(value: bytes, text: str) -> None:
+def test_an_unreadable_record_prints_kafkas_error_text(value: bytes, text: str) -> None:
     assert payload(12, value, "3.9.1") == f"Error at 12, skipping. {text}"
 
 
-def test_json_lines(tmp_path: Path) -> None:
+def test_the_json_dump_has_a_line_per_record_and_reports_a_torn_tail(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     content, end_offset = partitions_log(3, 40)
     path.write_bytes(content + b"torn")
@@ -143,13 +145,13 @@ def test_json_lines(tmp_path: Path) -> None:
     assert [line["data"] for line in lines[1:-1]] == expected
 
 
-def test_gaps() -> None:
+def test_an_intact_log_dumps_every_batch_as_valid() -> None:
     text = dump_text(CONTROLLER_LOG, "3.9")
     assert "invalid bytes" not in text
     assert text.count("isvalid: true") == 98
 
 
-def test_release_names() -> None:
+def test_a_release_name_resolves_to_a_known_patch_release_or_is_refused() -> None:
     assert release_named("3.9") == release_named("3.9.0") == "3.9.1"
     assert release_named("4.1") == "4.1.2"
     with pytest.raises(UnknownReleaseError, match=r"use one of 3\.4, 3\.5"):

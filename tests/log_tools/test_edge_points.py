@@ -23,7 +23,7 @@ def test_the_time_of_a_change_that_is_older_than_the_first_batch_includes_that_c
 
 
 @pytest.mark.integration
-def test_each_snapshot_of_a_log_without_segments_is_a_point(tmp_path):
+def test_each_snapshot_of_a_log_without_segments_can_be_opened_by_offset(tmp_path):
     written, offsets, snapshots = Log(tmp_path), [], {}
     for name in "old", "new":
         offsets.append(written.add(*topic(name, [1])))

@@ -35,7 +35,7 @@ def edited(target: Path, edits: Edits) -> StoredLog:
     return log
 
 
-def test_no_edits_no_difference(tmp_path: Path) -> None:
+def test_a_copy_without_edits_equals_the_original(tmp_path: Path) -> None:
     edited(tmp_path / "copy", Edits())
     names = [path.relative_to(CONTROLLER_DATA) for path in CONTROLLER_DATA.rglob("*") if path.is_file()]
     same, different, missing = filecmp.cmpfiles(CONTROLLER_DATA, tmp_path / "copy", map(str, names), shallow=False)
@@ -45,7 +45,7 @@ def test_no_edits_no_difference(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_files_of_each_release(tmp_path: Path, release: str) -> None:
+def test_each_releases_files_are_copied_byte_for_byte(tmp_path: Path, release: str) -> None:
     for source in recorded(release):
         edit(StoredLog.at(source), tmp_path / source.name, Edits())
         assert (tmp_path / source.name).read_bytes() == source.read_bytes()
@@ -61,7 +61,7 @@ def test_dropped_records_leave_no_ops(tmp_path: Path) -> None:
     assert len(whole.scram) == 3
 
 
-def test_renumbered(tmp_path: Path) -> None:
+def test_renumbering_closes_offset_gaps_and_adjusts_broker_epochs(tmp_path: Path) -> None:
     log = edited(tmp_path / "copy", Edits(drop=("NO_OP_RECORD",), renumber=True))
     before = image_to_json(StoredLog.at(CONTROLLER_DATA).image())
     after = image_to_json(log.image())
@@ -73,7 +73,7 @@ def test_renumbered(tmp_path: Path) -> None:
     assert {**after, "offset": 154} == before
 
 
-def test_ids_and_hosts(tmp_path: Path) -> None:
+def test_node_ids_and_hosts_are_mapped_in_records_and_state_files(tmp_path: Path) -> None:
     edits = Edits(node_ids={0: 10, 3000: 1}, hosts={"127.0.0.1:45303": "kafka-1:9092", "127.0.0.1": "elsewhere"})
     image = edited(tmp_path / "copy", edits).image()
     assert sorted(image.brokers) == [1, 2, 10]
@@ -91,7 +91,7 @@ def test_ids_and_hosts(tmp_path: Path) -> None:
     assert '"leaderId":1,' in (tmp_path / "copy/__cluster_metadata-0/quorum-state").read_text()
 
 
-def test_anonymised(tmp_path: Path) -> None:
+def test_anonymising_removes_names_and_secrets_and_keeps_partition_counts(tmp_path: Path) -> None:
     edited(tmp_path / "copy", Edits(anonymise=True))
     content = (tmp_path / "copy/__cluster_metadata-0/00000000000000000000.log").read_bytes()
     for word in (b"orders", b"payments", b"alice", b"bob", b"127.0.0.1", b"rack-0", b"EXAMPLE", b"under_score"):
@@ -148,7 +148,7 @@ ALL_EDITS = [
 @pytest.mark.parametrize("edits", ALL_EDITS, ids=str)
 @pytest.mark.parametrize("tail", [0, 3])
 @pytest.mark.parametrize("release", [RELEASES[0], RELEASES[-1]])
-def test_checkpoints_go_with_their_log(tmp_path: Path, release: str, tail: int, edits: Edits) -> None:
+def test_an_edited_checkpoint_agrees_with_the_edited_log(tmp_path: Path, release: str, tail: int, edits: Edits) -> None:
     source = StoredLog.at(directory_of(release, tmp_path, tail))
     log, checkpoint = edited_checkpoint(source, tmp_path / "copy", edits)
     assert checkpoint.image().brokers
@@ -156,7 +156,7 @@ def test_checkpoints_go_with_their_log(tmp_path: Path, release: str, tail: int, 
     assert (checkpoint.checkpoints[0].end.offset < source.checkpoints[0].end.offset) == edits.renumber
 
 
-def test_nothing_that_is_taken_out_stays_in_checkpoints(tmp_path: Path) -> None:
+def test_checkpoints_are_anonymised_too(tmp_path: Path) -> None:
     source = directory_of("3.9.1", tmp_path)
     secret = UserScramCredentialRecord(name="alice", mechanism=1, salt=b"salt-of-alice", iterations=4096)
     writer = CheckpointWriter(source, OffsetAndEpoch(0, 0), last_contained_timestamp_ms=0, timestamp_ms=1)
@@ -197,7 +197,7 @@ def test_voters_are_mapped_and_anonymised(tmp_path: Path) -> None:
         assert (voter.voter_id, voter.endpoints[0].host) == (1, host)
 
 
-def test_what_cannot_be_finished_is_removed(tmp_path: Path) -> None:
+def test_a_failed_edit_leaves_no_partial_copy(tmp_path: Path) -> None:
     source = directory_of("3.9.1", tmp_path)
     with (source / f"__cluster_metadata-0/{SEGMENT}").open("ab") as file:
         file.write(b"damage" * 20)
@@ -206,7 +206,7 @@ def test_what_cannot_be_finished_is_removed(tmp_path: Path) -> None:
     assert sorted(path.name for path in tmp_path.iterdir()) == ["recorded"]
 
 
-def test_the_files_beside_are_copied_whatever_their_encoding(tmp_path: Path) -> None:
+def test_state_files_get_the_new_node_id_and_keep_their_encoding(tmp_path: Path) -> None:
     source = directory_of("3.9.1", tmp_path)
     state = '{"leaderId":7,"leaderEpoch":1,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}'
     (source / "meta.properties").write_bytes(b"node.id=7\n# \xe9\n")
@@ -217,7 +217,7 @@ def test_the_files_beside_are_copied_whatever_their_encoding(tmp_path: Path) -> 
     assert written == {**json.loads(state), "leaderId": 8}
 
 
-def test_refused(tmp_path: Path) -> None:
+def test_an_existing_target_and_unknown_record_types_are_refused(tmp_path: Path) -> None:
     with pytest.raises(NotALogError, match="exists"):
         edit(StoredLog.at(CONTROLLER_LOG), tmp_path, Edits())
     for entry, meant in (

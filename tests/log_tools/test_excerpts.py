@@ -202,7 +202,7 @@ def test_one_topic_shows_its_outage_and_nothing_about_brokers(run):
         lambda: grep("TRANSACTION|FEATURE_LEVEL|ZK_MIGRATION|REGISTER_", DATA / "diagnosis/kafka-killed"),
     ],
 )
-def test_too_little_is_no_verdict(excerpt, run):
+def test_an_excerpt_with_too_little_data_gets_no_verdict(excerpt, run):
     code, [headline], _ = run(excerpt())
     assert (code, headline.startswith("Cannot tell"), "excerpt" in headline) == (2, True, True)
     assert run(excerpt(), "diagnose", "--json", "--topic", "unheard-of")[:2] == (2, [])
@@ -242,7 +242,7 @@ def test_other_fields_colours_and_markup_cost_no_record(old, new, run):
     assert run([text.replace(old, new)], "dump", "--json")[1] == run(lines, "dump", "--json")[1]
 
 
-def test_records_without_anything_before_them_are_read(run):
+def test_bare_json_payloads_are_read_as_records(run):
     lines = [each[each.index("{") :] for each in grep("TOPIC_RECORD")]
     assert len(run(lines, "history")[1]) == len(lines)
 
@@ -252,7 +252,7 @@ def test_a_refusal_names_its_cause(run):
     assert "shortened" in run([each[:-9] for each in grep("TOPIC_RECORD")])[2]
 
 
-def test_the_dump_of_an_excerpt_has_no_stand_in(run):
+def test_the_dump_of_an_excerpt_has_no_placeholder_records(run):
     lines = grep("PARTITION_CHANGE")[::9]
     assert [each for each in run(lines, "dump")[1] if each.startswith("|")] == lines
 

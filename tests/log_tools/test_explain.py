@@ -11,7 +11,7 @@ from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, recorded
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_every_byte_of_every_batch(release: str) -> None:
+def test_every_byte_of_every_batch_is_explained_once(release: str) -> None:
     for path in recorded(release):
         offset = 0
         while True:
@@ -26,7 +26,7 @@ def test_every_byte_of_every_batch(release: str) -> None:
         assert offset > 10
 
 
-def test_values() -> None:
+def test_header_and_record_fields_show_their_decoded_values() -> None:
     path, position, data = batch_bytes([CONTROLLER_LOG], 12)
     assert (path, position) == (CONTROLLER_LOG, 760)
     values = {part.name: part.value for part in explain(data)}
@@ -36,7 +36,7 @@ def test_values() -> None:
     assert values["rack"] == "'rack-0'"
 
 
-def test_damage() -> None:
+def test_a_wrong_crc_and_a_truncated_batch_are_flagged() -> None:
     data = bytearray(batch_bytes([CONTROLLER_LOG], 12)[2])
     data[80] ^= 0x40
     values = {part.name: part.value for part in explain(bytes(data))}
@@ -45,7 +45,7 @@ def test_damage() -> None:
     assert cut[-1].error
 
 
-def test_a_control_record_without_a_key() -> None:
+def test_a_control_record_without_a_key_is_flagged() -> None:
     data = bytearray(encode_batch([b"\x01\x0c\x00"], base_offset=3, leader_epoch=1, timestamp_ms=0))
     data[CRC_START + 1] = CONTROL_ATTRIBUTE
     data[CRC_START - 4 : CRC_START] = batch_crc(bytes(data), 0, len(data)).to_bytes(4, "big")

@@ -17,7 +17,7 @@ from pykraft.protocol.record_frame import decode_record
 from tests.log_tools.samples import CONTROLLER_LOG, RELEASES, SEGMENT, partitions_log, recorded
 
 
-def test_tables(tmp_path: Path) -> None:
+def test_each_record_type_becomes_a_parquet_table(tmp_path: Path) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
     rows = export.export_parquet(StoredLog.at(CONTROLLER_LOG), tmp_path)
     expected: Counter[str] = Counter()
@@ -38,12 +38,12 @@ def test_tables(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_each_release(tmp_path: Path, release: str) -> None:
+def test_the_log_of_each_release_can_be_exported(tmp_path: Path, release: str) -> None:
     pytest.importorskip("pyarrow.parquet")
     assert export.export_parquet(StoredLog.at(recorded(release)[0]), tmp_path)["topic_record"] == 3
 
 
-def test_groups_of_rows(tmp_path: Path) -> None:
+def test_rows_keep_their_order_across_row_groups(tmp_path: Path) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
     (tmp_path / SEGMENT).write_bytes(partitions_log(5, 30)[0])
     with mock.patch.object(export, "ROWS_PER_GROUP", 7):
@@ -53,6 +53,6 @@ def test_groups_of_rows(tmp_path: Path) -> None:
     assert table["partitionId"].to_pylist() == [*range(30)] * 5
 
 
-def test_without_pyarrow(tmp_path: Path) -> None:
+def test_export_without_pyarrow_names_the_extra_to_install(tmp_path: Path) -> None:
     with mock.patch.dict(sys.modules, pyarrow=None), pytest.raises(MissingExtraError, match=r"the extra \[parquet\]"):
         export.export_parquet(StoredLog.at(CONTROLLER_LOG), tmp_path)

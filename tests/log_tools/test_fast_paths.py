@@ -75,7 +75,7 @@ def without_fast_paths(patch):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("with_crc", [False, True])
-def test_every_byte_of_a_run_is_checked(tmp_path, monkeypatch, with_crc):
+def test_any_flipped_byte_in_a_no_op_run_gives_the_same_result_without_fast_paths(tmp_path, monkeypatch, with_crc):
     whole, path = leader_change() + no_ops(range(TIMESTAMP_MS, TIMESTAMP_MS + 7)), tmp_path / SEGMENT
     start = len(leader_change()) + 3 * NO_OP_BATCH_BYTES
     for at in range(NO_OP_BATCH_BYTES):
@@ -96,7 +96,7 @@ def flipped(content, start, size, at, with_crc):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("with_crc", [False, True])
-def test_every_byte_of_a_series_is_checked(tmp_path, monkeypatch, with_crc):
+def test_any_flipped_byte_in_joined_batches_gives_the_same_result_without_fast_paths(tmp_path, monkeypatch, with_crc):
     batches = [([encode_record(PartitionChangeRecord(at % 3, TOPIC_ID, [1, at]), 0)], 1, at) for at in range(7)]
     whole, start, path = with_topic(batches), len(with_topic(batches[:3])), tmp_path / SEGMENT
     path.write_bytes(whole)
@@ -141,7 +141,7 @@ def test_commands_print_the_same_without_fast_paths(tmp_path, monkeypatch, capsy
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_search_goes_on_from_earlier_images(tmp_path, monkeypatch, seed):
+def test_image_lookups_reuse_earlier_images_and_give_the_same_results(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
     (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(rng, is_damaged=False)))
     log = StoredLog.at(tmp_path)
@@ -154,7 +154,7 @@ def test_a_search_goes_on_from_earlier_images(tmp_path, monkeypatch, seed):
     assert len(replays) < len(offsets) / 3
 
 
-def test_a_run_ends_at_the_hour_at_an_epoch_and_where_time_goes_back(tmp_path):
+def test_a_no_op_run_ends_at_the_hour_a_new_epoch_or_an_earlier_timestamp(tmp_path):
     times = [*range(HOUR_MS - 5, HOUR_MS + 6), *range(HOUR_MS + 1, HOUR_MS + 5)]
     (tmp_path / SEGMENT).write_bytes(no_ops(times, 0) + no_ops([HOUR_MS + 9] * 4, 15, epoch=2))
     found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).batches(no_ops="last")]
@@ -163,7 +163,7 @@ def test_a_run_ends_at_the_hour_at_an_epoch_and_where_time_goes_back(tmp_path):
 
 @pytest.mark.parametrize("step_ms", [0, 1, 499, 7001])
 @pytest.mark.parametrize("first_ms", [2**32 - 5000, 2**40 - 300, -HOUR_MS])
-def test_the_crcs_of_a_run_follow_each_byte_of_the_time(first_ms, step_ms):
+def test_no_op_run_crcs_are_checked_across_timestamp_byte_rollovers(first_ms, step_ms):
     times = [first_ms + at * step_ms for at in range(40)]
     run = no_ops(times, 2**16 - 9)
     assert run_length(run, 0) == 40
@@ -171,7 +171,7 @@ def test_the_crcs_of_a_run_follow_each_byte_of_the_time(first_ms, step_ms):
         assert run_length(flipped(run, at * NO_OP_BATCH_BYTES, NO_OP_BATCH_BYTES, 17 + at % 4, False), 0) == at
 
 
-def test_points_inside_a_run(tmp_path):
+def test_offsets_and_times_inside_a_no_op_run_can_be_looked_up(tmp_path):
     (tmp_path / SEGMENT).write_bytes(no_ops(range(1000, 1020), 0))
     log = StoredLog.at(tmp_path)
     for offset in range(20):
@@ -181,7 +181,7 @@ def test_points_inside_a_run(tmp_path):
 
 
 @pytest.mark.integration
-def test_a_part_of_the_week(tmp_path, monkeypatch):
+def test_a_generated_log_gives_the_same_images_as_record_by_record_replay(tmp_path, monkeypatch):
     write_week(tmp_path, 0.015, snapshots=True, cluster=Cluster(60, 10, 5))
     log = StoredLog.at(tmp_path)
     [path] = log.segments

@@ -46,7 +46,7 @@ def test_a_new_topic_has_its_true_number_of_partitions_or_none(grep, kept):
 
 
 @pytest.mark.parametrize(("recovery_state", "unclean"), [(0, []), (1, [12])])
-def test_after_a_gap_only_kafkas_mark_makes_an_election_unclean(tmp_path, recovery_state, unclean):
+def test_after_a_gap_only_leader_recovery_state_marks_an_election_as_unclean(tmp_path, recovery_state, unclean):
     """The missing record 11 may have added broker 2 to the ISR."""
     line = next(line for line in lines() if "PARTITION_CHANGE" in line)
     head, payload = line[line.index(" CreateTime") :].split("payload: ")
@@ -59,7 +59,7 @@ def test_after_a_gap_only_kafkas_mark_makes_an_election_unclean(tmp_path, recove
     assert list(of_kind(open_log(tmp_path / "dump.txt"), "unclean-election")) == unclean
 
 
-def test_a_partition_that_the_text_lacks_is_not_denied(grep):
+def test_the_error_for_a_missing_partition_says_that_the_dump_is_an_excerpt(grep):
     with pytest.raises(LogError, match="excerpt"):
         list(grep("TOPIC_RECORD").history(topic="orders", partition=1))
 
@@ -84,7 +84,7 @@ def test_the_end_of_a_dump_does_not_diverge_from_its_log(tmp_path):
 
 
 @pytest.mark.parametrize(("kept", "partitions"), [("TOPIC_RECORD", [0]), ('ON_RECORD.*"partitionId":2,', [0, 1, 2])])
-def test_a_cluster_has_no_fault_that_only_the_filter_has_made(grep, kept, partitions):
+def test_a_cluster_from_a_filtered_dump_has_running_brokers_and_writable_partitions(grep, kept, partitions):
     with cluster(from_log=grep(f"REGISTER_BROKER|TOPIC_RECORD|{kept}|NO_OP")) as c:
         assert all(broker.running for broker in c.brokers.values())
         assert c.read(lambda image: sorted(image.topics_by_name["orders"].partitions)) == partitions

@@ -114,7 +114,7 @@ def tar(path, *members):
 
 
 @pytest.mark.parametrize("form", ["directory", "tar", "gztar", "bztar", "xztar", "zip"])
-def test_a_parent_directory_and_its_archives(log, tmp_path, run, form):
+def test_a_log_is_found_in_a_parent_directory_or_an_archive(log, tmp_path, run, form):
     path = tmp_path / "ticket"
     if form != "directory":
         path = shutil.move(shutil.make_archive(str(path), form, path), tmp_path / "attachment.log")
@@ -125,7 +125,7 @@ def test_a_parent_directory_and_its_archives(log, tmp_path, run, form):
     assert "TOPIC_RECORD" in run("explain", path, 2)[0]
 
 
-def test_one_file_in_a_wrapping(log, tmp_path, run):
+def test_a_single_gzipped_or_zipped_file_is_read(log, tmp_path, run):
     (tmp_path / f"{SNAPSHOT}.gz").write_bytes(gzip.compress((log / SNAPSHOT).read_bytes()))
     assert state(run("image", tmp_path / f"{SNAPSHOT}.gz")[0]) == (8, ["a"])
     with zipfile.ZipFile(tmp_path / "one.zip", "w") as archive:
@@ -143,7 +143,7 @@ def test_several_logs_are_listed(log, tmp_path, run):
     assert "has no metadata log in node-3" in run("image", f"{path}/node-3", code=2)[1]
 
 
-def test_unpacked_files_are_private_and_inside(log, tmp_path):
+def test_archives_are_unpacked_only_into_a_private_directory(log, tmp_path):
     path = tar(tmp_path / "a.tar", (f"{tmp_path}/out/{SEGMENT}", (log / SEGMENT).read_bytes()), ("link", str(tmp_path)))
     [segment] = open_log(path).segments
     [private] = (tmp_path / "tmp").iterdir()
@@ -181,18 +181,18 @@ def test_no_part_of_a_cut_archive_is_taken_for_the_log(log, tmp_path, run):
 
 
 @pytest.mark.parametrize("command", ["image", "dump", "verify"])
-def test_other_files_are_named(log, tmp_path, run, command):
+def test_macos_metadata_and_zstandard_files_are_refused_by_name(log, tmp_path, run, command):
     assert "macOS" in run(command, log / f"._{SEGMENT}", code=2)[1]
     (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + bytes(99))
     assert "Zstandard format; unpack it" in run(command, tmp_path / "a.zst", code=2)[1]
 
 
-def test_the_search_has_a_limit(log, tmp_path, run, monkeypatch):
+def test_the_search_for_a_log_stops_at_its_directory_limit(log, tmp_path, run, monkeypatch):
     monkeypatch.setattr(locate, "SEARCHED_DIRECTORIES_MAX", 1)
     assert "more than 1 directories" in run("image", tmp_path, code=2)[1]
 
 
-def test_renamed_snapshots(log, tmp_path, run):
+def test_a_renamed_snapshot_is_recognised_by_its_content(log, tmp_path, run):
     content = (log / SNAPSHOT).read_bytes()
     for name, offset in ((f"{SNAPSHOT}.log", 8), (f"copy of {SNAPSHOT}", 8), ("snapshot.bin", -1), (SEGMENT, -1)):
         (tmp_path / name).write_bytes(content)
@@ -205,7 +205,7 @@ def test_renamed_snapshots(log, tmp_path, run):
         assert "run `pykraft log verify`" in run("dump", tmp_path / "cut.log")[1]
 
 
-def test_renamed_files_in_a_directory(log, run):
+def test_in_a_directory_a_renamed_snapshot_is_used_and_a_renamed_segment_is_not(log, run):
     (log / SNAPSHOT).rename(log / f"{SNAPSHOT}.txt")
     (log / SEGMENT).rename(log / f"{SEGMENT}.txt")
     out, said = run("image", log)
@@ -214,7 +214,7 @@ def test_renamed_files_in_a_directory(log, run):
 
 
 @pytest.mark.parametrize(("batches", "epoch"), [(3, 1), (0, 1), (8, 2)], ids=["short", "empty", "diverged"])
-def test_a_snapshot_ahead_of_the_segment(log, run, batches, epoch):
+def test_a_snapshot_ahead_of_the_segments_is_used_with_a_warning(log, run, batches, epoch):
     image = open_log(log).image(8)
     (log / SNAPSHOT).unlink()
     snapshot(log, image, epoch)
@@ -240,7 +240,7 @@ def test_a_snapshot_equals_its_log(log, run):
 
 
 @pytest.mark.parametrize("name", [SEGMENT, segment_name(4)])
-def test_a_log_without_its_beginning(log, run, name):
+def test_a_log_without_its_beginning_needs_salvage(log, run, name):
     for path in (log / SNAPSHOT, log / SEGMENT):
         path.unlink()
     (log / name).write_bytes(b"".join(encoded()[3:]))
@@ -251,7 +251,7 @@ def test_a_log_without_its_beginning(log, run, name):
     assert "skipped 1 record(s)" in said
 
 
-def test_a_segment_that_begins_before_its_snapshot(log, run):
+def test_records_that_a_snapshot_covers_are_not_applied_again(log, run):
     """After retention, a segment overlaps the snapshot. The deletion at offset 7 must not be applied twice."""
     (log / SEGMENT).unlink()
     (log / segment_name(7)).write_bytes(b"".join(encoded()[5:]))
@@ -259,7 +259,7 @@ def test_a_segment_that_begins_before_its_snapshot(log, run):
     assert run("bisect", log, "--", "grep", "-qv", '"leader": -1')[0] == "11\n"
 
 
-def test_record_types_of_a_vendor(log, tmp_path, run):
+def test_vendor_record_types_need_skip_unknown(log, tmp_path, run):
     image = open_log(log).image(8)
     (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR, RemoveTopicRecord(A), VENDOR]])))
     assert "offset 13" in (said := run("image", log, code=2)[1])
@@ -277,7 +277,7 @@ def test_record_types_of_a_vendor(log, tmp_path, run):
 
 
 @pytest.mark.integration
-def test_export_of_a_snapshot_and_of_a_vendors_log(log, tmp_path, run):
+def test_export_reads_a_snapshot_and_can_skip_vendor_records(log, tmp_path, run):
     assert json.loads(run("export", "--json", "--parquet", tmp_path / "1", log / SNAPSHOT)[0])["topic_record"] == 1
     (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR]])))
     out, said = run("export", "--json", "--skip-unknown", "--parquet", tmp_path / "2", log)

@@ -98,7 +98,7 @@ def test_a_change_has_old_and_new_values_but_no_secret(log, capsys):
         ("--from -5", "neither an offset nor a time"),
     ],
 )
-def test_a_question_without_an_answer_is_an_error(words, message, log, capsys):
+def test_a_filter_that_cannot_match_the_log_exits_2_with_the_reason(words, message, log, capsys):
     assert main(["log", "history", str(log.path), *words.split()]) == 2
     assert message in capsys.readouterr().err
 
@@ -136,7 +136,7 @@ def test_a_snapshot_alone_says_that_it_has_no_history(caplog):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("no_colour", ["", "1"])
-def test_a_terminal_gets_colour_but_no_escape_of_a_name(no_colour, tmp_path):
+def test_terminal_output_is_coloured_and_escapes_control_characters_in_names(no_colour, tmp_path):
     log = Log(tmp_path)
     log.add(*topic("a\x1b[2J\nb", [1]), broker(2, fenced=1))
     ours, theirs = pty.openpty()

@@ -33,12 +33,12 @@ def findings(capsys):
         ("under-replicated", ["offline-partition", "under-min-isr", "under-replicated"]),
     ],
 )
-def test_the_partitions_are_those_of_kafka_topics(flag, kinds, findings):
+def test_the_unhealthy_partitions_match_the_output_of_kafka_topics(flag, kinds, findings):
     kafkas = set(re.findall(r"Topic: (\S+)\tPartition: (\d+)", "\n".join(STORY["kafka"][flag])))
     assert {(each["topic"], str(each["partition"])) for each in findings(*kinds)} == kafkas != set()
 
 
-def test_why_has_orders_7_no_leader(findings):
+def test_an_offline_partition_is_traced_to_its_fenced_last_in_sync_replica(findings):
     [found] = findings("offline-partition")
     assert (found["topic"], found["partition"], during(found)) == ("orders", 7, "kill 15")
     assert found["text"].endswith(
@@ -59,7 +59,7 @@ def test_the_history_of_orders_7_ends_in_the_state_that_kafka_describes(capsys):
     assert state == {key: kafkas[key] for key in ("leader", "isr", "replicas")}
 
 
-def test_when_did_min_insync_replicas_change_and_what_happened_next(capsys):
+def test_history_finds_a_config_change_and_what_followed(capsys):
     *_, lowered = objects(capsys, "history", LOG, "--config", "min.insync.replicas")
     assert (lowered["topic"], lowered["old"], lowered["new"]) == ("orders", "2", "1")
     assert during(lowered) == "lower min.insync.replicas"
@@ -68,14 +68,14 @@ def test_when_did_min_insync_replicas_change_and_what_happened_next(capsys):
     assert objects(capsys, "history", LOG, "--topic", "legacy-exports")[-1] == after[0]
 
 
-def test_which_broker_flaps(findings, capsys):
+def test_the_repeatedly_paused_broker_is_reported_as_flapping(findings, capsys):
     [found] = findings("flapping-broker")
     assert (found["broker"], during(found)) == (14, "pause 14, 1")
     fenced = {each["name"]: each["fenced"] for each in objects(capsys, "stats", LOG) if each["by"] == "broker"}
     assert fenced == {"11": 0, "14": 4, "15": 1, "16": 1}
 
 
-def test_what_fills_the_log(capsys):
+def test_stats_names_the_largest_record_type_and_topic(capsys):
     total, largest, *others = objects(capsys, "stats", LOG)
     assert total["bytes"] == sum(path.stat().st_size for path in LOG.rglob("*.log"))
     assert largest["name"] == "NO_OP_RECORD"
@@ -83,18 +83,18 @@ def test_what_fills_the_log(capsys):
     assert (topics[0], {*topics}) == ("orders", {"orders", "payments", "audit.log", "legacy-exports"})
 
 
-def test_was_there_an_unclean_election(findings):
+def test_the_unclean_election_is_reported(findings):
     [found] = findings("unclean-election")
     assert (found["topic"], found["partition"], during(found)) == ("audit.log", 0, "elect audit.log-0")
 
 
-def test_is_a_reassignment_stuck(findings):
+def test_a_reassignment_to_a_fenced_broker_is_reported_as_stuck(findings):
     [found] = findings("stuck-reassignment")
     assert (found["topic"], found["partition"], during(found)) == ("orders", 3, "reassign orders-3")
     assert "broker 14 is fenced" in found["text"]
 
 
-def test_do_the_controllers_agree(capsys):
+def test_compare_finds_lagging_and_diverged_controllers(capsys):
     found = objects(capsys, "compare", *(INCIDENT / name for name in ("behind", "follower", "leader")))
     assert [each["state"] for each in found] == ["behind", "behind", "most-advanced"]
     deposed, successor = objects(capsys, "compare", INCIDENT / "leader", INCIDENT / "successor", code=1)
@@ -102,7 +102,7 @@ def test_do_the_controllers_agree(capsys):
 
 
 @pytest.mark.integration
-def test_follow_a_controller_through_a_truncation(tmp_path):
+def test_follow_continues_after_a_truncation_without_repeating_changes(tmp_path):
     """The old leader's directory becomes what it would be after that node has followed its successor."""
     [segment] = shutil.copytree(INCIDENT / "leader", tmp_path / "node").rglob("*.log")
     [later] = (INCIDENT / "successor").rglob("*.log")
@@ -118,7 +118,7 @@ def test_follow_a_controller_through_a_truncation(tmp_path):
     assert [each["text"] for each in process.events].count(last["text"]) == 1
 
 
-def test_two_of_three_controllers_are_gone(tmp_path, capsys):
+def test_recover_continues_the_most_advanced_surviving_copy(tmp_path, capsys):
     options = "--to", tmp_path / "new", "--node-id", 3000, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"
     [found] = objects(capsys, "recover", INCIDENT / "behind", LOG, *options)
     assert (found["source"], found["old_voters"]) == (str(LOG), [3000, 3001, 3002])

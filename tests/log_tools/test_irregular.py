@@ -33,7 +33,7 @@ def output(capsys, command, log):
 
 @pytest.mark.parametrize("fields", [{"offset_delta": 0}, {"attributes": 1}, {"rest": b"unused"}])
 @pytest.mark.parametrize("command", ["history", "diagnose", "image", "verify"])
-def test_the_result_is_that_of_the_regular_log(tmp_path, capsys, caplog, command, fields):
+def test_irregular_records_give_the_same_result_with_one_warning(tmp_path, capsys, caplog, command, fields):
     def result(log):
         code, rows = output(capsys, command, log)
         return code, [row if command == "image" else (row["kind"], row["offset"]) for row in rows]
@@ -42,7 +42,7 @@ def test_the_result_is_that_of_the_regular_log(tmp_path, capsys, caplog, command
     assert len([each for each in caplog.messages if "irregular" in each]) == 1
 
 
-def test_what_kafka_rejects_is_damage_and_no_gap(tmp_path, capsys):
+def test_records_with_keys_are_reported_as_damage_not_as_a_gap(tmp_path, capsys):
     log = rewritten(tmp_path, key=b"key")
     code, findings = output(capsys, "verify", log)
     assert code == 1

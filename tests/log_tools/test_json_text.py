@@ -11,12 +11,12 @@ from pykraft.log_tools.json_text import json_text
 
 
 @given(st.text())
-def test_a_text_reads_back(value: str) -> None:
+def test_any_string_round_trips_through_json(value: str) -> None:
     assert (
         json.loads(json_text({"x": value.encode(errors="replace").decode()}))["x"]
         == value.encode(errors="replace").decode()
     )
 
 
-def test_escapes() -> None:
+def test_control_characters_are_escaped_as_jackson_does() -> None:
     assert json_text('\x1f\x07\n"\\u001f ü\x7f') == '"\\u001F\\u0007\\n\\"\\\\u001f ü\x7f"'

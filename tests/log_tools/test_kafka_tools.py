@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("release", [*RELEASES, *sorted(NIGHTLY_ONLY)] if NIGHTLY else [RELEASES[0], RELEASES[-1]])
-def test_a_log_that_the_releases_controller_writes(release: str, tmp_path: Path) -> None:
+def test_the_dump_of_a_fresh_log_matches_each_releases_tool(release: str, tmp_path: Path) -> None:
     data = record(tmp_path, release)
     names = sorted(
         str(path.relative_to(data))
@@ -107,7 +107,7 @@ GIVING_UP = [flip(PLACES[1] + 61), flip(PLACES[2] + 61 + 7, 0x20), flip(PLACES[1
 """Kinds of damage that end kafka-dump-log with an exception."""
 
 
-def test_damaged_logs(tmp_path: Path) -> None:
+def test_the_dump_of_a_damaged_log_matches_kafkas_tool(tmp_path: Path) -> None:
     names = []
     for number, change in enumerate(GOING_ON):
         data = bytearray(SOUND)
@@ -122,7 +122,7 @@ def test_damaged_logs(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("change", GIVING_UP)
-def test_logs_that_end_the_tool(tmp_path: Path, change: Callable[[bytearray], None]) -> None:
+def test_the_dump_stops_at_the_same_damage_as_kafkas_tool(tmp_path: Path, change: Callable[[bytearray], None]) -> None:
     data = bytearray(SOUND)
     change(data)
     (tmp_path / SEGMENT).write_bytes(data)
@@ -131,7 +131,7 @@ def test_logs_that_end_the_tool(tmp_path: Path, change: Callable[[bytearray], No
     assert text.count("baseOffset") < 5
 
 
-def test_without_the_metadata_of_records(tmp_path: Path) -> None:
+def test_skip_record_metadata_matches_kafkas_tool(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(leader_change() + partitions_log(3, 40)[0][len(leader_change()) :])
     theirs = kafkas_text("3.9.1", tmp_path, [SEGMENT], "--skip-record-metadata")
     assert dump_text(tmp_path / SEGMENT, "3.9", skip_record_metadata=True) == theirs

@@ -41,7 +41,7 @@ def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monk
         assert image_to_json(step.image) == expected[number] == image_to_json(from_the_start)
 
 
-def test_steps_are_what_brokers_see_change() -> None:
+def test_a_transaction_is_one_step_and_no_op_records_are_none() -> None:
     steps = [*whole(History(), StoredLog.at(CONTROLLER_DATA))]
     assert steps[0].election is not None
     assert steps[0].election.leader_id == 3000
@@ -50,7 +50,7 @@ def test_steps_are_what_brokers_see_change() -> None:
 
 
 @pytest.mark.parametrize("release", ["3.9.1", "4.4.0"])
-def test_what_changed_between_two_steps_is_what_all_steps_changed(release: str) -> None:
+def test_the_delta_between_two_steps_combines_the_steps_between_them(release: str) -> None:
     found = History()
     size = len([*whole(found, StoredLog.at(DATA / "replay" / release))])
     for first, last in itertools.combinations(range(0, size, 5), 2):
@@ -98,7 +98,7 @@ def test_a_log_is_followed_into_its_next_segment(tmp_path: Path) -> None:
     assert image_to_json(last.image) == image_to_json(StoredLog.at(recorded("4.4.0")[0]).image(last.offset))
 
 
-def test_records_that_are_taken_back_end_it(tmp_path: Path) -> None:
+def test_reading_raises_if_the_log_is_truncated(tmp_path: Path) -> None:
     path = tmp_path / segment_name(0)
     path.write_bytes(recorded("4.4.0")[0].read_bytes())
     steps = History().read(StoredLog.at(tmp_path))

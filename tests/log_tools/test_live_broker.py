@@ -29,7 +29,7 @@ TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 
 
 
 @pytest.mark.nightly
-def test_a_broker_answers_from_a_recorded_log(lab: Lab) -> None:
+def test_a_real_broker_serves_metadata_from_a_recorded_log(lab: Lab) -> None:
     folder = lab.folder / "serve"
     folder.mkdir(parents=True)
     command = [

@@ -33,7 +33,7 @@ def log() -> StoredLog:
     return StoredLog.at(CONTROLLER_DATA)
 
 
-def test_the_whole_and_earlier_points() -> None:
+def test_an_image_is_built_at_the_end_or_at_an_earlier_offset() -> None:
     image = image_to_json(log().image())
     assert image["offset"] == 154
     assert sorted(image["topics"]) == ["during-dual-write", "orders", "payments.v1", "under_score"]
@@ -46,7 +46,7 @@ def test_the_whole_and_earlier_points() -> None:
         log().image(9_999)
 
 
-def test_by_time() -> None:
+def test_an_image_is_selected_by_a_time_with_or_without_a_zone() -> None:
     record = next(record for record in log() if record.offset == 39)
     moment = datetime.fromtimestamp(record.timestamp_ms / 1000, UTC)
     in_paris = moment.astimezone(timezone(timedelta(hours=1)))
@@ -57,14 +57,14 @@ def test_by_time() -> None:
     assert log().image(moment - timedelta(milliseconds=1)).offset < 39
 
 
-def test_points_that_are_none() -> None:
+def test_an_invalid_offset_or_time_is_refused() -> None:
     for point in ("soon", "-1", -1):
         with pytest.raises(PointError, match=r"neither an offset nor a time|negative"):
             log().image(point)
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_checkpoint_is_the_log_up_to_it(release: str) -> None:
+def test_a_checkpoint_gives_the_same_image_as_the_log_at_its_offset(release: str) -> None:
     segment, checkpoint = recorded(release)
     end = StoredLog.at(checkpoint).checkpoints[0].end
     by_log = image_to_json(StoredLog.at(segment).image(end.offset - 1))
@@ -85,7 +85,7 @@ def test_eligible_leader_replicas_are_kept_and_cleared() -> None:
         assert found == {"topic-2": {()}, "topic-3": {(2,)}}
 
 
-def test_a_log_that_begins_with_a_checkpoint(tmp_path: Path) -> None:
+def test_a_log_that_begins_with_a_checkpoint_has_no_earlier_image(tmp_path: Path) -> None:
     segment, checkpoint = recorded("3.9.1")
     end = StoredLog.at(checkpoint).checkpoints[0].end
     shutil.copyfile(checkpoint, tmp_path / checkpoint.name)
@@ -109,7 +109,7 @@ def test_a_log_that_begins_with_a_checkpoint(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_its_records(release: str) -> None:
+def test_applying_the_iterated_records_gives_the_logs_image(release: str) -> None:
     """Applying each record of a segment or a checkpoint gives the same image as `image()`."""
     for path in recorded(release):
         log = StoredLog.at(path)
@@ -121,7 +121,7 @@ def test_its_records(release: str) -> None:
         assert image_to_json(image) == {**replayed, "offset": image.offset, "epoch": image.epoch}
 
 
-def test_errors_say_where(tmp_path: Path) -> None:
+def test_errors_name_the_offset_and_byte_position(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(leader_change() + batches([(FenceBrokerRecord(id=4, epoch=9), 0)], 1))
     with pytest.raises(RecordError, match="offset 1, batch at byte 86: broker 4 is not registered"):
@@ -159,7 +159,7 @@ def test_the_log_of_a_killed_controller_is_read_to_its_last_whole_batch(
         assert "ends at byte 11270 with an incomplete append" in caplog.text
 
 
-def test_the_cluster_before_damage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_salvage_returns_the_image_before_the_damage(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(damaged(CONTROLLER_LOG.read_bytes(), 70))
     assert StoredLog.at(path).image(69).offset == 69
@@ -172,7 +172,7 @@ def test_the_cluster_before_damage(tmp_path: Path, caplog: pytest.LogCaptureFixt
     assert StoredLog.at(path).image(salvage=True).offset == 0
 
 
-def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
+def test_damage_before_a_checkpoint_does_not_affect_the_latest_image(tmp_path: Path) -> None:
     """A checkpoint after the damage still has the cluster's state."""
     segment, checkpoint = recorded("3.9.1")
     (tmp_path / SEGMENT).write_bytes(damaged(segment.read_bytes(), 10))
@@ -182,12 +182,12 @@ def test_damage_before_a_checkpoint(tmp_path: Path) -> None:
     assert StoredLog.at(tmp_path).image().topics_by_name == StoredLog.at(segment).image().topics_by_name
 
 
-def test_no_cluster_before_the_first_record() -> None:
+def test_a_time_before_the_first_record_is_refused() -> None:
     with pytest.raises(NotALogError, match="has nothing that early: it begins at 2026-11-21T09:57:27"):
         log().image("2000-01-01")
 
 
-def test_differences() -> None:
+def test_differences_lists_changed_added_and_removed_paths() -> None:
     left = {"a": {"10": 1, "9": 2, "gone": None}, "same": [1, {"x": 2}], "list": [1]}
     right = {"a": {"10": True, "9": 3}, "same": [1, {"x": 2}], "list": [1, 2], "new": {}}
     assert list(differences(left, right)) == [
@@ -226,7 +226,7 @@ def test_bisect_finds_every_point(tmp_path: Path) -> None:
         candidates(recorded_log, last=13)
 
 
-def test_no_point_within_a_transaction(tmp_path: Path) -> None:
+def test_bisect_skips_offsets_inside_a_transaction(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(
         leader_change()

@@ -146,7 +146,7 @@ def check_outages(writes, records, diagnoses):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_diagnosis_tells_what_was_done(seed, tmp_path):
+def test_the_diagnosis_matches_a_random_fault_schedule(seed, tmp_path):
     schedule = seeded_schedule(seed, 12 if NIGHTLY else 5, controllers=3, log_dirs=2, session_timeout_s=1.5)
     with cluster(
         3, controllers=3, log_dirs=2, broker_session_timeout_ms=1500, replica_lag_time_max_ms=1000, **STEADY_QUORUM

@@ -190,7 +190,7 @@ def test_an_open_transaction_is_among_the_losses(tmp_path, capsys):
     assert "transaction from offset 438 on" in found["losses"][2]
 
 
-def test_the_identity_is_found_from_within_the_log_directory(tmp_path, capsys, monkeypatch):
+def test_cluster_and_node_id_are_found_from_within_the_log_directory(tmp_path, capsys, monkeypatch):
     monkeypatch.chdir(tmp_path / "leader" / METADATA_DIRECTORY)
     [found] = objects(capsys, "recover", ".", "--to", tmp_path / "new")
     assert (found["cluster_id"], found["node_id"]) == (CLUSTER_ID, 3001)

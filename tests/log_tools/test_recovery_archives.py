@@ -99,7 +99,7 @@ def test_warnings_name_the_path_inside_the_archive(recover, tmp_path):
 
 
 @pytest.mark.parametrize("inner", ["", "two"])
-def test_a_broker_without_a_metadata_log(inner, same, tmp_path):
+def test_an_archive_of_a_broker_without_a_metadata_log_is_accepted(inner, same, tmp_path):
     shutil.rmtree(tmp_path / "b1/one" / METADATA_DIRECTORY)
     replica(tmp_path / "b1/two", 8)
     assert [each["log"] for each in same(inner=inner)["copies"]] == ["c"]
@@ -141,7 +141,7 @@ def test_an_empty_directory_is_moved_out_of_a_future_copys_way(same, tmp_path):
     assert same("--lost-broker=1")["surplus_replicas"] == [str(tmp_path / "b1/one/a-0")]
 
 
-def test_a_directory_that_only_the_names_of_its_files_show(recover, tmp_path):
+def test_a_directory_without_its_own_zip_entry_is_found(recover, tmp_path):
     replica(tmp_path / "b1/one", 8, FUTURE)
     with zipfile.ZipFile("b1.zip", "w") as archive:
         for each in filter(lambda each: each.is_file(), (tmp_path / "b1").rglob("*")):
@@ -163,7 +163,7 @@ def test_an_archive_that_is_named_twice_counts_once(recover, tmp_path):
     assert (found["checked_replicas"], found["surplus_replicas"]) == (2, [])
 
 
-def test_an_archive_on_stdin(recover, tmp_path, monkeypatch, request):
+def test_an_archive_can_be_read_from_stdin(recover, tmp_path, monkeypatch, request):
     replica(tmp_path / "b1/one", 5), replica(tmp_path / "b1/two", 3, FUTURE)
     content = (tmp_path / shutil.make_archive("b1", "tar", "b1")).read_bytes()
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(content)))

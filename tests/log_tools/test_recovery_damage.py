@@ -112,7 +112,7 @@ def clean_and_tear_the_end(directory):
         (clean_and_tear_the_end, NEWEST),
     ],
 )
-def test_only_damage_at_a_gap_costs_the_lead(change, leader, policy, tmp_path):
+def test_the_newest_replica_leads_unless_its_gap_comes_from_damage(change, leader, policy, tmp_path):
     change(write_nodes(tmp_path, policy, cleaner_offset=20))
     assert recover(tmp_path)[0] == leader
 
@@ -133,12 +133,12 @@ def test_an_index_that_points_beyond_a_flushed_segment_is_damage(
     assert recover(tmp_path)[0] == leader
 
 
-def test_a_crash_in_the_first_cleaning_does_not_cost_the_lead(tmp_path):
+def test_the_newest_replica_leads_despite_a_crash_in_its_first_compaction(tmp_path):
     crash_in_a_swap(write_nodes(tmp_path, "delete", cleaner_offset=0))
     assert recover(tmp_path)[0] == NEWEST
 
 
-def test_a_survey_that_does_not_locate_damage_keeps_its_result(tmp_path):
+def test_an_older_survey_without_damage_fields_still_elects_the_newest_replica(tmp_path):
     cut(write_nodes(tmp_path, "compact", cleaner_offset=20))
     output_of("survey", tmp_path / "b1", "--to", tmp_path / "new.survey")
     assert recover(tmp_path, "new.survey")[0] == WHOLE

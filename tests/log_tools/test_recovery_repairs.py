@@ -61,7 +61,7 @@ def recovered(capsys, *inputs):
     return found, image, image.partition(topic_id("a"), 0)
 
 
-def test_ids_and_epochs_are_ahead_and_the_rest_stays(log, capsys):
+def test_recovery_raises_producer_ids_and_epochs_and_keeps_other_metadata(log, capsys):
     log.add(ProducerIdsRecord(1, 0, 3000))
     old = pykraft.open_log("c").image()
     found, image, state = recovered(capsys, "c")
@@ -99,7 +99,7 @@ def test_an_eligible_leader_that_is_behind_is_removed(log, tmp_path, capsys):
     assert (state.isr, state.elr, state.last_known_elr) == ((1,), (), ())
 
 
-def test_what_a_crash_has_torn_does_not_count(log, tmp_path, capsys):
+def test_a_torn_last_batch_does_not_count_towards_a_replicas_end_offset(log, tmp_path, capsys):
     torn = replica(tmp_path, 1, 3, 6, start=6)
     replica(tmp_path, 2, 0, 6)
     segment, size = torn / f"{0:020}.log", len(messages(1, 0)[0])
@@ -325,7 +325,7 @@ def test_two_states_of_one_replica_are_refused(log, tmp_path):
     assert main(["log", "recover", "c", "b1", "backup", "--to", "new", "--node-id", "9"]) == 2
 
 
-def test_the_steps_fit_nodes_with_both_roles(tmp_path, capsys):
+def test_the_printed_steps_handle_combined_broker_and_controller_nodes(tmp_path, capsys):
     new_log(tmp_path / "c", 1).elect(1, voters=(1, 2, 3))
     [found] = objects(capsys, "recover", "c", "--to", "new")
     steps = " ".join(found["steps"])
@@ -335,7 +335,7 @@ def test_the_steps_fit_nodes_with_both_roles(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(("state", "step", "next_id"), [(1, "kraft_metadata_offset", 10**9), (2, "Do not start", -1)])
-def test_the_steps_fit_a_migration(state, step, next_id, tmp_path, capsys):
+def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, tmp_path, capsys):
     new_log(tmp_path / "c").add(ZkMigrationStateRecord(state))
     found, image, _ = recovered(capsys, "c")
     assert (step in found["steps"][2], image.producer_ids.next_producer_id) == (True, next_id)
@@ -409,7 +409,7 @@ def test_an_archive_shows_the_deletion_that_the_best_replica_has_missed(log, tmp
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_a_follower_without_messages_has_an_empty_file_of_epochs(log, tmp_path, capsys):
+def test_an_empty_follower_with_an_empty_epoch_checkpoint_stays_in_the_isr(log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 0)
     (replica(tmp_path, 2, 0, 0) / "leader-epoch-checkpoint").write_text("")
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (1, 2)

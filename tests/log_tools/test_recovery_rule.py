@@ -671,7 +671,7 @@ def test_the_newest_messages_are_readable_whatever_kafka_itself_has_removed(tmp_
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
-def test_damage_costs_a_replica_its_lead_and_the_remains_of_a_crash_do_not(tmp_path):
+def test_a_damaged_replica_loses_leadership_and_a_merely_crashed_one_does_not(tmp_path):
     counts = run_all(seeds(15, nightly=500), tmp_path, partial(run, kind=DamageStory))
     situations = "cut", "removed", "no epochs", ".cleaned", ".swap", ".deleted", "a whole copy beside a damaged one"
     assert all(counts[each] for each in situations)

@@ -95,7 +95,7 @@ def files():
 
 
 @pytest.mark.parametrize(("policy", "segments"), [("delete", TAIL), ("compact", TAIL), ("compact", WHOLE | {10: []})])
-def test_a_missing_file_proves_no_deletion(policy, segments, log):
+def test_a_missing_segment_is_not_taken_for_deleted_records(policy, segments, log):
     log.add(config(2, "a", "cleanup.policy", policy))
     replica(1, segments)
     whole = replica(2, WHOLE)
@@ -128,7 +128,7 @@ def test_a_lagging_replica_does_not_win_by_a_beginning_that_a_stray_copy_lacks(l
     assert (electable, saved(found)) == ({1}, [(2, "copied", [[0, 4]])])
 
 
-def test_a_stray_copy_counts_only_by_its_own_epochs_and_with_a_live_id(log):
+def test_a_stray_replica_ranks_by_its_own_epochs_and_needs_a_known_topic_id(log):
     log.add(change("a", 0, leader=2), change("a", 0, isr=[1], leader=1))
     replica(1, WHOLE, STRAY)
     replica(2, {0: [0, 0, 1]}, epochs=[(0, 0), (1, 2)])
@@ -186,7 +186,7 @@ def test_retention_explains_a_missing_beginning(configs, is_explained, log):
 
 
 @pytest.mark.parametrize(("hours", "electable"), [(9, {1, 2}), (12, {2})])
-def test_a_survey_brings_the_brokers_retention_also_for_segments_that_rolled_elsewhere(hours, electable):
+def test_a_surveys_retention_setting_applies_despite_different_segment_boundaries(hours, electable):
     replica(1, TAIL)
     replica(2, {0: [0] * 25})
     Path("server.properties").write_text(f"log.retention.hours={hours}\n")
@@ -237,7 +237,7 @@ def test_the_newest_messages_lead_if_retention_could_explain_the_gap(properties,
     [(10, FIRST_SEGMENT_EXPIRED, True), (0, FIRST_SEGMENT_EXPIRED, False), (10, 30, False)],
     ids=["removed by Kafka", "removed by hand", "nothing has expired"],
 )
-def test_a_replica_that_rolled_elsewhere_stays_if_it_is_sound(properties, first_epoch_start, hours, stays):
+def test_an_intact_replica_with_other_segment_boundaries_stays_in_the_isr(properties, first_epoch_start, hours, stays):
     replica(1, {0: [0] * 25}, hours=hours)
     replica(2, TRIMMED, epochs=[(0, first_epoch_start)], hours=hours)
     found, electable = recover(*surveyed_with(properties))
@@ -276,7 +276,7 @@ def test_a_directory_from_a_config_provider_contradicts_nothing(directories, cap
         pytest.param([(0, 5)], {}, 1, id="by Kafka and then by hand"),
     ],
 )
-def test_the_disk_says_who_removed_the_beginning_of_the_newest_replica(epochs, configs, leader, is_survey_old, log):
+def test_the_newest_replica_leads_only_if_kafka_removed_its_first_segments(epochs, configs, leader, is_survey_old, log):
     log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
     replica(1, {0: [0] * 10, 10: [0] * 10})
     replica(2, TRIMMED, epochs=epochs)
@@ -352,7 +352,7 @@ def test_the_newest_messages_lead_if_compaction_could_explain_the_gap(crash, log
         ("bootstrap.servers=broker:9092", "ignored"),
     ],
 )
-def test_only_a_setting_in_the_nodes_own_file_excuses_from_saving(properties, outcome, caplog):
+def test_expired_records_are_saved_unless_the_brokers_own_file_sets_retention(properties, outcome, caplog):
     Path("foreign").mkdir()
     write_meta_properties(Path("foreign"), MetaProperties("A" * 22, 2))
     replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
@@ -465,7 +465,7 @@ def test_a_cut_segment_that_kafka_would_trust_loses_its_index():
 
 
 @pytest.mark.parametrize(("second", "leader"), [(WHOLE, 2), ({0: [0]}, 1)])
-def test_among_equals_the_isr_leads_and_no_choice_is_diagnosed_as_a_loss(second, leader, log):
+def test_isr_members_win_ties_and_recovery_is_not_diagnosed_as_an_unclean_election(second, leader, log):
     log.add(register(3), change("a", 0, replicas=[1, 2, 3], isr=[1, 2, 3], directories=[bytes(16)] * 3))
     log.add(change("a", 0, isr=[2, 3], leader=3))
     replica(1, WHOLE, epochs=[(0, 0), (1, 25)])

@@ -68,7 +68,7 @@ async def fetched(client: Client, offset: int, **changes: Any) -> Any:
     return response.responses[0].partitions[0]
 
 
-async def test_the_recorded_bytes() -> None:
+async def test_fetch_returns_the_recorded_bytes() -> None:
     async with served(CONTROLLER_LOG) as client:
         first = await fetched(client, 0, last=0)
         assert first.records == CONTROLLER_LOG.read_bytes()
@@ -77,13 +77,15 @@ async def test_the_recorded_bytes() -> None:
         assert (await fetched(client, 155)).records == b""
 
 
-async def test_up_to_an_offset() -> None:
+async def test_until_limits_the_records_and_the_high_watermark() -> None:
     async with served(CONTROLLER_LOG, until=67) as client:
         found = await fetched(client, 0, last=0)
         assert (found.high_watermark, list(iter_batches(found.records))[-1].header.next_offset) == (68, 68)
 
 
-async def test_paced(autojump_clock: trio.testing.MockClock) -> None:
+async def test_pace_releases_records_at_a_multiple_of_their_recorded_speed(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with served(CONTROLLER_LOG, pace=2.0) as client:
         await trio.sleep(100)  # The clock starts with the first Fetch.
         begun = trio.current_time()
@@ -96,7 +98,7 @@ async def test_paced(autojump_clock: trio.testing.MockClock) -> None:
         assert answers > 90
 
 
-async def test_refusals() -> None:
+async def test_invalid_fetches_and_metadata_changes_are_rejected() -> None:
     async with served(CONTROLLER_LOG) as client:
         assert (await fetched(client, 0, epoch=0)).error_code == ErrorCode.FENCED_LEADER_EPOCH
         assert (await fetched(client, 0, epoch=2)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -114,7 +116,7 @@ async def test_refusals() -> None:
             await client.ask(AlterPartitionRequestData(), 2)
 
 
-async def test_a_broker_comes_and_goes() -> None:
+async def test_a_broker_can_register_unfence_and_shut_down() -> None:
     async with served(CONTROLLER_LOG) as client:
         request = BrokerRegistrationRequestData(broker_id=1, cluster_id=CLUSTER)
         assert (await client.ask(request, 4)).broker_epoch == 39
@@ -135,7 +137,7 @@ async def test_a_broker_comes_and_goes() -> None:
         assert await beat(154, want_shut_down=True) == (True, False, True)
 
 
-async def test_snapshots(tmp_path: Path) -> None:
+async def test_fetch_snapshot_returns_the_recorded_checkpoint(tmp_path: Path) -> None:
     segment, checkpoint = recorded("3.9.1")
     for path in (segment, checkpoint):
         (tmp_path / path.name).write_bytes(path.read_bytes())

@@ -110,7 +110,7 @@ def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_addr
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("shape", SHAPES)
-def test_the_other_way_to_start_each_broker_works_too(shape, tmp_path):
+def test_brokers_started_midway_through_a_replay_agree_with_the_log(shape, tmp_path):
     """`broker_properties` for a recorded id, and `kafka_cluster` for an observer; both join when the topics exist."""
     log, release = open_log(DATA / "shapes" / shape), SHAPES[shape][1]
     start = max(each.offset for each in log.history() if each.kind == "broker-registered")

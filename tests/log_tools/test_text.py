@@ -48,7 +48,7 @@ def answers(log, *, elections=True):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_the_text_that_each_release_printed(release, read, caplog):
+def test_each_releases_dump_text_reads_like_the_binary_log(release, read, caplog):
     segment, snapshot = recorded(release)
     text, names_leader = recorded_text(release), release >= "4.1"
     assert answers(read(text), elections=names_leader) == answers(open_log(segment.parent), elections=names_leader)
@@ -59,7 +59,7 @@ def test_the_text_that_each_release_printed(release, read, caplog):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("path", kafka_logs(), ids=lambda path: "/".join(path.parts[-2:]))
-def test_each_log_of_kafka_in_both_forms(path, read, caplog):
+def test_text_and_json_dumps_read_like_the_binary_log(path, read, caplog):
     binary = open_log(path)
     for text in (text_of(path), json_of(path)):
         assert answers(read(text)) == answers(binary)
@@ -67,7 +67,7 @@ def test_each_log_of_kafka_in_both_forms(path, read, caplog):
 
 
 @pytest.mark.integration
-def test_the_tool_of_every_release(read):
+def test_the_dump_format_of_every_release_can_be_read(read):
     segment, _ = recorded("3.4.1")
     expected = answers(open_log(segment), elections=False)
     for release in releases():
@@ -100,13 +100,13 @@ PASTED = {
 
 
 @pytest.mark.parametrize("paste", PASTED)
-def test_as_pasted(paste, read, caplog):
+def test_a_quoted_indented_or_wrapped_dump_reads_like_the_binary_log(paste, read, caplog):
     segment, _ = recorded("4.1.2")
     assert answers(read(PASTED[paste](lines_of(segment)))) == answers(open_log(segment))
     assert not caplog.records
 
 
-def test_other_encodings_and_fewer_lines(read):
+def test_utf_16_and_payload_only_dumps_keep_their_history(read):
     segment, _ = recorded("3.9.1")
     binary, text = open_log(segment), lines_of(segment)
     assert answers(read(text, "utf-16")) == answers(binary)
@@ -118,7 +118,7 @@ def test_other_encodings_and_fewer_lines(read):
         assert [*read(less).history()] == changes
 
 
-def test_a_log_that_begins_with_a_snapshot(read, caplog):
+def test_a_dump_without_its_first_records_gets_its_image_from_the_snapshot(read, caplog):
     segment, snapshot = recorded("3.9.1")
     expected = image_to_json(open_log(snapshot).image())
     for whole in (text_of(segment.parent), json_of(segment.parent)):
@@ -178,7 +178,7 @@ def test_a_damaged_text_is_read_with_a_warning_or_refused(read, caplog):
         assert caplog.records
 
 
-def test_texts_that_are_refused(read, monkeypatch):
+def test_undecoded_conflicting_and_oversized_dumps_are_refused(read, monkeypatch):
     text = text_of(INCIDENT)
     with pytest.raises(LogError, match="--cluster-metadata-decoder"):
         read(re.sub(" payload: .*", "", text))
@@ -189,7 +189,7 @@ def test_texts_that_are_refused(read, monkeypatch):
         read(text.replace("| offset: 434 ", "| offset: 900 "))
 
 
-def test_the_commands(tmp_path, capfd, caplog):
+def test_diagnose_and_image_accept_an_excerpt_and_verify_refuses_it(tmp_path, capfd, caplog):
     path = tmp_path / "pasted.txt"
     path.write_text("".join(text_of(INCIDENT, "3.9").splitlines(keepends=True)[300:]))
     with caplog.at_level(logging.WARNING):

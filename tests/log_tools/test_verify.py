@@ -44,19 +44,19 @@ def one(path: Path) -> tuple[int | None, int, str]:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_sound_logs(release: str) -> None:
+def test_intact_logs_of_each_release_have_no_findings(release: str) -> None:
     for path in recorded(release):
         assert findings(path) == []
 
 
-def test_a_sound_directory() -> None:
+def test_an_intact_data_directory_has_no_findings() -> None:
     verifier = Verifier(StoredLog.at(CONTROLLER_DATA))
     assert list(verifier.findings()) == []
     assert (verifier.batches, verifier.records) == (98, 155)
 
 
 @pytest.mark.integration
-def test_every_flipped_byte_of_some_batches(tmp_path: Path) -> None:
+def test_any_flipped_byte_is_reported_with_its_batch_position(tmp_path: Path) -> None:
     sound = CONTROLLER_LOG.read_bytes()
     path = tmp_path / SEGMENT
     places = list(iter_headers(sound))
@@ -72,7 +72,7 @@ def test_every_flipped_byte_of_some_batches(tmp_path: Path) -> None:
             assert found[0].position == position + (header.size if epoch else 0)
 
 
-def test_findings_go_on_behind_a_bad_crc(tmp_path: Path) -> None:
+def test_verification_continues_after_a_bad_crc(tmp_path: Path) -> None:
     damaged = bytearray(CONTROLLER_LOG.read_bytes())
     places = list(iter_headers(bytes(damaged)))
     for number in (2, 5):
@@ -90,20 +90,20 @@ def write(path: Path, records: list[tuple[Message, int]], *, tail: bytes = b"") 
     return path
 
 
-def test_a_record_that_cannot_follow(tmp_path: Path) -> None:
+def test_a_record_that_cannot_be_applied_is_reported(tmp_path: Path) -> None:
     path = write(tmp_path / SEGMENT, [(NoOpRecord(), 0), (FenceBrokerRecord(id=4, epoch=9), 0)])
     assert one(path) == (2, FIRST_BATCH_SIZE, "broker 4 is not registered")
 
 
 @pytest.mark.parametrize(("snapshot_end", "offsets"), [(1, [1]), (2, [])])
-def test_a_record_that_cannot_follow_on_the_newest_snapshot(tmp_path, snapshot_end, offsets):
+def test_a_record_that_conflicts_with_the_newest_snapshot_is_reported(tmp_path, snapshot_end, offsets):
     topic = TopicRecord(name="orders", topic_id=bytes(range(16)))
     write(tmp_path / SEGMENT, [(topic, 0)])
     write_checkpoint(tmp_path, snapshot_end, 1, [encode_record(topic, 0)])
     assert [each.offset for each in findings(tmp_path)] == offsets
 
 
-def test_a_record_that_cannot_be_read(tmp_path: Path) -> None:
+def test_a_record_of_an_unknown_type_is_reported(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     bad = encode_batch([b"\x01\x63\x00"], base_offset=1, leader_epoch=1, timestamp_ms=TIMESTAMP_MS)
     path.write_bytes(leader_change() + bad)
@@ -112,7 +112,7 @@ def test_a_record_that_cannot_be_read(tmp_path: Path) -> None:
     assert text.startswith("no readable record: there is no metadata record with key 99")
 
 
-def test_offsets_epochs_and_the_end(tmp_path: Path) -> None:
+def test_offset_gaps_falling_epochs_and_unfinished_ends_are_reported(tmp_path: Path) -> None:
     record: list[tuple[Message, int]] = [(NoOpRecord(), 0)]
     path = write(tmp_path / SEGMENT, record, tail=batches(record, 3))
     assert one(path)[2] == "base offset 3, 2 comes next"
@@ -126,7 +126,7 @@ def test_offsets_epochs_and_the_end(tmp_path: Path) -> None:
     assert one(path)[2] == "the log ends within the transaction that began at offset 1"
 
 
-def test_the_files_beside(tmp_path: Path) -> None:
+def test_state_files_that_disagree_with_the_log_are_reported(tmp_path: Path) -> None:
     shutil.copytree(CONTROLLER_DATA, tmp_path / "data", copy_function=shutil.copyfile)
     directory = tmp_path / "data/__cluster_metadata-0"
     (directory / "leader-epoch-checkpoint").write_text("0\n1\n4 0\n")
@@ -140,13 +140,13 @@ def test_the_files_beside(tmp_path: Path) -> None:
     ]
 
 
-def test_a_log_that_nothing_stands_before(tmp_path: Path) -> None:
+def test_a_missing_log_start_without_a_checkpoint_is_reported(tmp_path: Path) -> None:
     path = tmp_path / f"{7:020d}.log"
     path.write_bytes(batches([(NoOpRecord(), 0), (FenceBrokerRecord(id=4, epoch=9), 0)], 7))
     assert "no checkpoint covers the earlier offsets" in one(path)[2]
 
 
-def test_a_checkpoint_without_its_end(tmp_path: Path) -> None:
+def test_a_checkpoint_without_a_footer_is_reported(tmp_path: Path) -> None:
     source = recorded("3.9.1")[1]
     path = tmp_path / source.name
     content = source.read_bytes()
