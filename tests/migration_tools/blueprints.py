@@ -76,7 +76,7 @@ class Blueprint:
 
     @property
     def controller_protocol(self):
-        """Brokers that are no super users need a login of their own at controllers that have no ACLs yet."""
+        """The controller listener's protocol. With an authorizer, brokers must authenticate, so PLAINTEXT gets SASL."""
         return "SASL_PLAINTEXT" if self.has_authorizer and self.protocol == "PLAINTEXT" else self.protocol
 
     def hazards(self):

@@ -11,7 +11,7 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 
 
 def image_of(state: ZkMigrationState, *brokers: RegisterBrokerRecord) -> MetadataImage:
-    """Of metadata.version 3.9-IV0, with controllers 1 and 2."""
+    """Return an image in this migration state, with metadata.version 3.9-IV0, controllers 1 and 2, and `brokers`."""
     image = MetadataImage()
     records = [
         FeatureLevelRecord(name="metadata.version", feature_level=21),

@@ -138,7 +138,7 @@ def test_each_precondition_in_zookeeper(case: str) -> None:
 def test_topics_that_cannot_spare_a_replica_are_warned_of(
     own: int | None, dynamic: int | None, static: str | None, is_warned: bool
 ) -> None:
-    """Their own setting counts, then the brokers' dynamic default, then that of server.properties."""
+    """min.insync.replicas comes from the topic, else the dynamic broker default, else server.properties."""
     tree = recorded()
     change(tree, TOPIC, partitions={"0": [0, 1, 2], "1": [0, 1, 2, 3]})
     for path, value in ((paths.topic_config("orders"), own), (paths.broker_config(None), dynamic)):
@@ -226,7 +226,7 @@ FILES = {"b0": BROKER, "b1": {**BROKER, "broker.id": "1"}, "b2": {**BROKER, "bro
 
 
 def facts(**changes: Any) -> SurveyedCluster:
-    """Those of the recorded tree, as if its topics had replicas to spare."""
+    """Return the survey of the recorded ZooKeeper tree, with `changes` and without its replica counts."""
     _, found = check_zookeeper(Survey(tree=recorded()))
     return msgspec.structs.replace(found, **{"replicas": {}, **changes})
 
@@ -330,7 +330,7 @@ def test_kraft_mode_brokers_after_the_copy() -> None:
 def test_c65_c68_an_id_that_zookeeper_generated_must_be_written_down(
     changes: dict[str, str | None], generation: str | None
 ) -> None:
-    """KAFKA-17543, 17042; a broker with its id written down may keep broker.id.generation.enable."""
+    """A broker with an explicit id may keep broker.id.generation.enable (KAFKA-17543, KAFKA-17042)."""
     given = {"broker.id.generation.enable": generation}
     found = check_properties(changed_file("b0", changes | given), facts(), CONNECT)
     assert codes(found) == ["generated-broker-id"]
@@ -350,7 +350,7 @@ def kraft_mode(**changes: str) -> dict[str, str]:
 
 
 def test_c66_a_control_plane_listener_stays_while_migrating_and_goes_with_kraft_mode() -> None:
-    """KAFKA-17788, 17790."""
+    """control.plane.listener.name is a warning while migrating and blocks KRaft mode (KAFKA-17788, KAFKA-17790)."""
     control = {
         "control.plane.listener.name": "CONTROL",
         "listeners": f"{BROKER['listeners']},CONTROL://:9095",
@@ -367,7 +367,10 @@ def test_c66_a_control_plane_listener_stays_while_migrating_and_goes_with_kraft_
 
 @pytest.mark.parametrize(("version", "warned"), [("3.4", True), ("3.5", True), ("3.6", False), ("3.9", False)])
 def test_c7_c27_an_authorizer_needs_brokers_of_3_5_1(version: str, warned: bool) -> None:
-    """KAFKA-14621 forbade it, KAFKA-15098 allowed it; which release runs below that level cannot be told."""
+    """KAFKA-14621 forbade migrating with an authorizer, and KAFKA-15098 allowed it.
+
+    A protocol version below 3.6 does not show which release runs, so the preflight only warns.
+    """
     found = check_properties({"b0": {**BROKER, "inter.broker.protocol.version": version}})
     assert ([finding.code for finding in found if "3.5.1" in finding.remedy] == ["authorizer"]) is warned
     assert codes(found) == []
@@ -383,7 +386,7 @@ def test_c7_c27_an_authorizer_needs_brokers_of_3_5_1(version: str, warned: bool)
 def test_c50_a_migration_begins_at_3_6_iv1_or_below_it_with_the_controller_of_that_release(
     version: str, blocked: bool, warned: bool
 ) -> None:
-    """KAFKA-17457."""
+    """A protocol version below 3.4 blocks, and one below 3.6-IV1 gets a warning (KAFKA-17457)."""
     found = check_properties({"b0": {**BROKER, "inter.broker.protocol.version": version}})
     assert ("inter-broker-protocol" in codes(found)) is blocked
     assert ("inter-broker-protocol" in codes(found, Severity.WARNING)) is warned
@@ -425,7 +428,7 @@ MAP = "listener.security.protocol.map"
 def test_c59_the_controller_needs_the_brokers_listener_and_its_security(
     file: str, changes: dict[str, str | None], code: str | None
 ) -> None:
-    """KAFKA-15670."""
+    """A migrating controller connects to the brokers' inter-broker listener (KAFKA-15670)."""
     files = changed_file(file, changes)
     if changes.keys() & SECURE.keys() and changes["inter.broker.listener.name"] == "SASL_PLAINTEXT":
         files |= {name: {**files[name], **SECURE} for name in ("b0", "b1", "b2")}

@@ -84,7 +84,7 @@ def test_what_to_do_for_kraft_mode() -> None:
 
 
 def test_what_to_do_to_finalize() -> None:
-    """The leader is restarted last: who follows it has no zookeeper.metadata.migration.enable any more."""
+    """The leader restarts last, so that its successor no longer has zookeeper.metadata.migration.enable."""
     found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)), **CLAIMED)
     assert (
         "remove zookeeper.* from the server.properties of controllers 2 and 1, and do a rolling restart"
@@ -99,7 +99,7 @@ def test_after_the_end_nothing_waits_any_more() -> None:
 
 
 def test_a_broker_that_does_not_come_back_is_not_on_track() -> None:
-    """Such as one that was given another cluster id or node id when it went into KRaft mode."""
+    """A broker stays fenced if, for example, it restarted in KRaft mode with a wrong cluster id or node id."""
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True, fenced=True), broker(11, zk=False))
     found = stage_of(StageName.KRAFT_BROKERS, image)
     assert (found.state, found.detail[:19]) == (StageState.BLOCKED, "broker 10 is fenced")

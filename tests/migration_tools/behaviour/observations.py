@@ -32,7 +32,10 @@ _FACTS = {
 
 
 def observation(*changes: tuple[str, str, str | None, str | None], offsets=(10, 20), topic_id="AAA") -> Observation:
-    """Each change is an aspect, a subject, a key and a value. None removes the key, or as the key the subject."""
+    """Return the sample observation with changes, each (aspect, subject, key, value).
+
+    A value of None removes the key, and a key of None removes the subject.
+    """
     facts = copy.deepcopy(_FACTS)
     for aspect, subject, key, value in changes:
         if key is None:

@@ -1,4 +1,4 @@
-"""The baseline in ZooKeeper."""
+"""Storing the baseline, the record of a cluster's behaviour before its migration, in ZooKeeper."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ class Cluster(NamedTuple):
 
 
 def cluster_of(brokers, controllers, client=None, **plan_options):
-    """Return the cluster of these texts by node id. Each broker is registered with the listeners of its file."""
+    """Build a cluster from properties texts by node id. Each broker is registered with the listeners of its file."""
     nodes = {node_id: NodeProperties(Kind.BROKER, text) for node_id, text in brokers.items()}
     nodes |= {node_id: NodeProperties(Kind.CONTROLLER, text) for node_id, text in controllers.items()}
     configs = {node_id: parse(text) for node_id, text in brokers.items()}

@@ -34,7 +34,7 @@ TO_KRAFT: Final = [
     "finalized 3002 KRAFT",
     "finalized 3000 KRAFT",
 ]
-"""ZooKeeper's controller is broker 1, and 3000 leads the quorum: they come last."""
+"""The expected restarts of a migration. The ZooKeeper controller (1) and the quorum leader (3000) come last."""
 
 
 @dataclass
@@ -127,7 +127,7 @@ class Cluster:
             self.state = ZkMigrationState.POST_MIGRATION
 
     def go(self, phases: Sequence[Phase], steps: int = STEPS_MAX) -> Step:
-        """The step after `steps`, or that at which it ends before."""
+        """Execute up to `steps` steps, stopping early at WAIT or DONE, and return the next step."""
         for _ in range(steps):
             step = next_step(self.facts(), phases)
             if step.action in (Action.WAIT, Action.DONE):
@@ -137,7 +137,7 @@ class Cluster:
 
 
 def ready_for_the_copy(level: int = 14, **changes: Any) -> ClusterState:
-    """All nodes are in migration mode, at this level of metadata.version: 3.6-IV2."""
+    """Return a state with all nodes in migration mode, at metadata.version `level` (by default 3.6-IV2)."""
     facts = Cluster(dict.fromkeys((*BROKERS, *CONTROLLERS), Mode.MIGRATION), **changes).facts()
     assert facts.status is not None
     facts.status.image.apply(FeatureLevelRecord(name="metadata.version", feature_level=level), 100, 1)

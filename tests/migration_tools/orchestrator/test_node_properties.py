@@ -87,7 +87,7 @@ def test_a_controller_gets_zookeeper_for_the_migration_only() -> None:
 
 @pytest.mark.parametrize("mode", Mode)
 def test_every_way_to_a_mode_gives_the_same_text(mode: Mode) -> None:
-    """So a step that was interrupted can be done again."""
+    """The result does not depend on the previous mode, so an interrupted step can be repeated."""
     assert {broker(mode, broker(through)) for through in Mode} == {broker(mode)}
     assert mode_of(parse(broker(mode))) is mode
 

@@ -1,4 +1,4 @@
-"""Broker 1 acts as the leader of orders-0 in epoch 4, and its log ends at offset 100."""
+"""When a rollback risks unreplicated messages. Broker 1 leads orders-0 in epoch 4, with end offset 100."""
 
 import pytest
 

@@ -53,7 +53,7 @@ class TimedCluster:
         return ()
 
     async def clean_up(self) -> None:
-        """Nothing was written anywhere."""
+        """Do nothing, because this cluster stores no state."""
 
     async def notify(self, message: str) -> None:
         self.messages.append((trio.current_time() - self.times[-1], message))
@@ -135,7 +135,7 @@ async def test_a_timeout_ends_with_its_cause_and_remedy(autojump_clock: trio.abc
 
 
 class StalledCluster(TimedCluster):
-    """Its controllers never begin the copy."""
+    """A cluster whose controllers never begin to copy the metadata from ZooKeeper."""
 
     async def poll(self, *, forward: bool) -> ClusterState:
         return ready_for_the_copy()
@@ -211,7 +211,7 @@ async def test_a_node_that_has_died_is_reported_within_seconds(autojump_clock: t
 
 
 class SlowCluster(TimedCluster):
-    """For 1000 s the function `facts` of the seconds left holds the run back. Then a broker catches up for 20 s."""
+    """A cluster that reports `facts(seconds left)` for 1000 s, and then an under-replicated partition for 20 s."""
 
     def __init__(self, facts) -> None:
         super().__init__(settle_s=0, sync_s=0)

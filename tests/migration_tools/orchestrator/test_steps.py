@@ -65,7 +65,7 @@ def test_rollback_when_a_node_does_not_start_with_its_new_settings(steps: int) -
 
 @pytest.mark.parametrize(("steps", "mode"), [(0, Mode.ZOOKEEPER), (3, Mode.ZOOKEEPER), (6, Mode.MIGRATION)])
 def test_rollback_when_the_restart_of_a_node_fails(steps: int, mode: Mode) -> None:
-    """In migration mode it may fail each time, and that is needed after the copy only."""
+    """A node may keep failing in migration mode, so a rollback uses that mode only after the metadata copy."""
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     failing = next_step(cluster.facts(), FORWARD)
@@ -78,7 +78,7 @@ def test_rollback_when_the_restart_of_a_node_fails(steps: int, mode: Mode) -> No
 
 
 def test_a_broker_that_is_registered_is_not_down() -> None:
-    """`check` may fail for another reason."""
+    """The plan's `check` command can fail although the broker runs."""
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     nodes = [msgspec.structs.replace(node, runs=node.node_id != 0) for node in cluster.facts().nodes]
@@ -95,7 +95,7 @@ def test_there_is_no_rollback_from_the_end() -> None:
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
 @pytest.mark.parametrize("steps", range(len(TO_KRAFT)))
 def test_a_change_that_was_interrupted_comes_first(steps: int, phases: Sequence[Phase]) -> None:
-    """Its node may be down, and be what its partitions lack."""
+    """The node of the interrupted change may be down, and so be the cause of under-replicated partitions."""
     cluster = Cluster()
     step = cluster.go(FORWARD, steps)
     assert step.node is not None
@@ -114,7 +114,7 @@ def test_a_change_that_was_interrupted_comes_first(steps: int, phases: Sequence[
 
 @pytest.mark.parametrize(("runs", "expected"), [(True, Action.WAIT), (False, Action.CHANGE)])
 def test_an_interrupted_change_waits_for_the_others_unless_its_node_is_down(runs: bool, expected: Action) -> None:
-    """What was healthy when the change was begun need not be so when it is made again."""
+    """The cluster may have become unhealthy since the interrupted change began."""
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     cluster.due = 0
@@ -157,7 +157,7 @@ def with_facts(**changes: Any) -> Callable[[ClusterState], ClusterState]:
 
 
 def as_after(steps: int) -> Callable[[ClusterState], ClusterState]:
-    """What the controllers know is as it was after so many steps."""
+    """Return a function that replaces the controllers' status with the one after `steps` steps."""
 
     def change(facts: ClusterState) -> ClusterState:
         cluster = Cluster()
@@ -202,7 +202,7 @@ def test_it_waits_until_the_cluster_can_bear_the_next_step(
 
 
 def test_zookeeper_is_not_taken_from_a_controller_that_leads() -> None:
-    """`check` may fail for another reason than that the node does not run."""
+    """The plan's `check` command can fail although the controller runs."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
     status = cluster.facts().status
@@ -233,7 +233,7 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
 
 
 def test_a_migration_that_is_being_finalized_is_not_held_up() -> None:
-    """Its last change is always a moment ago."""
+    """Each restart during finalization is a recent change, which must not reopen the rollback window."""
     cluster = Cluster()
     cluster.go(FORWARD, 10)
     assert next_step(cluster.facts(reversible_until="Friday"), FORWARD).action is Action.CHANGE

@@ -42,7 +42,7 @@ ERROR = (
 
 @pytest.mark.parametrize("kind", [kind for kind in Wait if kind is not Wait.FINDING], ids=lambda kind: kind.name)
 def test_a_reason_passes_by_itself_or_shows_its_remedy_and_its_id(kind):
-    """A finding of the preflight cannot be made without a remedy and an id."""
+    """Wait.FINDING is left out, because every preflight finding has its own remedy and id."""
     row = kind.value
     values = dict.fromkeys(re.findall(r"\{(\w+)", row.text + row.remedy), 1)
     reason = kind(id_=row.code and f"{row.code}:x", **values)
