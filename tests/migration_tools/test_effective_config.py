@@ -46,7 +46,7 @@ def found(cluster, dynamic=None, **facts):
     return {each.id: str(each.severity) for each in cluster.findings()}
 
 
-def test_layers_replace_synonyms_and_lose_what_kafka_ignores():
+def test_dynamic_configs_override_synonyms_and_invalid_ones_are_ignored():
     dynamic = {
         "": {"log.retention.minutes": "5", "log.retention.ms": "2", "num.io.threads": "9", "listeners": "A://:1"},
         "1": {"num.io.threads": "10", "num.partitions": "7", "log.cleaner.threads": "many"},
@@ -113,7 +113,7 @@ def test_a_store_that_is_rotated_during_the_migration_blocks_the_restarts_ahead(
     assert (ids("1"), ids("2")) == ([], [f"dynamic-differs:{STORE}location"])
 
 
-def test_a_controller_of_the_operator_gets_the_value_that_every_broker_runs_with():
+def test_a_handwritten_controller_file_gets_the_brokers_effective_values():
     cluster = cluster_of({1: broker(1, "zookeeper.session.timeout.ms=90000\n")}, {3000: CONTROLLER})
     live = LiveSettings({"": {"min.insync.replicas": "2"}, "1": {UNCLEAN: "true"}}, {90_000: 40_000})
     added = parse(ClusterFiles(cluster.nodes, cluster.plan, {}, live).text_for(3000, Mode.MIGRATION))
@@ -187,7 +187,7 @@ def test_what_older_controllers_lose_is_named_up_to_the_last_such_release(facts,
     assert id_ not in found(cluster, controllers_release=Release(3, last + 1))
 
 
-def test_limits_of_older_brokers():
+def test_brokers_before_3_8_get_findings_for_their_releases_limits():
     def ids(version):
         return list(found(planned({1: broker(1, "log.dirs=/a,/b\n", version)})))
 

@@ -114,7 +114,7 @@ TREE_CASES: dict[str, tuple[str, Callable[[TreeDump], None]]] = {
 
 
 @pytest.mark.parametrize("case", TREE_CASES)
-def test_each_precondition_in_zookeeper(case: str) -> None:
+def test_each_violated_zookeeper_precondition_gives_its_blocker(case: str) -> None:
     code, spoil = TREE_CASES[case]
     tree = recorded()
     spoil(tree)
@@ -158,7 +158,7 @@ def test_a_deletion_that_is_pending_is_a_warning_and_its_topic_is_left_alone() -
     assert (codes(findings), codes(findings, Severity.WARNING)) == ([], ["pending-deletion"])
 
 
-def test_what_may_not_be_read_or_written_is_named() -> None:
+def test_unreadable_and_unwritable_znodes_are_reported() -> None:
     findings, _ = check_zookeeper(
         Survey(
             tree=recorded(),
@@ -172,7 +172,7 @@ def test_what_may_not_be_read_or_written_is_named() -> None:
     ]
 
 
-def test_with_a_login_its_own_znodes_are_open() -> None:
+def test_a_znode_acl_does_not_block_the_user_that_it_allows() -> None:
     acls = {"/controller_epoch": (ZkAcl("sasl", "admin", PERM_ALL), ZkAcl("world", "anyone", PERM_READ))}
     for user, expected in (("admin", []), ("other", ["zookeeper-acl"])):
         security = ZooKeeperSecurity(login=ZooKeeperLogin(user, "secret"))
@@ -180,7 +180,7 @@ def test_with_a_login_its_own_znodes_are_open() -> None:
         assert codes(findings) == expected
 
 
-def test_a_migration_under_way_and_its_facts() -> None:
+def test_an_already_migrated_zookeeper_is_a_blocker() -> None:
     findings, facts = check_zookeeper(Survey(tree=recorded("after-migration")))
     assert codes(findings) == ["kraft-controller", "stale-migration"]
     assert facts.is_migrated
@@ -270,7 +270,9 @@ def test_c27_healthy_files_have_no_findings() -> None:
         ("node-id", "controller", {"node.id": None}),
     ],
 )
-def test_each_precondition_in_properties(code: str, file: str, changes: dict[str, str | None]) -> None:
+def test_each_violated_properties_precondition_gives_its_blocker(
+    code: str, file: str, changes: dict[str, str | None]
+) -> None:
     changed = {key: value for key, value in {**FILES[file], **changes}.items() if value is not None}
     secrets = "password.encoder.secret" in changes
     other = {name: found | ({"password.encoder.secret": "b"} if secrets else {}) for name, found in FILES.items()}
@@ -314,14 +316,14 @@ def test_a_cipher_that_pykraft_lacks_is_a_warning(cipher, warns):
     assert [(each.id, each.severity) for each in findings] == [("password-encoder:controller", "warning")] * warns
 
 
-def test_a_broker_that_nobody_named_is_a_warning() -> None:
+def test_a_broker_without_a_properties_file_is_a_warning() -> None:
     files = {name: found for name, found in FILES.items() if name != "b2"}
     findings = check_properties(files, facts(), CONNECT)
     assert codes(findings, Severity.WARNING) == ["no-properties"]
     assert codes(findings) == []
 
 
-def test_kraft_mode_brokers_after_the_copy() -> None:
+def test_a_kraft_mode_broker_after_the_copy_has_no_findings() -> None:
     assert check_properties({**FILES, "b0": kraft_mode()}, facts(is_migrated=True), CONNECT) == []
 
 
@@ -383,7 +385,7 @@ def test_c7_c27_an_authorizer_needs_brokers_of_3_5_1(version: str, warned: bool)
     ("version", "blocked", "warned"),
     [("3.3", True, False), ("3.4", False, True), ("3.6-IV0", False, True), ("3.6-IV1", False, False)],
 )
-def test_c50_a_migration_begins_at_3_6_iv1_or_below_it_with_the_controller_of_that_release(
+def test_c50_a_protocol_version_below_3_4_blocks_and_below_3_6_iv1_warns(
     version: str, blocked: bool, warned: bool
 ) -> None:
     """A protocol version below 3.4 blocks, and one below 3.6-IV1 gets a warning (KAFKA-17457)."""
@@ -400,7 +402,7 @@ def test_c50_a_migration_begins_at_3_6_iv1_or_below_it_with_the_controller_of_th
         ("3.6-IV2", None),
     ],
 )
-def test_c16_what_a_level_has_no_record_for_is_named(version: str, missing: str | None) -> None:
+def test_c16_metadata_that_the_metadata_version_cannot_store_is_reported(version: str, missing: str | None) -> None:
     files = changed_file("b0", {"inter.broker.protocol.version": version})
     found = [each for each in check_properties(files, facts(), CONNECT) if each.code == "no-record"]
     assert [each.subject for each in found] == ([] if missing is None else ["b0"])

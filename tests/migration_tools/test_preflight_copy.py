@@ -116,7 +116,7 @@ async def test_what_the_copy_leaves_behind_is_named(path, text, id_, severity):
     assert [(each.id, each.severity) for each in await found({path: text})] == [(id_, severity)]
 
 
-async def test_znodes_of_a_topic_that_is_marked_for_deletion_are_not_judged():
+async def test_znodes_of_a_topic_that_is_marked_for_deletion_are_not_validated():
     findings = await found({"/admin/delete_topics/clicks": "", "/config/topics/clicks": "{"})
     assert [each.code for each in findings] == ["pending-deletion"]
 

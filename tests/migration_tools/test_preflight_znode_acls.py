@@ -72,19 +72,19 @@ async def test_a_znode_needs_only_the_permissions_of_its_writes(zookeeper, path,
         assert await ids(zookeeper) == ([named] if permission & needed else [])
 
 
-async def test_closed_topics_share_one_id(zookeeper):
+async def test_unwritable_topic_znodes_share_one_finding_id(zookeeper):
     restrict(zookeeper, STATE)
     restrict(zookeeper, f"{TOPICS}/clicks")
     assert await ids(zookeeper) == [TOPICS]
 
 
-async def test_a_secured_tree_has_one_finding_whose_id_plans_have_accepted(zookeeper):
+async def test_a_fully_secured_tree_has_one_finding_with_a_stable_id(zookeeper):
     for path in zookeeper.tree.nodes:
         restrict(zookeeper, path)
     assert await ids(zookeeper) == ["/admin/delete_topics+7.8db332ec"]
 
 
-async def test_a_later_survey_reads_only_closed_and_new_znodes_of_topics(zookeeper, monkeypatch):
+async def test_a_later_survey_rereads_acls_only_of_unwritable_and_new_topic_znodes(zookeeper, monkeypatch):
     restrict(zookeeper, STATE)
     port, read = zookeeper.connect(), []
     first = await survey(port)

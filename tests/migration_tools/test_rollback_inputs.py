@@ -20,7 +20,9 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
-def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeypatch, caplog):
+def test_a_rollback_after_a_recovery_needs_writes_in_proportion_to_the_epoch_step(
+    epoch_step, tmp_path, monkeypatch, caplog
+):
     built, reported_at, set_data = [], [], zookeeper_handback.SetData
 
     def with_step(record, version):
@@ -56,7 +58,7 @@ def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeyp
 
 
 @pytest.mark.parametrize("has_beginning", [True, False])
-def test_a_snapshot_hides_no_formatted_directory_while_the_log_has_it(has_beginning, monkeypatch):
+def test_a_disk_formatted_for_kraft_is_detected_from_records_before_the_snapshot(has_beginning, monkeypatch):
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
     retention = {} if has_beginning else {"metadata_max_retention_bytes": 4000}
     with controller(metadata_log_max_record_bytes_between_snapshots=100, **retention) as c, simulated_brokers(c, [2]):

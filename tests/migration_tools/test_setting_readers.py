@@ -30,5 +30,5 @@ def test_every_key_has_a_group_and_every_pattern_a_key():
         ("listeners", "A://a:1,B://[::1]:2", False),
     ],
 )
-def test_which_values_are_secret(key, value, expected):
+def test_settings_are_classified_as_secret_by_key_and_value(key, value, expected):
     assert is_secret(key, value) is expected

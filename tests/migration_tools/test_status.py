@@ -54,7 +54,7 @@ def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> StageSt
     return next(stage for stage in stages(facts) if stage.stage is name)
 
 
-def test_what_to_do_for_migration_mode() -> None:
+def test_status_lists_the_settings_and_restart_order_for_migration_mode() -> None:
     """ZooKeeper's controller is restarted last."""
     image = image_of(ZkMigrationState.PRE_MIGRATION)
     holder = Controller(broker_id=10, timestamp_ms=1)
@@ -69,7 +69,7 @@ def test_what_to_do_for_migration_mode() -> None:
     } <= set(found.steps)
 
 
-def test_what_to_do_for_kraft_mode() -> None:
+def test_status_lists_the_broker_settings_for_kraft_mode() -> None:
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=False))
     found = stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED)
     assert found.state is StageState.WAITING
@@ -83,7 +83,7 @@ def test_what_to_do_for_kraft_mode() -> None:
     assert stage_of(StageName.KRAFT_BROKERS, image).steps == (), "dual write is blocked"
 
 
-def test_what_to_do_to_finalize() -> None:
+def test_status_lists_the_controller_restarts_for_finalizing() -> None:
     """The leader restarts last, so that its successor no longer has zookeeper.metadata.migration.enable."""
     found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)), **CLAIMED)
     assert (
@@ -92,20 +92,20 @@ def test_what_to_do_to_finalize() -> None:
     )
 
 
-def test_after_the_end_nothing_waits_any_more() -> None:
+def test_all_stages_are_done_after_finalizing() -> None:
     image = image_of(ZkMigrationState.POST_MIGRATION, broker(10, zk=False), broker(11, zk=False, fenced=True))
     found = stages(StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 0}))
     assert {stage.state for stage in found} == {StageState.DONE}, found
 
 
-def test_a_broker_that_does_not_come_back_is_not_on_track() -> None:
+def test_a_fenced_broker_blocks_the_kraft_brokers_stage() -> None:
     """A broker stays fenced if, for example, it restarted in KRaft mode with a wrong cluster id or node id."""
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True, fenced=True), broker(11, zk=False))
     found = stage_of(StageName.KRAFT_BROKERS, image)
     assert (found.state, found.detail[:19]) == (StageState.BLOCKED, "broker 10 is fenced")
 
 
-def test_a_broker_with_the_id_of_a_controller() -> None:
+def test_a_broker_with_a_controllers_id_blocks_the_migration() -> None:
     found = stage_of(StageName.CONTROLLERS, image_of(ZkMigrationState.PRE_MIGRATION), brokers={2: "b"})
     assert found.state is StageState.BLOCKED
     assert found.detail.startswith("2 is the id of a controller and of a broker")

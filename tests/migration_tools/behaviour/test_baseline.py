@@ -48,7 +48,7 @@ async def test_format_1_is_read():
         (b'{"parts":["a-0"]}', zlib.compress(b"[]"), ZnodeError),
     ],
 )
-async def test_a_damaged_or_newer_baseline_is_named(head, part, error):
+async def test_a_damaged_or_newer_baseline_raises_with_its_znode_path(head, part, error):
     with pytest.raises(error, match=ROOT):
         await read_baseline(await stored(head, part))
 

@@ -19,7 +19,7 @@ def broker(monkeypatch) -> ScriptedBroker:
     return ScriptedBroker()
 
 
-async def test_every_request_changes_nothing_and_no_secret_is_kept(broker, nursery):
+async def test_the_observer_sends_only_read_only_requests_and_keeps_no_secret(broker, nursery):
     found = await observe(Logins(), await broker.start(nursery))
     assert (found.listener, found.gaps, found.wrong_ids) == ("OPEN", {}, {})
     assert found.end_offsets["orders"].offsets == [42]

@@ -108,7 +108,7 @@ async def test_a_change_between_runs_is_shown_by_the_dry_run_and_can_be_accepted
     assert "changed" not in cluster.output
 
 
-async def test_a_difference_that_passes_at_once_is_none(autojump_clock, cluster):
+async def test_a_transient_difference_does_not_stop_the_run(autojump_clock, cluster):
     assert await cluster.run(DUAL_WRITE) is Outcome.REACHED
     stale = [observation(NO_DENIAL)] * 2
     cluster.behave = lambda _: stale.pop() if stale else observation()

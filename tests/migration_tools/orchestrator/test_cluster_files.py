@@ -92,7 +92,7 @@ def edit(cluster, node_id, old, new):
     cluster.nodes[node_id] = msgspec.structs.replace(node, text=node.text.replace(old, new))
 
 
-def test_a_controller_gets_what_the_brokers_decided():
+def test_a_controller_inherits_the_brokers_cluster_settings():
     lines = (
         "num.partitions=6\ndelete.topic.enable = false \nlog.retention.hours=1\nnum.replica.fetchers=4\n"
         "delegation.token.master.key=hush\nzookeeper.set.acl=true\nzookeeper.session.timeout.ms=30000\n"
@@ -154,11 +154,11 @@ def test_a_controller_gets_what_the_brokers_decided():
         ),
     ],
 )
-def test_what_the_dry_run_refuses(cluster, expected):
+def test_the_dry_run_blocks_inconsistent_properties_files(cluster, expected):
     assert cluster.blockers() == expected
 
 
-def test_a_broker_logs_in_to_the_controllers_as_itself_or_as_they_do():
+def test_a_broker_uses_its_own_sasl_login_or_else_the_controllers():
     own = parse(by_hand(SASL_BROKER, SASL_CONTROLLER, CLIENT).files.text_for(1001, Mode.KRAFT))
     assert (own["sasl.mechanism.controller.protocol"], own[LOGIN_KEY]) == ("PLAIN", PLAIN)
     cluster = by_hand("", SASL_CONTROLLER, CLIENT)
@@ -168,7 +168,7 @@ def test_a_broker_logs_in_to_the_controllers_as_itself_or_as_they_do():
 
 
 @pytest.mark.parametrize("line", ["", "broker.id=-1\n"])
-def test_a_generated_id_is_written_down(line):
+def test_a_generated_broker_id_is_added_to_the_properties(line):
     cluster = by_hand(line)
     migrating = parse(cluster.files.text_for(1002, Mode.MIGRATION))
     assert (migrating["broker.id"], migrating["broker.id.generation.enable"]) == ("1002", "false")
@@ -179,7 +179,7 @@ def test_a_generated_id_is_written_down(line):
     assert "wrong-file:nodes/broker-1002.properties" in cluster.blockers()
 
 
-def test_a_control_plane_listener_with_the_controllers_name_goes_in_kraft_mode():
+def test_a_control_plane_listener_named_controller_is_removed_in_kraft_mode():
     lines = (
         f"listeners=CONTROLLER://b{{id}}:9091,PLAINTEXT://b{{id}}:9092\n{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n"
         "control.plane.listener.name=CONTROLLER\n"
@@ -239,7 +239,7 @@ def test_agents_carry_over_all_but_secrets():
     assert own == cluster.files.text_for(1001, Mode.MIGRATION)
 
 
-def test_edits_of_settings_that_the_migration_changes_stay():
+def test_a_rollback_keeps_user_edits_to_settings_that_the_migration_changed():
     cluster = by_hand(SASL_BROKER + "zookeeper.ssl.keystore.password=old\nnum.partitions=6\n")
     expected = {node_id: dict(Properties(node.text)) for node_id, node in cluster.nodes.items()}
     for at, (kind, mode) in enumerate(THERE_AND_BACK):

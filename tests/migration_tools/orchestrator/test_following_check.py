@@ -161,7 +161,7 @@ async def test_healthy_brokers_are_asked_about_all_topics_only_once_and_only_beh
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)
 
 
-async def test_a_lasting_symptom_is_kept_among_many_that_pass(autojump_clock):
+async def test_a_persistently_stale_partition_is_found_among_many_transient_ones(autojump_clock):
     site, names = Site(), [f"t{number}" for number in range(TOPICS)]
     site.move("t59", missed_by=[10])
     for _ in range(3):

@@ -203,7 +203,7 @@ def test_no_generated_command_harms_a_file_and_only_a_safe_directory_is_formatte
     assert seen.keys() == {*PLACES, *CONTENTS}
 
 
-def test_the_check_sees_what_the_command_of_an_earlier_release_deletes(tmp_path, run_plan):
+def test_the_harness_detects_a_format_command_that_deletes_broker_data(tmp_path, run_plan):
     host, desk = Host(tmp_path / "host", 2 * PLACES.index("broker") + 1, None), tmp_path / "desk"
     plan = write(desk, host, "second-name")
     command = f"ssh {{host}} 'sudo find {host.directory} -mindepth 1 -delete'"
@@ -230,5 +230,5 @@ def test_no_plan_is_written_for_a_directory_that_is_seen_to_be_shared(tmp_path, 
         ("find /data -name x && confirm /data", None),
     ],
 )
-def test_what_a_command_is_seen_to_delete(command, paths):
+def test_the_paths_that_a_shell_command_deletes_are_detected(command, paths):
     assert (deletes(command), deleted_paths(command)) == (paths is not None, paths or [])

@@ -58,7 +58,7 @@ def test_a_broker_learns_how_to_reach_the_controllers() -> None:
     ]
 
 
-def test_a_kraft_broker_knows_nothing_of_zookeeper() -> None:
+def test_kraft_mode_removes_a_brokers_zookeeper_settings() -> None:
     text = broker(Mode.KRAFT, broker(Mode.MIGRATION))
     assert differences(broker(Mode.MIGRATION), text) == [
         "- authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
@@ -114,7 +114,7 @@ def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> Non
     ]
 
 
-def test_what_cannot_be_made_is_an_error() -> None:
+def test_a_missing_broker_id_backup_or_quorum_raises_settings_error() -> None:
     with pytest.raises(
         SettingsError, match=r"broker\.id is not set: set it to the id in the broker's meta\.properties"
     ):

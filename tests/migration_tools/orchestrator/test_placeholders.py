@@ -72,7 +72,7 @@ async def test_a_message_can_be_a_json_string(tmp_path):
         "echo {message} | xargs",
     ],
 )
-def test_a_message_for_what_may_be_a_shell_is_refused_with_a_line_that_is_accepted(notify):
+def test_a_message_passed_to_a_second_shell_is_refused_with_a_valid_alternative(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
         plan(notify)
     plan(**tomllib.loads(str(error.value).partition(": write ")[2]))

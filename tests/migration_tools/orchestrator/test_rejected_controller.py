@@ -72,14 +72,14 @@ def write(m, op):
         m.zookeeper.tree.multi([op], 0, ())
 
 
-def test_a_healthy_migration_is_proven_at_every_step(m, caplog):
+def test_a_healthy_migration_and_rollback_leave_nothing_unchecked(m, caplog):
     reach(m, "kraft-brokers")
     reach(m, ROLLBACK_GOAL)
     assert "restart broker 1 in KRaft mode" in caplog.text
     assert "not checked" not in caplog.text
 
 
-def test_dual_write_is_not_reached_and_the_rollback_needs_no_accept(m):
+def test_rejected_controller_requests_block_dual_write_but_not_rollback(m):
     reject(m)
     stops(m, "dual-write", LINK)
     assert "restart the leader" not in stops(m, "kraft-brokers", LINK)
@@ -88,7 +88,7 @@ def test_dual_write_is_not_reached_and_the_rollback_needs_no_accept(m):
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_the_id_accepts_it_and_a_repair_ends_it(m):
+def test_the_not_following_blocker_can_be_accepted_or_repaired(m):
     rules = reject(m)
     stops(m, "dual-write", 'accept = ["not-following:3000"]')
     reach(m, "dual-write", accept=["not-following:3000"])
@@ -100,7 +100,7 @@ def test_the_id_accepts_it_and_a_repair_ends_it(m):
 
 
 @pytest.mark.parametrize("apis", [("LeaderAndIsr", "UpdateMetadata"), ("LeaderAndIsr",)], ids="+".join)
-def test_after_a_failover_one_announced_restart_shows_it(m, caplog, apis):
+def test_rejected_requests_after_a_failover_stop_the_run_after_one_restart(m, caplog, apis):
     reach(m, "dual-write")
     reject(m, apis)
     m.controller.restart()
@@ -112,7 +112,7 @@ def test_after_a_failover_one_announced_restart_shows_it(m, caplog, apis):
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_a_change_after_a_failover_is_a_proof(m, caplog):
+def test_a_metadata_change_after_a_failover_proves_that_brokers_follow(m, caplog):
     reach(m, "dual-write")
     m.controller.restart()
     reach(m, "dual-write")
@@ -134,7 +134,7 @@ def test_a_rollback_stops_the_last_replica_in_sync_only_without_unclean_election
     assert "may take no writes" in caplog.text
 
 
-def test_the_same_holds_for_a_restart_that_an_interrupted_run_has_left(m):
+def test_a_resumed_restart_also_waits_for_unreplicated_messages(m):
     reach(m, "kraft-brokers")
     m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
     reject(m)
@@ -155,7 +155,7 @@ def test_a_rollback_does_not_wait_for_brokers_that_the_controller_rejects(m):
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])
-def test_a_rollback_needs_the_log(m, is_accepted):
+def test_a_rollback_waits_for_a_readable_metadata_log_unless_accepted(m, is_accepted):
     reach(m, "dual-write")
     m.controller.kill()
     stops(m, ROLLBACK_GOAL, "log-unreadable")
@@ -165,7 +165,7 @@ def test_a_rollback_needs_the_log(m, is_accepted):
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_a_change_by_another_program_is_shown_and_survives_the_advice(m):
+def test_an_outside_write_to_zookeeper_is_reported_and_kept_by_the_advised_fix(m):
     reach(m, "dual-write")
     m.controller.alter_configs({"retention.ms": 3_600_000}, topic="orders")
     assert m.zk_diff() == []

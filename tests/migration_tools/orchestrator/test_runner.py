@@ -117,7 +117,7 @@ async def test_an_expected_error_is_waited_on_and_a_bug_is_raised(autojump_clock
     assert not cluster.reports
 
 
-async def test_it_ends_when_the_cluster_does_not_get_ready(autojump_clock: trio.abc.Clock) -> None:
+async def test_the_run_times_out_if_the_cluster_does_not_get_ready(autojump_clock: trio.abc.Clock) -> None:
     cluster = TimedCluster(settle_s=10, sync_s=100)
     assert await run(cluster, ROLLBACK, timeout_s=60) is Outcome.TIMED_OUT
     assert trio.current_time() - cluster.times[0] == pytest.approx(60, abs=2)
@@ -146,7 +146,7 @@ class StalledCluster(TimedCluster):
 
 
 @pytest.mark.integration
-async def test_elections_are_called_after_a_while_and_not_for_ever(autojump_clock: trio.abc.Clock) -> None:
+async def test_a_stalled_copy_triggers_at_most_three_elections(autojump_clock: trio.abc.Clock) -> None:
     cluster = StalledCluster(settle_s=10, sync_s=0)
     assert await run(cluster, FORWARD, timeout_s=200) is Outcome.TIMED_OUT
     assert [each - cluster.times[0] for each in cluster.times[1:]] == pytest.approx([85, 170, 255], abs=2)

@@ -17,7 +17,7 @@ from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.orchestrator.model_cluster import CONTROLLERS, TO_KRAFT, Cluster, ready_for_the_copy
 
 
-def test_the_whole_way() -> None:
+def test_a_full_migration_restarts_the_nodes_in_the_expected_order() -> None:
     cluster = Cluster()
     step = cluster.go(FORWARD)
     assert step.action is Action.DONE, step.reasons
@@ -26,7 +26,7 @@ def test_the_whole_way() -> None:
 
 
 @pytest.mark.parametrize("phases", range(1, len(FORWARD) + 1))
-def test_it_ends_at_the_stage_that_is_wanted(phases: int) -> None:
+def test_a_migration_stops_at_the_requested_stage(phases: int) -> None:
     cluster = Cluster()
     assert cluster.go(FORWARD[:phases]).action is Action.DONE
     assert cluster.done[-1].startswith(FORWARD[phases - 1].name)
@@ -34,7 +34,7 @@ def test_it_ends_at_the_stage_that_is_wanted(phases: int) -> None:
 
 
 @pytest.mark.parametrize("steps", range(len(TO_KRAFT)))
-def test_rollback_from_every_point(steps: int) -> None:
+def test_a_rollback_from_any_step_returns_all_nodes_to_zookeeper_mode(steps: int) -> None:
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     was_claimed = cluster.migration is not None
@@ -47,7 +47,7 @@ def test_rollback_from_every_point(steps: int) -> None:
 
 
 @pytest.mark.parametrize("steps", range(len(TO_KRAFT) - 1))
-def test_rollback_when_a_node_does_not_start_with_its_new_settings(steps: int) -> None:
+def test_a_rollback_completes_when_a_node_does_not_start_with_its_new_settings(steps: int) -> None:
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     failing = next_step(cluster.facts(), FORWARD)
@@ -64,7 +64,7 @@ def test_rollback_when_a_node_does_not_start_with_its_new_settings(steps: int) -
 
 
 @pytest.mark.parametrize(("steps", "mode"), [(0, Mode.ZOOKEEPER), (3, Mode.ZOOKEEPER), (6, Mode.MIGRATION)])
-def test_rollback_when_the_restart_of_a_node_fails(steps: int, mode: Mode) -> None:
+def test_a_rollback_begins_with_the_node_whose_restart_failed(steps: int, mode: Mode) -> None:
     """A node may keep failing in migration mode, so a rollback uses that mode only after the metadata copy."""
     cluster = Cluster()
     cluster.go(FORWARD, steps)
@@ -85,7 +85,7 @@ def test_a_broker_that_is_registered_is_not_down() -> None:
     assert next_step(cluster.facts(nodes=nodes), ROLLBACK).action is Action.WAIT
 
 
-def test_there_is_no_rollback_from_the_end() -> None:
+def test_a_rollback_is_refused_after_finalizing() -> None:
     cluster = Cluster()
     cluster.go(FORWARD)
     step = next_step(cluster.facts(), ROLLBACK)
@@ -191,7 +191,7 @@ def as_after(steps: int) -> Callable[[ClusterState], ClusterState]:
         (10, stopped, "broker 2 is not running"),
     ],
 )
-def test_it_waits_until_the_cluster_can_bear_the_next_step(
+def test_an_unready_cluster_makes_the_next_step_wait_with_a_reason(
     steps: int, change: Callable[[ClusterState], ClusterState], reason: str
 ) -> None:
     cluster = Cluster()

@@ -52,7 +52,7 @@ def test_a_reason_passes_by_itself_or_shows_its_remedy_and_its_id(kind):
     assert (f'accept = ["{row.code}:x"]' in shown) is bool(row.code)
 
 
-def test_the_table_has_no_reason_that_is_never_given():
+def test_every_wait_reason_is_used_by_the_orchestrator():
     source = "".join(path.read_text() for path in Path(waits.__file__).parent.glob("*.py"))
     assert set(re.findall(r"\bWait\.([A-Z_]+)", source)) == Wait.__members__.keys()
 
@@ -79,7 +79,7 @@ def in_dual_write(**facts):
 
 @pytest.mark.parametrize("count", [1, 2, 50])
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
-def test_the_id_that_a_wait_for_partitions_shows_ends_that_wait(count, phases):
+def test_accepting_the_shown_id_ends_a_wait_for_under_replicated_partitions(count, phases):
     found = {f"junk-{number}": {9} for number in range(count)}
     [reason] = next_step(in_dual_write(under_replicated=found), phases).reasons
     acceptances = Acceptances([reason.split('"')[1]])
@@ -208,7 +208,7 @@ def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
 @pytest.mark.parametrize(
     ("closed", "link"), [([], Link.CONTROLLER_TO_CONTROLLER), (["c:9093"], Link.CONTROLLER_TO_ZOOKEEPER)]
 )
-def test_a_quorum_without_a_leader_is_explained_by_one_link(closed, link):
+def test_a_quorum_without_a_leader_names_one_connection_to_check(closed, link):
     cluster = Cluster()
     cluster.go(FORWARD, 3)
     text = "".join(next_step(cluster.facts(status=None, closed_addresses=closed), FORWARD).all_reasons)
