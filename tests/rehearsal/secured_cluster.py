@@ -1,5 +1,7 @@
-"""The plan, the files and the dump of a cluster that the lab did not build: generated broker ids, a chroot, SASL, ACLs,
-two disks, a config provider, plugins and dynamic configs."""
+"""The plan, properties files and ZooKeeper dump of a realistic secured cluster.
+
+It has generated broker ids, a chroot, SASL, ACLs, two disks, a config provider, plugins and dynamic configs.
+"""
 
 import json
 from random import Random

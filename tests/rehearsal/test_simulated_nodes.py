@@ -44,15 +44,15 @@ BROKERS: Final = (0, 1)
 CONTROLLER: Final = 3000
 TIMEOUT_S: Final = 60.0
 ONCE: Final = Counter({0: 2, 1: 2, CONTROLLER: 2})
-"""The restarts of a whole migration: one into each mode."""
+"""The number of restarts of each node in an undisturbed migration: one into each mode."""
 
 
 class KilledError(BaseException):
-    """The orchestrator is gone, without a last word."""
+    """Simulates an orchestrator that is killed abruptly."""
 
 
 class Cluster:
-    """Simulated nodes, which fail a test when one is down that its partitions could not spare."""
+    """Simulated nodes that fail the test if one restarts while another broker is down."""
 
     def __init__(self, directory: Path) -> None:
         self.directory, self.zookeeper = directory, small_zookeeper()
@@ -103,7 +103,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 
 class Deaths:
-    """Kills the orchestrator once after each command and each write: before one is after another."""
+    """Kills the orchestrator once after each command and each write, which also covers the moment before the next."""
 
     def __init__(self, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
         self._cluster, self.died = cluster, set[tuple[str, int]]()
@@ -172,7 +172,7 @@ def test_an_orchestrator_that_loses_zookeeper_goes_on(cluster: Cluster) -> None:
 
 
 def test_a_broker_that_is_replaced_in_each_stage_delays_it(cluster: Cluster) -> None:
-    """One goes down after the first restart of the stage, and a new one takes its place after three looks."""
+    """A broker goes down after each stage's first restart, and is replaced after three health checks."""
     replaced, looks = set[tuple[bool, str]](), Counter[int]()
 
     async def execute(command: str) -> int:
@@ -195,7 +195,7 @@ def test_a_broker_that_is_replaced_in_each_stage_delays_it(cluster: Cluster) -> 
 
 
 def test_of_two_orchestrators_one_works(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Each has a plan and files of its own. The second one then finds that its files are old, and changes nothing."""
+    """Each orchestrator has its own files. The second finds that its files are outdated, and changes nothing."""
     other = tmp_path_factory.mktemp("other")
     for path in cluster.directory.glob("*.properties"):
         shutil.copy(path, other)
@@ -221,7 +221,7 @@ def test_of_two_orchestrators_one_works(cluster: Cluster, tmp_path_factory: pyte
 
 
 def test_a_second_orchestrator_waits_during_the_last_restart_too(cluster: Cluster) -> None:
-    """All files are those of KRaft mode then, as when ZooKeeper is not needed any more."""
+    """During the last restart all files are in KRaft mode, but the lock in ZooKeeper must still hold."""
     codes = []
 
     async def execute(command: str) -> int:
@@ -288,7 +288,7 @@ def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypa
 async def test_the_report_of_an_agent_outlives_the_session_of_the_one_before(
     cluster: Cluster, autojump_clock: trio.abc.Clock
 ) -> None:
-    """A service is started again at once, and the session of a killed process ends seconds later."""
+    """A killed agent restarts at once, while its old ZooKeeper session expires only seconds later."""
 
     async def runs(_command: str) -> int:
         return 0
@@ -313,7 +313,10 @@ STATE: Final = paths.topic_partition_state("orders", 1)
 
 
 def dual_write_with_epoch_9_and_version_7(cluster: Cluster) -> bytes | None:
-    """As after Kafka's controller has written three changes of a partition at once. Return the state's content."""
+    """Reach dual write with a state znode whose version lags its partition epoch, and return its content.
+
+    This happens when Kafka's controller writes three changes of a partition at once.
+    """
     nodes = cluster.zookeeper.tree.nodes
     nodes[STATE].version = 9
     assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
@@ -387,7 +390,7 @@ def test_a_restart_outlasts_the_loss_of_zookeeper(cluster: Cluster) -> None:
 def test_a_command_without_effect_is_reported_and_repeated(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, done, phases, command, text
 ) -> None:
-    """Once by the same run, and again by the next. The simulated brokers respond to no request, as behind TLS."""
+    """The same run repeats the command once, and so does the next. The brokers respond to no request, as behind TLS."""
     assert trio.run(cluster.orchestrate, FORWARD[:done]) is Outcome.REACHED
     skipped, lines = [], []
 
@@ -516,7 +519,7 @@ def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
 
 
 async def test_an_agent_of_the_first_release_gets_no_change_that_it_would_get_wrong(cluster: Cluster) -> None:
-    """Such an agent has no revision, and would start the controller without the brokers' settings."""
+    """An agent that reports no revision would start the controller without the brokers' settings."""
     plan = cluster.nodes.plan
     async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
         await update_state(port, goal="quorum")
