@@ -57,7 +57,7 @@ def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes,
 
 
 @pytest.mark.integration
-def test_controllers_like_kafkas_avoid_no_problem(tmp_path, real_nodes, rehearse, caplog):
+def test_a_rehearsal_with_like_kafka_reports_no_avoided_kafka_problem(tmp_path, real_nodes, rehearse, caplog):
     code, _, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60", "--like-kafka")
     assert code == 0, log
     assert "fenced-broker-listed" not in caplog.text
@@ -90,7 +90,7 @@ def test_secret_of_a_former_broker_is_a_blocker(tmp_path, real_nodes, rehearse):
 
 
 @pytest.mark.integration
-def test_without_the_files_the_nodes_get_what_the_znodes_need(tmp_path, real_nodes, rehearse):
+def test_a_rehearsal_without_a_brokers_file_uses_default_settings(tmp_path, real_nodes, rehearse):
     arguments = write_cluster(tmp_path, real_nodes)
     (tmp_path / "broker-1002.properties").unlink()
     code, result, log = rehearse(arguments, "--until", "dual-write", "--timeout", "60")

@@ -171,7 +171,7 @@ def test_an_orchestrator_that_loses_zookeeper_goes_on(cluster: Cluster) -> None:
     assert cluster.nodes.restarts == ONCE
 
 
-def test_a_broker_that_is_replaced_in_each_stage_delays_it(cluster: Cluster) -> None:
+def test_the_migration_waits_for_a_broker_that_is_replaced_in_each_stage(cluster: Cluster) -> None:
     """A broker goes down after each stage's first restart, and is replaced after three health checks."""
     replaced, looks = set[tuple[bool, str]](), Counter[int]()
 
@@ -194,7 +194,9 @@ def test_a_broker_that_is_replaced_in_each_stage_delays_it(cluster: Cluster) -> 
     assert len(replaced) == len(FORWARD)
 
 
-def test_of_two_orchestrators_one_works(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_only_one_of_two_concurrent_orchestrators_restarts_nodes(
+    cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     """Each orchestrator has its own files. The second finds that its files are outdated, and changes nothing."""
     other = tmp_path_factory.mktemp("other")
     for path in cluster.directory.glob("*.properties"):
@@ -285,7 +287,7 @@ def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypa
     assert all(count <= 2 * ONCE[node_id] for node_id, count in cluster.nodes.restarts.items())
 
 
-async def test_the_report_of_an_agent_outlives_the_session_of_the_one_before(
+async def test_an_agent_recreates_its_report_when_its_predecessors_session_expires(
     cluster: Cluster, autojump_clock: trio.abc.Clock
 ) -> None:
     """A killed agent restarts at once, while its old ZooKeeper session expires only seconds later."""
@@ -482,7 +484,7 @@ async def test_an_agent_that_was_away_does_not_stop_its_node_for_an_old_request(
     assert commands_.count("restart 0") == restarts
 
 
-def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
+def test_agents_repeat_an_ineffective_restart_and_raise_znode_versions_in_a_rollback(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dual_write_with_epoch_9_and_version_7(cluster)
@@ -518,7 +520,7 @@ def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
     assert cluster.nodes.restarts[1] >= 2
 
 
-async def test_an_agent_of_the_first_release_gets_no_change_that_it_would_get_wrong(cluster: Cluster) -> None:
+async def test_a_change_is_refused_if_the_nodes_agent_is_too_old(cluster: Cluster) -> None:
     """An agent that reports no revision would start the controller without the brokers' settings."""
     plan = cluster.nodes.plan
     async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
