@@ -13,7 +13,7 @@ from pykraft.testing import AsyncController, ControllerError, async_controller, 
 
 
 async def use(c: AsyncController) -> None:
-    """What a test does, in either loop."""
+    """Exercise the async handle's rules, waits and restart, under asyncio or trio."""
     refused = c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
     async with async_simulated_brokers(c, wait=False) as [broker]:
         request = await c.wait_request("BrokerRegistration", broker=2)

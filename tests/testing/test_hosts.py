@@ -1,4 +1,4 @@
-"""What else a test's process contains cannot disturb the nodes, nor they the test."""
+"""In-process nodes beside frozen clocks, forks, gevent, pyfakefs and other things in a test's process."""
 
 import gc
 import multiprocessing

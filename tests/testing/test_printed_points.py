@@ -25,7 +25,7 @@ pytestmark = pytest.mark.integration
 
 INCIDENT = DATA / "incident/follower"
 OFFLINE = 208
-"""Where orders-7 of INCIDENT loses its leader. The batch ends with 210."""
+"""The offset at which orders-7 loses its leader in INCIDENT. Its batch ends at offset 210."""
 LOGS = chosen(
     INCIDENT,
     CONTROLLER_DATA,

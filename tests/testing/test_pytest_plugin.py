@@ -14,7 +14,7 @@ ROOT: Final = Path(__file__).parents[2]
 
 
 def run(folder: Path, text: str, *options: str, path: str | None = None) -> str:
-    """What pytest prints about a file with this text."""
+    """Write `text` as a test file, run pytest on it, and return the output."""
     (folder / "test_it.py").write_text(text)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-W", "error", *options, "."]
     environment = {

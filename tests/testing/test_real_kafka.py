@@ -1,4 +1,4 @@
-"""Which tests share real Kafka, without starting any."""
+"""How tests share running Kafka clusters, checked with a stub in place of Kafka."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pykraft.testing.real_kafka import SharedKafka
 
 @dataclass
 class Server:
-    """Stands for a cluster."""
+    """A stub for a running Kafka cluster."""
 
     folder: Path
     options: dict[str, object]

@@ -1,4 +1,4 @@
-"""Topics, configs, reassignments and elections without Kafka's messages."""
+"""The handle's methods for setting up topics, configs, reassignments and elections."""
 
 from __future__ import annotations
 

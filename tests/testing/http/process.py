@@ -47,7 +47,7 @@ class Remote:
 
 @contextmanager
 def remote(directory, *options, exit_code=0):
-    """Run the command until the end of the block."""
+    """Run `pykraft controller --control` for the duration of the block, and yield a client for it."""
     words = ["controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(directory), *options]
     with started(*words, exit_code=exit_code) as command:
         yield Remote(command)

@@ -39,7 +39,7 @@ OVER_HTTP = {
 }
 """The methods of a handle whose routes have other names."""
 EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
-"""Every other request names what exists, which random values would never do."""
+"""Existing resources that every second fuzzed request names, since random values would never match them."""
 ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}
 
 

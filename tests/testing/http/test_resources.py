@@ -50,7 +50,7 @@ class Controlled:
 
     @property
     def reported(self) -> dict[str, Any]:
-        """The event `ready`. A migration that has read ZooKeeper quickly reports its state before that."""
+        """The `ready` event, which a migration's first state event may precede."""
         return next(each for each in self.events if each["event"] == "ready")
 
     @property
@@ -137,7 +137,7 @@ async def test_a_response_that_cannot_be_sent_is_reported(c: Controlled, nursery
 
 @pytest.mark.integration
 async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_path: Path) -> None:
-    """What the migration does in each state is tested with the handle that Python has."""
+    """This tests only the HTTP routes. Each state's work is tested through the Python handle."""
     c = Controlled(tmp_path, fake_zookeeper())
 
     async def reach(state: str) -> None:

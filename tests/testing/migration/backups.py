@@ -8,7 +8,7 @@ from tests.testing.migration.twins import TIMEOUT_S
 
 
 def create_and_store_topic(m, name):
-    """Wait for the topic's offset in /migration, which a sync stores later than the topic's znodes."""
+    """Create a topic and wait until /migration has its offset, which a sync stores after the topic's znodes."""
     m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
     offset_before = m.controller.read(lambda image: image.offset)
     m.controller.create_topic(name)
@@ -32,7 +32,7 @@ def replace_directories(m, source):
 
 
 def restore_a_backup(m, tmp_path, elections=1):
-    """Leave the controllers stopped, with a log that lacks the topic `recent`. The lost one is in `newest`."""
+    """Stop the controllers and restore a log without the topic `recent`. Keep the replaced log in `newest`."""
     m.advance("dual-write")
     m.controllers.stop()
     copy_directories(m, tmp_path / "backup")

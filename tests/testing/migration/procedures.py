@@ -19,7 +19,7 @@ from tests.testing.migration.twins import TIMEOUT_S
 IN_VAIN_S = 3
 """How long a procedure watches for something that must not happen."""
 BROKER_START_S = 10
-"""How long a broker gets to ask for a registration that it must not get."""
+"""How long to wait for a broker's start when its registration is expected to fail."""
 
 
 def reaches_state(m, name, timeout_s=TIMEOUT_S):
@@ -142,7 +142,7 @@ def migration_znode_without_data(start, is_guarded):
 
 
 def first_start_without_the_settings(start, is_guarded):
-    """A quorum that began as that of a new cluster can migrate only after its disks are replaced."""
+    """The quorum first starts without migration settings, and can then migrate only with new disks."""
     with start(brokers=1, topics={"orders": 1}) as m:
         m.controllers.restart("kraft")
         m.controller.wait(lambda image: image.offset > 3, TIMEOUT_S)

@@ -31,7 +31,7 @@ def names(requests):
 
 
 def settle(c, name):
-    """Broker 2 has had all earlier requests when it knows a new topic."""
+    """Wait until broker 2 has handled all earlier requests, by creating a topic and awaiting its UpdateMetadata."""
     c.create_topic(name, assignments=[[1]])
     until(lambda: name in names(answered(c, "UpdateMetadata")), f"broker 2 knows {name}")
 

@@ -137,7 +137,7 @@ def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch, resp
 
 @pytest.mark.kafka_migration(simulated=True, like_kafka=True, brokers=1)
 def test_a_restart_does_not_read_the_znode_that_the_test_has_emptied(m):
-    """KAFKA-19480."""
+    """A /migration znode without data stalls Kafka's controller (KAFKA-19480)."""
     m.zookeeper.create("/migration", None)
     m.controllers.restart("migration")
     m.broker(1).restart("migration")

@@ -1,6 +1,5 @@
-"""A test's own procedure, with simulated brokers.
-
-tests/with_kafka/kafka/test_migration_fixture.py has the other two ways.
+"""Manual migration procedures, run with simulated brokers. tests/with_kafka/kafka/test_migration_fixture.py runs them
+with real Kafka.
 """
 
 from functools import partial

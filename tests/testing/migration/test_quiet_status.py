@@ -75,7 +75,7 @@ def idle_until_a_snapshot(m):
 
 
 def stop_dual_write(m):
-    """Kafka's controller never learns the new version of the znode, as after a write whose response was lost."""
+    """Stall a `like_kafka` controller's dual write by bumping /migration's version, as a lost response would."""
     m.zookeeper.set("/migration", m.zookeeper.get("/migration"))
 
 

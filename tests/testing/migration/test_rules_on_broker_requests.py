@@ -25,7 +25,7 @@ def names(request):
 
 
 def fail_over(c):
-    """Return a mark, after which the brokers have got the full metadata."""
+    """Restart the controller, wait until both brokers have its LeaderAndIsr, and return a mark from before."""
     before = c.mark()
     c.restart()
     for broker in 1, 2:
@@ -34,7 +34,7 @@ def fail_over(c):
 
 
 def announce(c, name):
-    """The brokers have had all earlier requests when they have responded to those for a new topic."""
+    """Create a topic and wait for both brokers' UpdateMetadata responses, so that earlier requests are done."""
     c.create_topic(name, assignments=[[2]])
     of_topic = {"topic_states": {"topic_name": name}, "when": is_answered}
     for broker in 1, 2:

@@ -71,7 +71,7 @@ def fail_over(c):
 
 
 def recreate_while_broker_2_is_down(m):
-    """Return when the broker has got its LeaderAndIsr, and is in sync for the topic `witness`."""
+    """Recreate `orders` while broker 2 is down, restart the broker, and wait until it rejoins `witness`'s ISR."""
     m.broker(2).stop()
     m.controller.delete_topic("orders")
     m.zookeeper.wait(lambda zk: "orders" not in zk.get_children(paths.BROKER_TOPICS), TIMEOUT_S)
