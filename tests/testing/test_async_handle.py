@@ -29,7 +29,7 @@ async def use(c: AsyncController) -> None:
         await c.wait_event("migration_copied", timeout_s=0.01)
 
 
-def test_with_asyncio() -> None:
+def test_the_async_handle_works_under_asyncio() -> None:
     async def main() -> None:
         async with async_controller() as c:
             await use(c)
@@ -37,12 +37,12 @@ def test_with_asyncio() -> None:
     asyncio.run(main())
 
 
-async def test_with_trio() -> None:
+async def test_the_async_handle_works_under_trio() -> None:
     async with async_controller() as c:
         await use(c)
 
 
-def test_a_cancelled_wait_keeps_nobody_waiting() -> None:
+def test_a_cancelled_wait_does_not_delay_shutdown() -> None:
     async def with_asyncio() -> None:
         async with async_controller() as c:
             with pytest.raises(TimeoutError):

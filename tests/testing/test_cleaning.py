@@ -78,7 +78,7 @@ def test_compact_acts_on_all_replicas_which_share_their_batches(shared):
     assert offsets(shared, topic, 3) == [1]
 
 
-def test_compact_leaves_the_records_within_the_lag(shared):
+def test_compact_keeps_records_within_min_compaction_lag(shared):
     topic = create(shared, "lagging", cleanup_policy="compact", min_compaction_lag_ms=2 * HOUR_MS)
     for hours_ago in (4, 3, 1, 0):
         write(shared, topic, (b"a", b""), hours_ago=hours_ago)
@@ -109,21 +109,21 @@ def test_apply_retention_expires_producer_ids_but_no_records_of_a_compacted_topi
 
 
 @pytest.mark.parametrize("after_ms", [-1, 1.5, "1", True, None])
-def test_a_time_is_a_whole_number(shared, after_ms):
+def test_after_ms_must_be_a_non_negative_integer(shared, after_ms):
     topic = create(shared, f"time-{after_ms}", cleanup_policy="compact,delete")
     for call in (shared.compact, shared.apply_retention):
         with pytest.raises(FaultError, match="after_ms"):
             call(topic, after_ms=after_ms)
 
 
-def test_a_topic_has_to_exist_and_to_be_compacted(shared):
+def test_cleaning_refuses_unknown_topics_and_compact_refuses_uncompacted_ones(shared):
     with pytest.raises(FaultError, match="no topic 'nothing'"):
         shared.apply_retention("nothing")
     with pytest.raises(FaultError, match=r"cleanup\.policy=compact"):
         shared.compact(create(shared, "plain"))
 
 
-def test_a_replica_that_was_down_copies_the_gaps_and_leads():
+def test_a_returning_replica_copies_a_compacted_log_and_can_lead():
     with cluster(**SETTINGS) as c:
         topic, offline = create(c, "t", (1, 2), cleanup_policy="compact"), create(c, "offline", (2,))
         c.broker(2).shut_down()
@@ -222,7 +222,7 @@ def test_transactional_ids_expire_and_leave_their_topic():
         assert c.compact("__transaction_state", after_ms=DAY_MS) == 2
 
 
-def test_the_async_handle_cleans():
+def test_the_async_handle_compacts_and_applies_retention():
     async def main():
         async with async_cluster(1, **SETTINGS) as c:
             await c.create_topic("t", configs={"cleanup.policy": "compact,delete"})

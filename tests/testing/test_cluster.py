@@ -99,7 +99,7 @@ def test_a_setting_without_effect_is_named_once(caplog):
 
 
 @slow
-def test_clients_see_the_options():
+def test_metadata_reflects_the_clusters_ids_ports_racks_and_settings():
     ports, cluster_id = [free_port(), free_port()], "MkU3OEVBNTcwNTJENDM2Qg"
     options = {"port": ports, "racks": ["a", "b"], "cluster_id": cluster_id, "advertised_host": "localhost"}
     with cluster([0, 3000], num_partitions=4, **options) as c:
@@ -114,7 +114,7 @@ def test_clients_see_the_options():
 
 
 @slow
-def test_clients_get_the_advertised_port_and_followers_do_without():
+def test_clients_get_the_advertised_port_and_replication_does_not_use_it():
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))  # It does not listen, so it refuses connections.
         ports = [deaf.getsockname()[1], free_port()]
@@ -246,7 +246,7 @@ async def test_the_asynchronous_handle_stops_a_broker():
         await c.wait_event("broker_fenced", WAIT_S, broker=2)
 
 
-def test_the_example_is_in_the_readme_whose_blocks_run():
+def test_the_readme_contains_the_broker_failure_example():
     root = Path(__file__).parents[2]
     assert (root / "docs/examples/test_broker_failure.py").read_text() in (root / "README.md").read_text()
 

@@ -29,7 +29,7 @@ from pykraft.testing.cluster_layout import dotted_settings
         ),
     ],
 )
-def test_the_ports_are_those_of_the_first_broker(tmp_path, settings, options, wanted):
+def test_each_brokers_listener_ports_follow_from_the_first_brokers(tmp_path, settings, options, wanted):
     protocols = {"listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT"}
     assert Cluster(tmp_path, settings | protocols, brokers=2, **options).listeners == dict(
         zip("AB", wanted, strict=True)

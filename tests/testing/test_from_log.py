@@ -200,7 +200,7 @@ def test_the_default_release_replaces_that_of_the_log_only_if_it_is_given(releas
         assert copy.read(lambda image: image.metadata_version.release) == expected
 
 
-def test_a_running_quorum_with_another_release():
+def test_a_running_quorum_can_be_copied_to_a_cluster_of_another_release():
     with controller(release="4.1") as c, simulated_brokers(c, [7, 8], racks=["a", "b"]):
         c.create_topic("orders", 4, 2)
         with cluster(from_log=c.address, release="3.6", **PATIENT) as copy:

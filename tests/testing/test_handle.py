@@ -27,7 +27,7 @@ def broker_of(c: pykraft.testing.Controller) -> SimulatedBroker:
     return SimulatedBroker(1, c.cluster_id, (host, int(port)), fetches=False)
 
 
-def test_brokers_register_with_it_and_its_image_can_be_read() -> None:
+def test_brokers_register_with_the_controller_and_appear_in_its_image() -> None:
     with pykraft.testing.controller() as c:
         assert (c.node_id, len(uuid_from_text(c.cluster_id))) == (1, 16)
         with running([broker_of(c)]):
@@ -38,7 +38,7 @@ def test_brokers_register_with_it_and_its_image_can_be_read() -> None:
 
 
 @pytest.mark.integration
-def test_release_and_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_controller_uses_the_given_release_ids_and_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maintenance, "FENCING_CHECK_INTERVAL_MS_MAX", 10)
     options = {"node_id": 7, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg", "broker_session_timeout_ms": 300}
     with pykraft.testing.controller(release="3.5-IV2", **options) as c:  # type: ignore[arg-type]
@@ -87,7 +87,7 @@ def test_a_given_directory_is_kept_and_used_again(tmp_path: Path) -> None:
         assert second.wait_event("leader")["epoch"] == int(str(epoch)) + 1
 
 
-def test_several_run_side_by_side() -> None:
+def test_several_controllers_run_side_by_side() -> None:
     with pykraft.testing.controller() as a, pykraft.testing.controller() as b:
         assert a.address != b.address
         assert a.cluster_id != b.cluster_id
@@ -119,7 +119,7 @@ def test_a_wait_without_the_event_ends_and_lists_the_events() -> None:
         c.wait_event("broker_registered", timeout_s=0.05)
 
 
-def test_it_leaves_no_thread_behind() -> None:
+def test_a_stopped_controller_leaves_no_thread_behind() -> None:
     before = threading.active_count()
     with pykraft.testing.controller() as c:
         c.stop()
@@ -128,7 +128,7 @@ def test_it_leaves_no_thread_behind() -> None:
     assert (left, threading.active_count() <= before + 1) == ([], True)
 
 
-async def test_in_a_nursery(nursery: trio.Nursery) -> None:
+async def test_serve_controller_starts_a_leader_in_a_trio_nursery(nursery: trio.Nursery) -> None:
     events: list[str] = []
     node = await pykraft.testing.serve_controller(
         nursery, release="3.9-IV0", emit=lambda event, **fields: events.append(event)
@@ -180,7 +180,7 @@ def test_a_broker_can_be_fenced() -> None:
             c.fence(3)
 
 
-def test_it_can_be_restarted() -> None:
+def test_a_restart_keeps_the_address_and_metadata_and_raises_the_epoch() -> None:
     with pykraft.testing.controller() as c, running([broker_of(c)]):
         c.wait(lambda image: 1 in image.brokers)
         address, epoch = c.address, c.read(lambda image: image.epoch)
@@ -191,7 +191,7 @@ def test_it_can_be_restarted() -> None:
         c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > heard)
 
 
-def test_broker_properties() -> None:
+def test_broker_properties_name_the_quorum_and_a_formatted_directory() -> None:
     with pykraft.testing.controller() as c:
         properties = c.broker_properties(2, num_partitions=3, auto_create_topics_enable=False)
         assert f"controller.quorum.voters=1@{c.address}\n" in str(properties)

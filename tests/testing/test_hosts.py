@@ -131,7 +131,7 @@ with cluster(1) as c:
     assert "forked" in output
 
 
-async def test_the_blocking_handle_in_a_trio_test():
+async def test_the_blocking_handle_works_in_a_trio_test():
     with cluster(1) as c:
         c.create_topic("orders")
         await trio.lowlevel.checkpoint()
@@ -166,7 +166,7 @@ with cluster(12, broker_session_timeout_ms=60_000, replica_lag_time_max_ms=60_00
     ("library", "head", "fixture"),
     [("gevent", "from gevent import monkey; monkey.patch_all()", ""), ("pyfakefs", "", "fs")],
 )
-def test_the_error_has_the_cause_and_a_recipe_that_works(tmp_path, library, head, fixture):
+def test_the_error_under_gevent_or_pyfakefs_names_the_cause_and_a_working_fixture(tmp_path, library, head, fixture):
     source = f"""{head}
 import json, subprocess, sys, pytest
 from confluent_kafka import Producer

@@ -50,7 +50,7 @@ def m():
         ("async_cluster", {}, "async with async_cluster"),
     ],
 )
-def test_a_wrong_option(start, options, named):
+def test_a_wrong_option_raises_with_a_hint(start, options, named):
     with pytest.raises(PykraftError, match=re.escape(named)), getattr(testing, start)(**options):
         pass
 
@@ -80,12 +80,12 @@ def test_a_wrong_option(start, options, named):
         (lambda c: testing.cluster().bootstrap_servers, AttributeError, "with cluster("),
     ],
 )
-def test_a_wrong_call(c, call, error, named):
+def test_a_wrong_call_raises_with_a_hint(c, call, error, named):
     with pytest.raises(error, match=re.escape(named)):
         call(c)
 
 
-def test_a_migration_points_to_its_controller(m):
+def test_a_controller_method_called_on_a_migration_suggests_its_controller(m):
     with pytest.raises(AttributeError, match=r"write controller\.create_topic"):
         m.create_topic("payments")
 
@@ -116,7 +116,7 @@ def test_the_error_of_a_subclass_stays_although_an_argument_seems_wrong():
         broker.tag(nme=7)
 
 
-def test_a_block_is_only_one_kind_of_context_manager():
+def test_a_context_manager_is_either_sync_or_async():
     kinds = contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager
     made = testing.controller(), testing.async_controller()
     blocks.unentered.clear()  # They are not meant to start.
@@ -124,7 +124,7 @@ def test_a_block_is_only_one_kind_of_context_manager():
 
 
 @LOOPS
-def test_async_with_a_blocking_block_names_the_right_form(run):
+def test_async_with_on_a_sync_context_manager_suggests_plain_with(run):
     async def main():
         async with testing.controller():
             pass
@@ -133,7 +133,7 @@ def test_async_with_a_blocking_block_names_the_right_form(run):
         run(main)
 
 
-def test_a_block_still_decorates_a_function():
+def test_the_controller_context_manager_works_as_a_decorator():
     @testing.controller()
     def threads():
         return threading.active_count()
@@ -189,7 +189,7 @@ def test_topics_have_a_replica_on_every_broker_and_outlast_a_reset(c):
 
 
 @pytest.mark.parametrize("verb", ["stop", "shut_down", "restart"])
-def test_both_kinds_of_broker_have_the_same_verbs(c, m, verb):
+def test_cluster_and_migration_brokers_have_the_same_stop_and_restart_methods(c, m, verb):
     epoch, runs = c.broker(1).epoch, verb == "restart"
     for broker in c.broker(1), m.broker(1):
         getattr(broker, verb)()

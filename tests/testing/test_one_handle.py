@@ -35,7 +35,7 @@ def test_the_handles_have_the_same_members(kraft_quorum):
                 ]
 
 
-def test_editors_know_every_event():
+def test_the_event_name_type_lists_every_event():
     assert get_args(EventName) == tuple(EVENTS)
 
 
@@ -80,7 +80,7 @@ EXPECTED = [
 @pytest.mark.integration
 @pytest.mark.parametrize("kind", ["controller", "quorum"])
 @pytest.mark.parametrize("is_async", [False, True])
-def test_the_handles_agree(kind, is_async):
+def test_sync_and_async_controller_and_quorum_handles_give_the_same_results(kind, is_async):
     async def as_it_is(result):
         return result
 

@@ -62,7 +62,7 @@ def assert_included_everywhere(capsys, path, point, offset):
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=2))
 @pytest.mark.parametrize("path", dict.fromkeys(LOGS), ids=lambda path: path.name)
-def test_the_offsets_and_times_of_history_and_diagnose(capsys, path, seed):
+def test_positions_from_history_and_diagnose_include_their_change_in_other_commands(capsys, path, seed):
     log, rng = open_log(path), random.Random(seed)
     findings = [each for each in log.diagnose(risks=True) if each.timestamp_ms]
     changes = [each for name in log.image().topics_by_name for each in log.history(topic=name, partition=0)]
@@ -99,7 +99,7 @@ def test_the_times_in_the_printed_diagnosis_include_their_changes(capsys, caplog
     assert not caplog.text
 
 
-def test_a_whole_second_names_the_offset_that_includes_its_changes(capsys, caplog):
+def test_a_time_without_milliseconds_warns_of_later_changes_in_that_second(capsys, caplog):
     [finding] = [each for each in open_log(INCIDENT).diagnose() if each.offset == OFFLINE]
     second = re.search(r"since (\S+):", finding.text)[1]
     with replay(INCIDENT) as r:
@@ -114,7 +114,7 @@ def test_a_whole_second_names_the_offset_that_includes_its_changes(capsys, caplo
     assert not caplog.text
 
 
-def test_a_time_that_a_slow_clock_has_written_later_names_its_offset(tmp_path, capsys, caplog):
+def test_a_timestamp_that_goes_backwards_gets_a_hint_with_its_offset(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     log.add(*topic("early", [1]), after_s=10)
     offset = log.add(*topic("late", [1]), after_s=-5)
@@ -133,7 +133,7 @@ def test_serve_advance_and_a_cluster_have_a_change_from_the_middle_of_a_batch():
         assert OFFLINE in [each.offset for each in r.advance(topic="orders", kind="partition-offline")]
 
 
-def test_a_new_topic_is_whole_in_a_cluster_and_image_says_where_it_is(tmp_path, capsys, caplog):
+def test_a_cluster_from_a_topics_first_record_has_all_its_partitions(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     first = log.offset + 1
     log.add(*topic("orders", [1], [2]), *topic("next", [3]))
@@ -151,7 +151,7 @@ def test_a_new_topic_is_whole_although_kafka_clears_its_eligible_leader_replicas
     assert [*recorded_image(log, created).topics_by_name["orders"].partitions] == [0]
 
 
-def test_inside_a_transaction_each_keeps_its_rule_and_says_that_the_change_is_not_visible(tmp_path, capsys, caplog):
+def test_an_offset_inside_a_transaction_warns_that_its_change_is_not_visible(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     before = log.offset
     inside = log.add(BeginTransactionRecord(), *topic("orders", [1], [2])) - 1

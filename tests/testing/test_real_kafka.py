@@ -39,7 +39,7 @@ def shared(tmp_path: Path) -> Iterator[SharedKafka]:
     shared.close()
 
 
-def test_those_with_the_same_options_are_one(shared: SharedKafka) -> None:
+def test_requests_with_the_same_options_share_one_cluster(shared: SharedKafka) -> None:
     first = shared.get(start, release="3.9.1", brokers=2)
     assert first.options == {"release": "3.9.1", "brokers": 2}
     assert shared.get(start, brokers=2, release="3.9.1") is first
@@ -53,7 +53,7 @@ def test_those_with_the_same_options_are_one(shared: SharedKafka) -> None:
     assert not other.is_running
 
 
-def test_a_fresh_one_is_nobody_elses(shared: SharedKafka) -> None:
+def test_a_fresh_cluster_is_not_shared(shared: SharedKafka) -> None:
     first = shared.get(start)
     with shared.use(start, fresh=True) as own:
         assert own is not first
@@ -62,7 +62,7 @@ def test_a_fresh_one_is_nobody_elses(shared: SharedKafka) -> None:
     assert shared.get(start) is first
 
 
-def test_a_new_one_follows_one_that_a_test_has_stopped(shared: SharedKafka) -> None:
+def test_a_stopped_shared_cluster_is_replaced(shared: SharedKafka) -> None:
     first = shared.get(start)
     first.is_running = False
     assert shared.get(start) is not first

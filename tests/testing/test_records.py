@@ -89,7 +89,7 @@ def test_the_records_are_those_of_a_read_committed_consumer(c, clients, seed):
     assert [(r.partition, r.offset, r.timestamp_ms, r.key, r.value, r.headers) for r in found] == sorted(expected)
 
 
-def test_rules_and_the_journal_do_not_see_the_calls(c):
+def test_the_handles_produce_bypasses_rules_and_the_journal(c):
     c.on("Produce", error="NOT_ENOUGH_REPLICAS", optional=True)
     written = [c.produce("orders", each) for each in "abc"]
     assert [(each.partition, each.offset) for each in written] == [(0, 0), (1, 0), (0, 1)]
@@ -117,7 +117,7 @@ def test_a_wrong_argument_writes_nothing(c, options):
     assert c.records("orders") == []
 
 
-def test_a_write_is_rejected_as_a_producers(c):
+def test_the_handles_produce_gets_the_same_errors_as_a_producer(c):
     def code(*arguments):
         with pytest.raises(RejectedError) as raised:
             c.produce(*arguments)
@@ -132,7 +132,7 @@ def test_a_write_is_rejected_as_a_producers(c):
 
 
 @pytest.mark.parametrize("paused", [[3], [2, 3]])
-def test_a_write_survives_its_leader_exactly_once(c, paused):
+def test_a_write_is_stored_exactly_once_across_a_leader_change(c, paused):
     def is_waiting():
         with pytest.raises(WaitTimeoutError) as raised:
             c.wait_records("orders", timeout_s=0)
@@ -150,7 +150,7 @@ def test_a_write_survives_its_leader_exactly_once(c, paused):
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_a_group_has_consumed_whatever_follows_its_last_record(c, clients, protocol):
+def test_wait_consumed_ignores_trailing_aborted_records_and_markers(c, clients, protocol):
     producer = transactional(clients)
     for value, end in ("kept", producer.commit_transaction), ("aborted", producer.abort_transaction):
         begin(producer, value)
@@ -182,7 +182,7 @@ def test_a_group_has_consumed_whatever_follows_its_last_record(c, clients, proto
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_a_group_has_not_consumed_a_topic_by_leaving_it(c, clients, protocol):
+def test_wait_consumed_still_sees_lag_after_a_member_leaves(c, clients, protocol):
     for topic in ("orders", "refunds"):
         c.produce(topic, "x")
     consumer = clients.confluent_consumer({"enable.auto.commit": False, "group.protocol": protocol})
@@ -244,7 +244,7 @@ def test_a_reset_creates_the_topics_of_a_log_again():
         assert c.read(topics) == before != {}
 
 
-def test_the_asynchronous_handle_of_a_secured_cluster():
+def test_the_async_handle_produces_and_reads_on_a_sasl_cluster():
     async def main():
         async with async_cluster(1, security="sasl_plaintext", auto_create_topics_enable=False) as c:
             await c.create_topic("orders")

@@ -74,7 +74,7 @@ def test_advance_goes_to_a_point_or_a_change(kraft_replay):
     assert r.find_events("served") == [{"event": "served", "end_offset": 435}]
 
 
-def test_rules_the_journal_and_a_restart(kraft_replay, simulated_brokers):
+def test_a_replay_supports_rules_and_restarts_and_rejects_metadata_changes(kraft_replay, simulated_brokers):
     r = kraft_replay(INCIDENT, start=100)
     [broker] = simulated_brokers(r, [14])
     held = r.on("Fetch", broker=14, hold=True, times=None)
@@ -97,7 +97,7 @@ def test_a_rule_that_never_applies_fails():
         r.on("Fetch", drop=True)
 
 
-def test_a_replay_from_a_snapshot_and_from_a_text(tmp_path):
+def test_a_snapshot_or_a_text_dump_can_be_replayed(tmp_path):
     segment, snapshot = recorded("3.9.1")
     shutil.copy(snapshot, tmp_path)
     (tmp_path / "text").write_text(dump_text(segment, "3.9"))

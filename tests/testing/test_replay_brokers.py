@@ -108,7 +108,7 @@ def test_a_recorded_broker_gets_the_directories_of_its_current_or_next_registrat
             assert directory_ids(r.broker_properties(99)["log.dirs"]) == [None]
 
 
-def test_the_callers_directories_and_formatted_ones_stay(tmp_path):
+def test_broker_properties_keeps_given_and_already_formatted_directories(tmp_path):
     with replay(SHAPES / "two-disks") as r:
         own = r.broker_properties(1, log_dirs=tmp_path)["log.dirs"]
         assert (own, directory_ids(own)) == (str(tmp_path), [None])

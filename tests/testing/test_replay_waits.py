@@ -92,7 +92,7 @@ def test_kafkas_broker_passes_a_step_only_after_it_has_registered_and_started():
 
 
 @pytest.mark.parametrize(("client_id", "software"), [("raft-client-11", "kgo"), ("11", "apache-kafka-java")])
-def test_another_reader_passes_with_its_fetch_even_after_broker_properties(client_id, software):
+def test_wait_for_needs_only_a_fetch_from_a_reader_that_is_not_kafkas_broker(client_id, software):
     with replay(INCIDENT, start=400) as r, reader(r, client_id, software) as send:
         r.broker_properties(11)
         fetch(send, r.offset + 1)

@@ -15,7 +15,7 @@ def partitions(c, topic):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.4", "4.4"])
-def test_every_operation(release, simulated_brokers):
+def test_each_set_up_method_changes_the_metadata(release, simulated_brokers):
     with controller(release=release, num_partitions=2) as c:
         first, _, _ = simulated_brokers(3)
         unused = c.on("CreateTopics", error="NOT_CONTROLLER", optional=True)
@@ -69,7 +69,7 @@ def test_set_up_needs_no_acls(kraft_controller):
 
 
 @pytest.mark.integration
-def test_errors(kraft_controller, simulated_brokers):
+def test_invalid_set_up_calls_raise_with_kafkas_error_or_a_hint(kraft_controller, simulated_brokers):
     c = kraft_controller
     simulated_brokers(1)
     c.create_topic("orders")

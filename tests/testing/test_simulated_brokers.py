@@ -18,7 +18,7 @@ until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 
 @pytest.mark.integration
 @pytest.mark.parametrize("release", ["3.4", "3.9.1", "4.4"])
-def test_they_follow_the_metadata(release: str) -> None:
+def test_brokers_learn_of_each_other_and_of_new_partitions(release: str) -> None:
     with controller(release=release.removesuffix(".1")) as c, simulated_brokers(c, 3, release=release) as brokers:
         assert [each.broker_id for each in brokers] == [2, 3, 4]
         assert all(each.live_brokers == {2, 3, 4} for each in brokers)
@@ -64,7 +64,7 @@ def test_a_killed_broker_is_fenced_when_its_session_ends() -> None:
 
 
 @pytest.mark.integration
-def test_a_new_one_begins_with_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_broker_begins_by_fetching_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL_MS", 1)
     with controller(metadata_log_max_record_bytes_between_snapshots=1) as c, simulated_brokers(c) as [first]:
         first.create_topic("orders", 3, 1)
@@ -77,7 +77,7 @@ def test_a_new_one_begins_with_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.integration
-def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
+def test_a_killed_broker_can_register_again_only_after_its_session_ends() -> None:
     with controller() as c, simulated_brokers(c) as [broker]:
         broker.kill()
         broker.start()
@@ -87,14 +87,14 @@ def test_a_broker_killed_in_its_session_has_to_wait_for_its_end() -> None:
 
 
 @pytest.mark.integration
-def test_groups_side_by_side_have_other_ids_and_those_one_after_the_other_the_same() -> None:
+def test_concurrent_brokers_get_distinct_ids_and_later_ones_reuse_them() -> None:
     with controller() as c:
         for _ in range(2):
             with simulated_brokers(c, 2) as first, simulated_brokers(c, 1) as second:
                 assert [each.broker_id for each in (*first, *second)] == [2, 3, 4]
 
 
-def test_one_that_is_refused_says_why() -> None:
+def test_a_rejected_registration_raises_with_the_error_code() -> None:
     with (
         controller(release="4.0") as c,
         pytest.raises(SimulatedBrokerError, match=r"broker 2: .* rejected the registration: UNSUPPORTED_VERSION"),
@@ -112,7 +112,7 @@ def test_there_are_no_zookeeper_brokers_from_4_0_on() -> None:
         pass
 
 
-def test_it_tries_again_after_answers_that_make_no_sense() -> None:
+def test_a_broker_retries_after_malformed_responses() -> None:
     with controller() as c:
         c.on("Fetch", broker=2, corrupt="length")
         c.on("BrokerRegistration", broker=2, truncate=7)
@@ -124,7 +124,7 @@ def test_it_tries_again_after_answers_that_make_no_sense() -> None:
 @pytest.mark.integration
 @pytest.mark.expiry
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["silent", "cut-off"])
-def test_the_waits_need_news_from_after_a_brokers_return(is_cut_off: bool) -> None:
+def test_wait_unfenced_and_catch_up_ignore_state_from_before_an_outage(is_cut_off: bool) -> None:
     with controller(broker_session_timeout_ms=2000) as c, simulated_brokers(c, [2, 3]) as (first, second):
         first.create_topic("orders", assignments=[[2, 3]])
         second.wait(lambda each: each.partitions)
@@ -144,7 +144,7 @@ def test_the_waits_need_news_from_after_a_brokers_return(is_cut_off: bool) -> No
 
 
 @pytest.mark.integration
-def test_the_waits_know_of_a_fencing_before_the_broker_does() -> None:
+def test_wait_unfenced_notices_a_fencing_before_the_broker_does() -> None:
     with controller() as c, simulated_brokers(c, [2, 3], heartbeat_interval_s=0.3) as (_, second):
         c.create_topic("orders", assignments=[[2, 3]])
         second.wait(lambda each: each.partitions)

@@ -105,7 +105,7 @@ def test_two_brokers_with_one_id_are_two_incarnations(c, simulated_brokers):
     assert second.errors == ["DUPLICATE_BROKER_REGISTRATION"]
 
 
-def test_a_simulated_broker_outlives_nonsense(c, simulated_brokers):
+def test_a_simulated_broker_survives_malformed_requests_and_responses(c, simulated_brokers):
     [broker] = simulated_brokers(1)
     for frame in (b"\0\0\0\3abc", b"\0\0\0\x0a\0\4\0\x63\0\0\0\1\xff\xff", b"\xff\xff\xff\xff"):
         with socket.create_connection(("127.0.0.1", broker.port), DEADLINE_S) as connection:
@@ -146,7 +146,7 @@ def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c, simulated_brokers):
     assert c.wait_event("broker_unfenced", count=2) is next_one
 
 
-def test_a_condition_waits_for_what_is_not_there_yet(c, simulated_brokers):
+def test_wait_treats_a_key_error_in_its_condition_as_not_yet_true(c, simulated_brokers):
     with pytest.raises(ControllerError, match="not true within 0 s, but raised KeyError: 2") as failure:
         c.wait(lambda image: not image.brokers[2].fenced, timeout_s=0)
     assert isinstance(failure.value.__cause__, KeyError)
@@ -245,17 +245,17 @@ def start(c, *arguments, **options):
 
 
 @pytest.mark.parametrize("message", SLIPS)
-def test_a_slip_is_refused_at_once(shared, message):
+def test_a_misspelt_or_mistyped_argument_is_refused_at_once(shared, message):
     with pytest.raises(ValueError, match=message):
         SLIPS[message](shared)
 
 
-def test_broker_is_the_word_for_events_too(c, simulated_brokers):
+def test_wait_event_accepts_broker_for_broker_id(c, simulated_brokers):
     simulated_brokers(2)
     assert c.wait_event("broker_unfenced", 0, broker=3)["broker_id"] == 3
 
 
-def test_a_class_stands_for_its_api(c, simulated_brokers):
+def test_a_request_class_can_be_given_in_place_of_an_api_name(c, simulated_brokers):
     rule = c.on(BrokerHeartbeatRequestData, error=ErrorCode.NOT_CONTROLLER)
     assert rule.description == "on('BrokerHeartbeat', error='NOT_CONTROLLER')"
     simulated_brokers(1)

@@ -99,7 +99,7 @@ def test_the_examples_for_rules_and_set_up_succeed_in_their_order(tmp_path):
 
 @pytest.mark.integration
 @pytest.mark.timeout(3600 if NIGHTLY else 300)
-def test_a_fuzzer_finds_nothing(q, same_examples):
+def test_fuzzed_requests_cause_no_server_error_or_schema_violation(q, same_examples):
     import schemathesis
     from schemathesis.specs.openapi.checks import (
         content_type_conformance,

@@ -74,7 +74,7 @@ async def c(nursery: trio.Nursery, tmp_path: Path) -> Controlled:
 
 
 @pytest.mark.integration
-async def test_a_rule_is_added_and_seen(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_a_rule_added_over_http_is_applied_and_listed(c: Controlled, nursery: trio.Nursery) -> None:
     rule = await c.ask("POST", "/on", {"api": "BrokerHeartbeat", "broker": 2, "error": "NOT_CONTROLLER"})
     assert rule == {
         "rule": 1,
@@ -113,7 +113,7 @@ async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nurse
 
 
 @pytest.mark.integration
-async def test_a_broker_is_fenced_until_it_may_come_back(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_a_held_broker_stays_fenced_until_unfence(c: Controlled, nursery: trio.Nursery) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=10")
     await c.ask("POST", "/fence", {"broker": 2, "hold": True})
@@ -159,7 +159,7 @@ async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_pat
 
 
 @pytest.mark.integration
-async def test_it_leads_again_after_a_restart(c: Controlled) -> None:
+async def test_a_restarted_controller_leads_in_the_next_epoch(c: Controlled) -> None:
     before = await c.ask("GET", "/")
     assert await c.ask("POST", "/restart") == before
     await c.ask("GET", "/events?event=leader&epoch=2&wait_s=10")
@@ -173,7 +173,7 @@ async def test_a_topic_can_be_waited_for(c: Controlled) -> None:
 
 
 @pytest.mark.integration
-async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_a_wait_that_times_out_lists_the_requests_received(c: Controlled, nursery: trio.Nursery) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&wait_s=10")
     with pytest.raises(ControlRequestError, match=r'there is \{.*"BrokerRegistration of broker 2": 1'):
@@ -207,7 +207,9 @@ async def test_a_wait_in_vain_says_what_came(c: Controlled, nursery: trio.Nurser
         (("GET", "/topics?partitions=" + "9" * 5_000), "a number has more than 300 digits, the limit"),
     ],
 )
-async def test_what_is_wrong_is_said(c: Controlled, request_: tuple[Any, ...], message: str) -> None:
+async def test_an_invalid_request_is_refused_with_the_reason(
+    c: Controlled, request_: tuple[Any, ...], message: str
+) -> None:
     with pytest.raises(ControlRequestError) as refused:
         await c.ask(*request_)
     assert message in str(refused.value)

@@ -64,7 +64,7 @@ def test_a_wait_for_a_rule_is_not_satisfied_by_another(c):
     assert c.get("/check") == {}
 
 
-def test_a_reset_forgets_the_test_and_keeps_the_metadata(c):
+def test_a_reset_clears_rules_and_requests_and_keeps_the_metadata(c):
     c.post("/on", api="BrokerHeartbeat", error="NETWORK_EXCEPTION")
     c.wait("/requests?error=NETWORK_EXCEPTION")
     c.post("/controllers/1/kill")
@@ -74,7 +74,7 @@ def test_a_reset_forgets_the_test_and_keeps_the_metadata(c):
     assert [each["id"] for each in c.get("/brokers")] == [2, 3]
 
 
-def test_topics_are_set_up(c):
+def test_topics_are_created_altered_and_deleted_over_http(c):
     c.post("/topics", name="orders", assignments=[[2, 3]], configs={"retention.ms": 5, "segment.ms": 60000})
     assert c.send("POST", "/topics", {"name": "orders"})[1]["code"] == "TOPIC_ALREADY_EXISTS"
     c.post("/create_partitions", topic="orders", count=2, assignments=[[3, 2]])

@@ -57,7 +57,7 @@ def test_a_moved_replica_is_stopped_although_its_topic_is_deleted_next(m):
     assert names(answered(c, "StopReplica")) == topics
 
 
-def test_a_broker_that_waits_for_zookeeper_gets_no_copy_of_the_request_until_it_is_back(m, caplog):
+def test_a_timed_out_leader_and_isr_is_resent_only_once_zookeeper_is_back(m, caplog):
     caplog.set_level("INFO", "pykraft.server.migration.broker_channels")
     c = m.controller
     settle(c, "before")
@@ -71,7 +71,7 @@ def test_a_broker_that_waits_for_zookeeper_gets_no_copy_of_the_request_until_it_
     blocked.release()
 
 
-def test_the_id_of_a_topic_that_was_created_again_during_a_failover_follows_the_full_request(m):
+def test_a_topic_recreated_during_a_failover_gets_its_new_id_in_an_incremental_update(m):
     c = m.controller
     c.migration.hold(before="SYNC_KRAFT_TO_ZK")
     c.restart()

@@ -30,7 +30,7 @@ def assert_rollback_waits(m, id_):
 
 
 @pytest.mark.parametrize("is_reset", [False, True])
-def test_a_rule_counts_after_its_removal(m, is_reset):
+def test_advance_tolerates_the_effects_of_a_rule_that_was_removed(m, is_reset):
     m.advance("dual-write")
     rule = m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH")
     m.controller.create_topic("payments", partitions=2, replication_factor=1)
@@ -75,7 +75,7 @@ def test_a_change_that_only_a_dead_controller_has_stops_the_rollback(m, accepted
 
 
 @three_controllers
-def test_the_most_advanced_voter_counts_until_a_majority_is_wiped(m):
+def test_rollback_checks_the_most_advanced_log_until_a_majority_is_wiped(m):
     m.advance("dual-write")
     behind = min(node_id for node_id, voter in m.controller.controllers.items() if not voter.is_active)
     m.controllers[behind].kill()
@@ -89,7 +89,7 @@ def test_the_most_advanced_voter_counts_until_a_majority_is_wiped(m):
 
 
 @three_controllers
-def test_a_rollback_without_a_majority_and_with_one_wiped_disk(m):
+def test_a_rollback_succeeds_without_a_majority_and_with_one_wiped_disk(m):
     m.advance("dual-write")
     offset = m.controller.read(lambda image: image.offset)
     for voter in m.controller.controllers.values():
@@ -102,14 +102,14 @@ def test_a_rollback_without_a_majority_and_with_one_wiped_disk(m):
     m.rollback(timeout_s=30)
 
 
-def test_a_newly_formatted_disk_leaves_doubt(m):
+def test_a_rollback_waits_if_the_controllers_disk_is_newly_formatted(m):
     m.advance("dual-write")
     m.controllers.replace()
     m.controllers.kill()
     assert_rollback_waits(m, "log-unreadable")
 
 
-def test_a_rollback_although_a_rule_hides_the_log(m):
+def test_a_rollback_succeeds_although_a_rule_blocks_describe_quorum(m):
     m.advance("dual-write")
     m.controller.on("DescribeQuorum", close=True, times=None)
     m.rollback(timeout_s=30)

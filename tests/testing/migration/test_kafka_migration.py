@@ -36,7 +36,7 @@ def modes(m):
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "controllers"), [(["3.4.1", "3.8.1"], 1), ("3.9.1", 3)], ids=str)
-def test_a_cluster_goes_back_and_then_through_all_stages_with_one_handle(release, controllers):
+def test_a_cluster_rolls_back_and_then_migrates_fully_with_one_handle(release, controllers):
     with kafka_migration(simulated=True, release=release, controllers=controllers, topics={"orders": 3}) as m:
         c = m.controller
         rule = c.on("BrokerRegistration", broker=2, error="NOT_CONTROLLER")
@@ -62,7 +62,7 @@ def test_a_cluster_goes_back_and_then_through_all_stages_with_one_handle(release
 
 @pytest.mark.integration
 @simulated
-def test_a_test_stops_between_the_stages(kafka_migration):
+def test_a_test_can_restart_single_brokers_between_stages(kafka_migration):
     m = kafka_migration
     with pytest.raises(FaultError, match="quorum"):
         m.broker(1).restart("migration")
@@ -171,7 +171,7 @@ def test_an_option_that_cannot_be_obeyed_is_an_error(options, named):
 
 
 @simulated
-def test_what_does_not_exist_is_an_error(kafka_migration):
+def test_unknown_stages_brokers_and_modes_raise_fault_error(kafka_migration):
     m = kafka_migration
     for wrong, named in [
         (lambda: m.advance("dual_write"), "dual-write"),
@@ -184,7 +184,7 @@ def test_what_does_not_exist_is_an_error(kafka_migration):
             wrong()
 
 
-def test_zookeeper_mode_brokers_do_not_ignore_a_controller(tmp_path):
+def test_kafka_cluster_refuses_a_controller_in_zookeeper_mode(tmp_path):
     with controller() as c, pytest.raises(ValueError, match="kafka_migration"):
         kafka_cluster(tmp_path, mode="zookeeper", controller=c).__enter__()
 

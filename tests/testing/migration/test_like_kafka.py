@@ -56,7 +56,7 @@ def wait_stalled(c, problem):
     assert c.migration.state == "SYNC_KRAFT_TO_ZK"
 
 
-def test_a_topic_is_created_again_while_a_broker_is_down(m, like_kafka, caplog):
+def test_like_kafka_a_topic_recreated_during_a_brokers_outage_stays_out_of_sync(m, like_kafka, caplog):
     c, since = m.controller, m.controller.mark()
     twins.recreate_while_broker_2_is_down(m)
     listed = {len(each.message.live_brokers) for each in c.requests("UpdateMetadata", broker=1, since=since)}
@@ -72,7 +72,7 @@ def test_a_topic_is_created_again_while_a_broker_is_down(m, like_kafka, caplog):
     assert reaches(m, "orders", [1, 2])
 
 
-def test_a_topic_is_created_again_after_the_broker_has_returned(m, like_kafka):
+def test_like_kafka_a_topic_recreated_over_a_stray_replica_gets_inconsistent_topic_id(m, like_kafka):
     m.broker(2).stop()
     m.controller.delete_topic("orders")
     m.broker(2).start()
@@ -86,7 +86,7 @@ def test_a_topic_is_created_again_after_the_broker_has_returned(m, like_kafka):
 
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1, "moved": 1, "early": 1})
 @pytest.mark.parametrize("ends_by", ["kill", "stop"])
-def test_a_problem_is_told_of_an_unfenced_dead_broker_and_after_a_controllers_restart(kafka_migration, ends_by):
+def test_avoided_problems_are_reported_despite_an_unfenced_dead_broker_or_a_failover(kafka_migration, ends_by):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
     c.delete_topic("early")
@@ -107,7 +107,7 @@ def test_a_problem_is_told_of_an_unfenced_dead_broker_and_after_a_controllers_re
     assert told(c).get("stray-replica") == "topic moved on broker 2"
 
 
-def test_quotas(m, like_kafka):
+def test_like_kafka_a_removed_quota_stays_in_zookeeper_and_ip_names_are_escaped(m, like_kafka):
     twins.set_quota(m.controller, 1000.0)
     twins.set_quota(m.controller, None)
     assert missing(m) == ["UpdateClientQuota clients/loader"] * like_kafka
@@ -119,7 +119,7 @@ def test_quotas(m, like_kafka):
     assert like_kafka or told(m.controller).keys() == {"last-quota", "escaped-address"}
 
 
-def test_a_new_token(m, like_kafka):
+def test_like_kafka_a_new_delegation_token_gets_no_change_notification(m, like_kafka):
     group_of(m.controller).set_up("token", CreateDelegationTokenRequestData(max_lifetime_ms=-1))
     assert missing(m) == []
     assert ("token_changes" in m.zookeeper.get_children("/delegation_token")) != like_kafka
@@ -140,7 +140,7 @@ def test_a_quorum_like_kafkas_fails_over_and_rolls_back():
         assert twins.in_zookeeper(m)[1] == [1, 2]
 
 
-def test_zookeeper_is_down(m, like_kafka):
+def test_like_kafka_brokers_learn_of_no_deletion_while_zookeeper_is_down(m, like_kafka):
     c = m.controller
     c.create_topic("new", assignments=[[1]])
     c.wait_request("LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
@@ -160,7 +160,7 @@ def test_zookeeper_is_down(m, like_kafka):
     assert like_kafka or told(c) == {"zookeeper-first": "topic new"}
 
 
-def test_zookeeper_rejects_a_write(m, like_kafka):
+def test_like_kafka_a_write_that_zookeeper_rejects_is_lost(m, like_kafka):
     c = m.controller
     c.on_zookeeper("create", paths.topic("new"), error="NoAuth")
     c.create_topic("new")
@@ -170,7 +170,7 @@ def test_zookeeper_rejects_a_write(m, like_kafka):
         assert (m.zk_diff(timeout_s=TIMEOUT_S), [*told(c)]) == ([], ["lost-write"])
 
 
-def test_the_parent_of_an_acl_is_missing(m, like_kafka):
+def test_like_kafka_an_acl_without_a_parent_znode_is_not_written(m, like_kafka):
     with m.zookeeper.lock:
         m.zookeeper.tree.multi([Delete("/kafka-acl/Group", ANY_VERSION)], 0, ())
     twins.set_acl(m.controller, True, "readers")
@@ -178,7 +178,7 @@ def test_the_parent_of_an_acl_is_missing(m, like_kafka):
     assert like_kafka or [*told(m.controller)] == ["no-acl-paths"]
 
 
-def test_a_new_controller_meets_what_zookeeper_cannot_hold(m, like_kafka):
+def test_like_kafka_the_sync_stalls_on_metadata_that_zookeeper_cannot_store(m, like_kafka):
     for problem, change in {"client-metrics": twins.set_subscription, "acl-with-slash": twins.set_acl}.items():
         change(c := m.controller, True)
         c.restart()
@@ -190,7 +190,7 @@ def test_a_new_controller_meets_what_zookeeper_cannot_hold(m, like_kafka):
         c.migration.wait("DUAL_WRITE", TIMEOUT_S)
 
 
-def test_a_new_controller_meets_unwritten_changes(m, like_kafka):
+def test_like_kafka_unwritten_changes_are_lost_or_stall_the_sync_after_a_failover(m, like_kafka):
     c = m.controller
     twins.fail_over_without_zookeeper(m, lambda: (c.delete_topic("orders"), c.create_topic("orders")))
     c.migration.wait("DUAL_WRITE", TIMEOUT_S)
@@ -204,7 +204,7 @@ def test_a_new_controller_meets_unwritten_changes(m, like_kafka):
         assert told(c).keys() >= {"topic-lost-in-sync", "missing-partition"}
 
 
-def test_a_copied_topic_is_marked_for_deletion(m, like_kafka):
+def test_like_kafka_a_copied_topics_deletion_mark_is_ignored(m, like_kafka):
     with m.zookeeper.lock:
         m.zookeeper.tree.multi([Create(paths.delete_topic("orders"), acls=WORLD_ALL)], 0, ())
     twins.fail_over(m.controller)
@@ -212,14 +212,14 @@ def test_a_copied_topic_is_marked_for_deletion(m, like_kafka):
     assert like_kafka or told(m.controller) == {"forgotten-deletion": "topic orders"}
 
 
-def test_who_can_read_a_new_user(like_kafka):
+def test_like_kafka_a_new_users_znode_is_world_readable(like_kafka):
     avoided, write = [], SetData(paths.user_config("alice"), b"{}", ANY_VERSION)
     differences = DifferencePolicy(like_kafka, lambda difference, _: avoided.append(difference.label))
     (create,) = repair([write], paths.ancestors(write.path), differences, set_acl=True)
     assert (create.acls, avoided) == ((CREATOR_ALL_WORLD_READ, []) if like_kafka else (None, ["readable-secret"]))
 
 
-def test_the_controllers_release_and_the_topics_configs(like_kafka):
+def test_like_kafka_3_8_a_controller_elects_no_unclean_leader(like_kafka):
     """Kafka's controllers before 3.9 elect no unclean leader by themselves."""
     options = {"release": "3.8.1", "topics": {"orders": 1}, "unclean_leader_election_enable": True}
     with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:
@@ -231,7 +231,7 @@ def test_the_controllers_release_and_the_topics_configs(like_kafka):
         assert m.controller.read(lambda image: len(image.topic_configs("orders"))) == (0 if like_kafka else 1)
 
 
-def test_the_option_reaches_every_controller(tmp_path):
+def test_like_kafka_reaches_every_controller_of_a_quorum(tmp_path):
     options = parse(
         ["controller", "--like-kafka", "--controllers", "2", "--li", "127.0.0.1:0", "--data", str(tmp_path)]
     )
@@ -241,7 +241,7 @@ def test_the_option_reaches_every_controller(tmp_path):
 
 
 @pytest.mark.parametrize("workers", chosen("0", nightly=["2"]))
-def test_the_summary_has_one_line_for_each_kind(tmp_path, workers):
+def test_the_pytest_summary_has_one_line_for_each_avoided_problem(tmp_path, workers):
     (tmp_path / "test_stop.py").write_text(
         textwrap.dedent("""
         import pytest

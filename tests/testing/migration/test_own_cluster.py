@@ -98,6 +98,6 @@ def test_a_migration_has_a_repr_after_its_end():
 
 
 @pytest.mark.parametrize("options", [{"release": 3.8}, {"release": [3.8]}, {"controller_release": 3.8}])
-def test_a_release_is_text(options):
+def test_a_release_given_as_a_number_is_refused(options):
     with pytest.raises(FaultError, match="as text"), kafka_migration(simulated=True, **options):
         pass

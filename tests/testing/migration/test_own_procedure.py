@@ -14,13 +14,13 @@ from tests.testing.migration.twins import TIMEOUT_S
 @pytest.mark.integration
 @pytest.mark.parametrize("like_kafka", [True, False], ids=["like-kafka", "default"])
 @pytest.mark.parametrize("procedure", procedures.PROCEDURES)
-def test_a_procedure_with_a_mistake(procedure, like_kafka, monkeypatch):
+def test_an_operators_mistake_has_the_expected_outcome_with_and_without_like_kafka(procedure, like_kafka, monkeypatch):
     monkeypatch.setattr(procedures, "IN_VAIN_S", 0.5)
     monkeypatch.setattr(procedures, "BROKER_START_S", 1)
     procedure(partial(kafka_migration, simulated=True, like_kafka=like_kafka), not like_kafka)
 
 
-def test_znodes_are_edited():
+def test_znodes_can_be_created_set_and_deleted():
     procedures.edit_znodes(small_zookeeper())
 
 

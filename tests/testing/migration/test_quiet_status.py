@@ -87,7 +87,7 @@ def restart_a_standby(m, mode):
 
 
 @pytest.mark.parametrize("records_max", [leaders_log.HIDDEN_RECORDS_MAX, 0])
-def test_a_snapshot_is_no_lag_and_hides_none(records_max, migrated, status, monkeypatch):
+def test_a_snapshot_neither_adds_nor_hides_dual_write_lag(records_max, migrated, status, monkeypatch):
     monkeypatch.setattr(leaders_log, "HIDDEN_RECORDS_MAX", records_max)
     m = migrated("dual-write", like_kafka=True, controller_settings=SNAPSHOTS, password_encoder_secret="s")
     m.controller.alter_configs({"listener.name.tls.ssl.key.password": "changeit"}, broker=1)
@@ -102,7 +102,7 @@ def test_a_snapshot_is_no_lag_and_hides_none(records_max, migrated, status, monk
     assert (found["verdict"], found["dual_write_lag"]) == ("blocked", 1)
 
 
-def test_a_migration_goes_on_after_a_quiet_hour(migrated):
+def test_a_migration_finalizes_after_an_idle_period_with_a_snapshot(migrated):
     m = migrated("kraft-brokers", controller_settings=SNAPSHOTS)
     m.controller.create_topic("large", partitions=1100)
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
@@ -140,7 +140,7 @@ def test_a_run_warns_before_its_first_restart_if_nothing_shows_that_dual_write_w
     assert (UNPROVEN in before, UNPROVEN in after, bool(after)) == (like_kafka, False, True)
 
 
-def test_a_run_restarts_no_broker_after_the_proof_that_its_warning_asks_for_has_failed(migrated):
+def test_a_run_restarts_no_broker_while_a_change_has_not_reached_zookeeper(migrated):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
@@ -154,7 +154,7 @@ def test_a_run_restarts_no_broker_after_the_proof_that_its_warning_asks_for_has_
     until(has_named_the_change, "the timeout names the change", deadline_s=DEADLINE_S)
 
 
-def test_only_a_wait_for_dual_write_watches_it_and_says_so_at_its_timeout(migrated, monkeypatch, capsys):
+def test_stalled_dual_write_times_out_a_wait_for_dual_write_but_not_for_the_copy(migrated, monkeypatch, capsys):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
@@ -170,7 +170,7 @@ def test_only_a_wait_for_dual_write_watches_it_and_says_so_at_its_timeout(migrat
     until(has_timed_out_in_the_watch, "the timeout names the watch", deadline_s=DEADLINE_S)
 
 
-def test_an_old_change_is_no_standstill_while_migration_moves(migrated, status, monkeypatch):
+def test_dual_write_is_not_stalled_while_the_migration_znode_advances(migrated, status, monkeypatch):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     for value in range(3):
@@ -216,7 +216,7 @@ def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
     assert status(m, "--max-lag", "0")["verdict"] == "on track"
 
 
-def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrated, status):
+def test_a_topic_change_is_checked_although_user_znodes_are_unreadable(migrated, status):
     m = migrated("dual-write")
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
@@ -232,7 +232,7 @@ def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrat
     closed.times = 0
 
 
-def test_a_change_of_closed_znodes_leaves_the_verdict_to_the_lag(migrated, status, monkeypatch, caplog):
+def test_a_change_to_unreadable_znodes_is_checked_by_its_lag_alone(migrated, status, monkeypatch, caplog):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write")
     write = m.controller.on_zookeeper("create", "/config/brokers/1", hold=True)
@@ -246,7 +246,7 @@ def test_a_change_of_closed_znodes_leaves_the_verdict_to_the_lag(migrated, statu
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_closed_znodes_of_users_hide_no_standstill_of_a_topic(is_deleted, migrated, status, monkeypatch):
+def test_unreadable_user_znodes_do_not_hide_a_stalled_topic_write(is_deleted, migrated, status, monkeypatch):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
@@ -297,7 +297,7 @@ def test_a_dropped_write_blocks_the_restart_of_the_second_broker_until_a_failove
     assert main([*wait, "--until", "dual-write", "--timeout", str(DEADLINE_S)]) == 0
 
 
-def test_closed_znodes_are_named_and_neither_block_nor_hide_a_dropped_write(migrated, status):
+def test_unreadable_znodes_are_named_and_neither_block_nor_hide_a_dropped_write(migrated, status):
     m = migrated("dual-write", like_kafka=True)
     m.controller.create_topic("secret", partitions=2, configs={"retention.ms": 5})
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
@@ -329,7 +329,7 @@ def test_a_config_that_changes_before_every_reading_passes_if_it_is_written(is_w
     assert status(m, "--max-lag", "0")["verdict"] == ("on track" if is_written else "blocked")
 
 
-def test_migration_has_the_order_of_keys_by_which_every_release_of_pykraft_is_recognised():
+def test_the_migration_znode_keeps_the_key_order_that_identifies_pykraft():
     released = (
         b'{"version":0,"kraft_controller_id":-1,"kraft_controller_epoch":-1,"kraft_metadata_offset":-1,'
         b'"kraft_metadata_epoch":-1}'
@@ -391,7 +391,7 @@ def test_a_silent_first_address_holds_up_no_command(migrated, monkeypatch):
         assert main(["log", "image", *quorum]) == 0
 
 
-def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
+def test_a_voter_without_migration_settings_blocks_status_but_not_advance(migrated, status, capsys):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     standby = restart_a_standby(m, "kraft")
     found = status(m)
@@ -407,7 +407,7 @@ def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status
     assert (found["verdict"], f"controller {standby} " in found["finalized"]["detail"]) == ("complete", True)
 
 
-def test_a_voter_that_could_finalize_stops_no_rollback(migrated):
+def test_a_voter_without_migration_settings_does_not_stop_a_rollback(migrated):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     restart_a_standby(m, "kraft")
     m.rollback()

@@ -27,7 +27,7 @@ def test_a_reassignment_completes_in_either_mode(m):
     assert reaches(m, "moves", [1])
 
 
-def test_a_rollback_after_a_broker_was_fenced_for_a_moment(m):
+def test_a_rollback_restores_the_isr_after_a_brief_fencing(m):
     m.controller.fence(2)
     m.rollback()
     assert in_zookeeper(m) == (1, [1, 2])

@@ -140,7 +140,7 @@ def test_an_acl_that_no_znode_can_hold_stops_only_a_rollback(kafka_migration):
 
 
 @migration(password_encoder_secret="s", password_encoder_cipher_algorithm=GCM_ALGORITHM)
-def test_a_reconcile_repairs_what_0_7_0_has_written(kafka_migration):
+def test_a_reconcile_repairs_wrongly_encoded_users_quotas_and_secrets(kafka_migration):
     m = kafka_migration
     write(m, "users/alice@example.com", CREDENTIAL)
     write(m, "users/mirror", {"producer_byte_rate": LONG_MAX})

@@ -103,7 +103,7 @@ def test_finalize_takes_the_newest_directory_and_never_the_refused_one(kafka_mig
     assert (code, "older-log" in printed) == (0, False)
 
 
-def test_an_earlier_attempt_is_an_older_log_before_a_controller_has_refused_it(kafka_migration, command, tmp_path):
+def test_an_earlier_attempts_log_is_reported_as_outdated_before_any_refusal(kafka_migration, command, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
     for number in range(100):
@@ -129,7 +129,7 @@ def grow_until_a_snapshot(m, changes):
 
 
 @WITH_SNAPSHOTS
-def test_a_reader_that_skips_the_last_claim_by_a_snapshot_finds_no_older_log(kafka_migration):
+def test_a_snapshot_that_hides_the_last_claim_does_not_make_the_log_look_outdated(kafka_migration):
     async def is_older():
         return has_older_log(await status_facts(log, m.zookeeper.connect()))
 

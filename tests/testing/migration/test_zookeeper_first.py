@@ -63,7 +63,7 @@ def test_without_zookeeper_an_election_alone_reaches_the_brokers_and_is_reported
     m.zookeeper.start()
 
 
-def test_a_closed_znode_does_not_keep_new_topics_from_the_brokers(m, caplog):
+def test_an_unwritable_config_znode_does_not_keep_new_topics_from_the_brokers(m, caplog):
     c = m.controller
     c.on_zookeeper("create", "/config/topics/closed", error="NoAuth", times=None)
     for name in "closed", "later":
@@ -72,7 +72,7 @@ def test_a_closed_znode_does_not_keep_new_topics_from_the_brokers(m, caplog):
     assert "wrong topic config" in caplog.text
 
 
-def test_no_rule_sees_the_read_that_releases_a_topic_without_a_config(m):
+def test_a_topic_without_configs_reaches_brokers_while_rules_hold_zookeeper_requests(m):
     c = m.controller
     write = c.on_zookeeper("multi", hold=True)
     c.on_zookeeper("get", hold=True, optional=True)
