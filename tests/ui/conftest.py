@@ -35,7 +35,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def serve() -> Iterator[Serve]:
-    """Runs commands as `serving` does, until the pages are closed."""
+    """A function that starts a pykraft command that serves pages, and returns its URL. It runs until the test ends."""
     with ExitStack() as stack:
         yield lambda *arguments: stack.enter_context(serving(*arguments))
 

@@ -20,7 +20,7 @@ def write(cluster: MigratingCluster, path: str, text: str) -> None:
 
 @contextmanager
 def in_dual_write() -> Iterator[MigratingCluster]:
-    """With two brokers in ZooKeeper mode."""
+    """Yield a cluster in dual write, with two brokers in ZooKeeper mode."""
     with migrating_cluster() as cluster:
         for broker in (0, 1):
             write(cluster, f"/brokers/ids/{broker}", texts("before")["/brokers/ids/0"])

@@ -1,4 +1,4 @@
-"""Checks that everybody can read a page: contrast as WCAG's level AA has it, and no text beside a narrow screen."""
+"""Checks that a page has WCAG AA contrast and does not overflow a narrow screen."""
 
 from __future__ import annotations
 
@@ -31,6 +31,6 @@ _FAINT = """() => {
 
 
 def check_readable(page: Page) -> None:
-    """In the colours and the width that the page has."""
+    """Assert that the page's text has enough contrast, and that the page fits the viewport's width."""
     assert page.evaluate(_FAINT) == []
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "the page is wider than the screen"

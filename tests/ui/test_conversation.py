@@ -47,7 +47,7 @@ def test_the_oldest_requests_go_and_links_stay_right(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.integration
 def test_small_requests_take_no_more_memory_than_they_may(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A controller gets heartbeats for days."""
+    """A controller gets heartbeats for days, so the limit must count each small request's overhead."""
     memory_max = 2_000_000
     monkeypatch.setattr(conversation_page, "KEPT_BYTES_MAX", memory_max)
     frame = encode_request(RequestHeaderData(request_api_key=63, request_api_version=1), BrokerHeartbeatRequestData())

@@ -32,7 +32,7 @@ BROKER = 2
 
 
 class Broker:
-    """A broker that somebody writes."""
+    """A minimal broker that sends single requests, as a new implementation under development would."""
 
     def __init__(self, controller: Controller) -> None:
         host, _, port = controller.address.rpartition(":")

@@ -22,7 +22,7 @@ from tools.manual.screenshots import serving
 pytestmark = pytest.mark.integration
 
 SHUTDOWN_STEP: Final = 22
-"""Broker 2 begins its controlled shutdown, with offset 86."""
+"""The step at which broker 2 begins its controlled shutdown, at offset 86."""
 
 
 @pytest.fixture(scope="module")
@@ -126,7 +126,7 @@ def test_the_stages_of_a_migration_are_those_of_the_moment(serve: Serve, open_pa
 
 
 def test_the_demo_can_be_seen_again(serve: Serve, open_page: Open) -> None:
-    """What `tools/demo --finalize` wrote, at the moment when a broker is restarted, and at the end."""
+    """The log of `tools/demo --finalize` is viewed during a broker's restart and at its end."""
     page = open_page(serve("log", "view", DATA / "log/demo") + "?tab=migration&at=700")
     stage = page.locator(".stages li", has_text="kraft-brokers").first
     expect(stage).to_contain_text("broker 1 is fenced")

@@ -8,7 +8,7 @@ from pykraft.ui.replicas import replicas
 
 
 def test_a_leader_that_votes_no_more_is_no_error() -> None:
-    """It leads until the others have committed that it was removed."""
+    """A removed leader keeps leading until the other voters have committed its removal."""
     voters = [ReplicaState(replica_id=number, log_end_offset=100 - number) for number in (2, 3)]
     found = to_html(replicas(PartitionData(leader_id=1, high_watermark=98, current_voters=voters)))
     assert "<td>2</td><td>voter</td><td>98</td><td>0</td>" in found

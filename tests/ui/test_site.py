@@ -1,4 +1,4 @@
-"""What a browser gets that asks for something else."""
+"""The UI server's responses to invalid requests and long polls, and its suggested fault rules."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def log(tmp_path: Path) -> Path:
 
 @pytest.fixture
 async def site(log: Path) -> Site:
-    """A log that was read once."""
+    """A site that serves the sample log, which is read once and not followed."""
     page = ClusterPage(Reading("log"))
     page.read_once(StoredLog.at(log), lambda done, total: None)
     return Site(page, Changes())
