@@ -27,7 +27,7 @@ from tests.log_tools.samples import DATA
 JOURNAL = DATA / "journal/kafka-3.9.1.journal"
 
 
-def test_the_oldest_requests_go_and_links_stay_right(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_requests_are_evicted_and_links_stay_valid(monkeypatch: pytest.MonkeyPatch) -> None:
     with JOURNAL.open("rb") as stream:
         requests = [*read_journal(stream, str(JOURNAL))]
     requests[-1].records.append((7, 9))
@@ -46,7 +46,7 @@ def test_the_oldest_requests_go_and_links_stay_right(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.integration
-def test_small_requests_take_no_more_memory_than_they_may(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_small_requests_stay_near_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """A controller gets heartbeats for days, so the limit must count each small request's overhead."""
     memory_max = 2_000_000
     monkeypatch.setattr(conversation_page, "KEPT_BYTES_MAX", memory_max)
@@ -62,7 +62,7 @@ def test_small_requests_take_no_more_memory_than_they_may(monkeypatch: pytest.Mo
     assert taken < 1.5 * memory_max
 
 
-def test_a_request_comes_once_it_is_dealt_with() -> None:
+def test_a_request_is_listed_only_once_it_has_completed() -> None:
     with JOURNAL.open("rb") as stream:
         first, second, third = [*read_journal(stream, str(JOURNAL))][:3]
     took_s, second.duration_s = second.duration_s, None
@@ -118,7 +118,7 @@ def test_the_search_looks_at_every_column(words, found):
     assert [api for _, api in rows(shown(requests, find=words))] == found
 
 
-def test_every_request_has_a_lane():
+def test_the_timeline_has_a_lane_per_broker_and_groups_excess_clients():
     clients = [exchange("Metadata", 12, {}, client_id=f"app-{number}") for number in range(20) for _ in range(3)]
     brokers = [exchange("BrokerHeartbeat", 1, {"broker_id": number}) for number in (10, 9)]
     labels = re.findall(r'class="label" title="([^"]*)"', shown(clients + brokers))

@@ -16,7 +16,7 @@ from tests.ui.slider import slide
 
 
 @pytest.mark.integration
-def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
+def test_an_exported_page_can_step_back_through_the_log(tmp_path: Path, open_page: Open) -> None:
     path = tmp_path / "cluster.html"
     assert main(["log", "view", "--export", str(path), str(DATA / "replay/4.4.0")]) == 0
     page = open_page(path.as_uri())
@@ -36,7 +36,7 @@ def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
 
 
 @pytest.mark.integration
-def test_it_has_the_latest_steps(
+def test_an_export_keeps_only_the_latest_steps(
     tmp_path: Path, open_page: Open, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(export, "STEPS_MAX", 5)
@@ -50,7 +50,7 @@ def test_it_has_the_latest_steps(
 
 
 @pytest.mark.integration
-def test_names_can_be_left_out(tmp_path: Path) -> None:
+def test_an_anonymised_export_has_no_names_addresses_or_paths(tmp_path: Path) -> None:
     path = tmp_path / "cluster.html"
     assert main(["log", "view", "--anonymise", "--export", str(path), str(CONTROLLER_DATA)]) == 0
     text = path.read_text("utf-8")
@@ -60,7 +60,7 @@ def test_names_can_be_left_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_a_journal_can_be_attached_to_a_ticket(tmp_path: Path, open_page: Open) -> None:
+def test_an_exported_journal_can_be_anonymised_and_browsed(tmp_path: Path, open_page: Open) -> None:
     path = tmp_path / "requests.html"
     journal = str(DATA / "journal/kafka-3.9.1.journal")
     for anonymise in ([], ["--anonymise"]):
@@ -78,7 +78,7 @@ def test_a_journal_can_be_attached_to_a_ticket(tmp_path: Path, open_page: Open) 
     expect(page.locator(".exchange h2").first).to_have_text("BrokerRegistration v4")
 
 
-def test_an_empty_log_is_said_to_be(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_exporting_an_empty_log_exits_2(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / f"{0:020}.log").touch()
     assert main(["log", "view", "--export", str(tmp_path / "cluster.html"), str(tmp_path)]) == 2
     assert "nothing to export" in capsys.readouterr().err

@@ -96,7 +96,9 @@ def field(page: Page, name: str) -> str:
     return row.locator("td").first.inner_text()
 
 
-def test_it_has_the_id_of_another_cluster(controller: Controller, broker: Broker, page: Page) -> None:
+def test_the_page_shows_a_registration_with_the_wrong_cluster_id(
+    controller: Controller, broker: Broker, page: Page
+) -> None:
     broker.register("another-cluster-000000")
     page.get_by_role("link", name="Requests").click()
     page.get_by_role("link", name="Errors 1").click()
@@ -104,7 +106,9 @@ def test_it_has_the_id_of_another_cluster(controller: Controller, broker: Broker
     assert field(page, "clusterId") == "another-cluster-000000"
 
 
-def test_it_never_reads_the_log(controller: Controller, broker: Broker, page: Page) -> None:
+def test_the_page_shows_why_a_broker_that_never_fetches_stays_fenced(
+    controller: Controller, broker: Broker, page: Page
+) -> None:
     broker.register(controller.cluster_id)
     broker.heartbeat(offset=0)
     expect(page.locator(".grid")).to_contain_text("starting")
@@ -114,7 +118,9 @@ def test_it_never_reads_the_log(controller: Controller, broker: Broker, page: Pa
     assert field(page, "brokerEpoch") == str(broker.epoch)
 
 
-def test_it_goes_on_with_an_old_leader_epoch(controller: Controller, broker: Broker, page: Page) -> None:
+def test_the_page_shows_an_alter_partition_with_a_stale_leader_epoch(
+    controller: Controller, broker: Broker, page: Page
+) -> None:
     broker.register(controller.cluster_id)
     broker.heartbeat(offset=broker.epoch)
     topic_id = broker.create("orders")

@@ -115,7 +115,7 @@ def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_s
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(4))
-def test_series_give_the_pages_of_single_batches(tmp_path, monkeypatch, seed):
+def test_joining_batches_does_not_change_the_pages(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(random.Random(seed), is_damaged=seed % 2)))
     fast = read(tmp_path)
@@ -201,7 +201,7 @@ def test_a_replica_that_is_being_added_is_not_under_replication(tmp_path):
 
 
 @pytest.mark.integration
-def test_the_problems_take_the_free_space(serve, open_page):
+def test_the_problem_list_grows_in_a_tall_window(serve, open_page):
     page = open_page(serve("log", "view", INCIDENT / "follower"), viewport={"width": 1440, "height": 1000})
     expect(page.locator(".problems li").nth(5)).to_be_in_viewport(ratio=1)
     expect(page.locator(".grid tbody tr").last).to_be_in_viewport(ratio=1)

@@ -49,7 +49,7 @@ def test_a_request_has_its_fields_and_their_bytes(link: str, open_page: Open) ->
     expect(page).to_have_url(re.compile(re.escape(REGISTRATION) + "$"))
 
 
-def test_who_and_what_can_be_chosen(link: str, open_page: Open) -> None:
+def test_requests_can_be_filtered_by_api_and_by_error(link: str, open_page: Open) -> None:
     page = open_page(link)
     page.get_by_label("All APIs").select_option("CreateTopics")
     expect(page.locator(".lines li")).to_have_count(2)
@@ -65,14 +65,14 @@ def test_a_search_finds_the_requests_of_a_user(link, open_page):
 
 
 @pytest.mark.parametrize("width", [390, 1280])
-def test_no_error_is_cut(width, link, open_page):
+def test_error_names_are_not_truncated_at_any_width(width, link, open_page):
     page = open_page(link, viewport={"width": width, "height": 720})
     errors = page.locator(".lines .bad")
     expect(errors).to_have_count(2)
     assert errors.evaluate_all("all => all.map(each => each.scrollWidth <= each.clientWidth)") == [True, True]
 
 
-def test_it_works_without_scripts(link: str, open_page: Open) -> None:
+def test_the_journal_page_works_without_javascript(link: str, open_page: Open) -> None:
     page = open_page(link, java_script_enabled=False)
     page.get_by_label("All APIs").select_option("CreateAcls")
     page.get_by_role("button", name="Show", exact=True).click()
@@ -81,11 +81,13 @@ def test_it_works_without_scripts(link: str, open_page: Open) -> None:
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("width", [375, 1440])
-def test_everybody_can_read_it(width: int, scheme: str, link: str, open_page: Open) -> None:
+def test_the_journal_page_has_enough_contrast_and_fits_the_screen(
+    width: int, scheme: str, link: str, open_page: Open
+) -> None:
     check_readable(open_page(link, viewport={"width": width, "height": 800}, color_scheme=scheme))
 
 
-def test_what_was_said_is_never_markup(tmp_path: Path, serve: Serve, open_page: Open) -> None:
+def test_html_in_requests_and_responses_is_escaped(tmp_path: Path, serve: Serve, open_page: Open) -> None:
     markup = "<img src=x onerror=\"document.title = 'run'\">"
     header = RequestHeaderData(request_api_key=19, request_api_version=7, client_id=markup)
     frame = encode_request(header, CreateTopicsRequestData(topics=[CreatableTopic(name=markup)]))

@@ -25,7 +25,7 @@ from tests.ui.conftest import Open
 
 
 @pytest.mark.integration
-def test_a_page_shows_what_happens_and_who_asked_for_it(open_page: Open) -> None:
+def test_the_live_page_links_each_change_to_the_request_that_caused_it(open_page: Open) -> None:
     with pykraft.testing.controller() as c:
         page = open_page(c.ui())
         expect(page.locator(".moments")).to_contain_text("Controller 1 leads")
@@ -40,7 +40,7 @@ def test_a_page_shows_what_happens_and_who_asked_for_it(open_page: Open) -> None
 
 
 @pytest.mark.integration
-def test_news_that_arrive_while_a_click_loads_do_not_undo_it(open_page: Open) -> None:
+def test_a_live_update_during_navigation_does_not_undo_the_click(open_page: Open) -> None:
     def held(count):
         until(lambda: page.evaluate("true") and len(routes) == count, f"request {count} of the page", deadline_s=30)
         return routes[-1]
@@ -110,7 +110,7 @@ def test_a_quorum_shows_who_was_elected_by_whom(kraft_quorum: Quorum, open_page:
     page.goto("about:blank")
 
 
-def test_a_page_that_hangs_does_not_hold_the_controller(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_ui_process_is_killed_at_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(beside, "END_S_MAX", 0.1)
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"], stdin=subprocess.PIPE) as process:
         beside.end(process)
@@ -119,7 +119,7 @@ def test_a_page_that_hangs_does_not_hold_the_controller(monkeypatch: pytest.Monk
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("0.0.0.0", True)])
-def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> None:
+def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token: bool, tmp_path: Path) -> None:
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
     with started(*words) as controller:
         link = controller.ready["ui"].replace("0.0.0.0", "127.0.0.1")

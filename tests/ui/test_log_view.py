@@ -31,13 +31,13 @@ def link() -> Iterator[str]:
         yield link
 
 
-def test_it_opens_on_the_newest_moment(link: str, open_page: Open) -> None:
+def test_the_log_page_opens_on_the_newest_change(link: str, open_page: Open) -> None:
     page = open_page(link)
     expect(page.locator("header")).to_contain_text("Change 33 of 33")
     expect(page.locator(".moments [aria-current]")).to_contain_text("throttled.replicas")
 
 
-def test_everything_shows_the_moment_of_the_slider(link: str, open_page: Open) -> None:
+def test_all_panels_follow_the_slider(link: str, open_page: Open) -> None:
     page = open_page(link)
     slide(page, SHUTDOWN_STEP)
     expect(page.locator("header")).to_contain_text("offset 86")
@@ -62,7 +62,7 @@ def test_a_link_keeps_moment_and_filter(link: str, open_page: Open) -> None:
     expect(page.locator(".grid tbody th")).to_have_count(3)
 
 
-def test_keys_go_from_change_to_change(link: str, open_page: Open) -> None:
+def test_arrow_keys_step_between_changes(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=86")
     page.keyboard.press("ArrowLeft")
     expect(page.locator("header")).to_contain_text("Change 22 of 33")
@@ -84,13 +84,13 @@ def test_a_topic_lists_its_partitions(link: str, open_page: Open) -> None:
     ("tab", "shown"),
     [("Configs", "min.insync.replicas"), ("Quotas", "bob"), ("ACLs", "User:alice"), ("Nodes", "PLAINTEXT://")],
 )
-def test_the_other_metadata_has_tables(tab: str, shown: str, link: str, open_page: Open) -> None:
+def test_configs_quotas_acls_and_nodes_each_have_a_table(tab: str, shown: str, link: str, open_page: Open) -> None:
     page = open_page(link)
     page.get_by_role("navigation").get_by_role("link", name=tab).click()
     expect(page.locator(".list")).to_contain_text(shown)
 
 
-def test_it_works_without_scripts(link: str, open_page: Open) -> None:
+def test_the_log_page_works_without_javascript(link: str, open_page: Open) -> None:
     page = open_page(link, java_script_enabled=False)
     page.get_by_label("Moment").press("Home")
     page.get_by_role("button", name="Show this moment").click()
@@ -117,7 +117,7 @@ def test_two_moments_can_be_compared(link: str, open_page: Open) -> None:
     expect(page.locator(".moments")).to_contain_text("What happened")
 
 
-def test_the_stages_of_a_migration_are_those_of_the_moment(serve: Serve, open_page: Open) -> None:
+def test_the_migration_stages_follow_the_slider(serve: Serve, open_page: Open) -> None:
     page = open_page(serve("log", "view", CONTROLLER_DATA) + "?tab=migration")
     copy = page.locator(".stages li", has_text=re.compile("^copy")).first
     expect(copy).to_contain_text("partitions are in the metadata log")
@@ -125,7 +125,7 @@ def test_the_stages_of_a_migration_are_those_of_the_moment(serve: Serve, open_pa
     expect(copy).to_contain_text("waiting")
 
 
-def test_the_demo_can_be_seen_again(serve: Serve, open_page: Open) -> None:
+def test_the_demos_log_shows_its_migration_stages(serve: Serve, open_page: Open) -> None:
     """The log of `tools/demo --finalize` is viewed during a broker's restart and at its end."""
     page = open_page(serve("log", "view", DATA / "log/demo") + "?tab=migration&at=700")
     stage = page.locator(".stages li", has_text="kraft-brokers").first
@@ -140,7 +140,9 @@ def test_the_demo_can_be_seen_again(serve: Serve, open_page: Open) -> None:
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("width", [375, 1440])
-def test_everybody_can_read_it(width: int, scheme: str, link: str, open_page: Open) -> None:
+def test_the_log_page_has_enough_contrast_and_fits_the_screen(
+    width: int, scheme: str, link: str, open_page: Open
+) -> None:
     page = open_page(link + "?at=86&opened=topic-2", viewport={"width": width, "height": 800}, color_scheme=scheme)
     check_readable(page)
 

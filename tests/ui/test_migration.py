@@ -21,7 +21,9 @@ def cluster() -> Iterator[MigratingCluster]:
         yield cluster
 
 
-def test_it_shows_what_to_do_and_where_zookeeper_differs(cluster: MigratingCluster, open_page: Open) -> None:
+def test_the_migration_tab_shows_next_steps_and_differences_in_zookeeper(
+    cluster: MigratingCluster, open_page: Open
+) -> None:
     page = open_page(cluster.c.ui())
     page.get_by_role("navigation").get_by_role("link", name="Migration").click()
     stages = page.locator(".stages")
@@ -39,7 +41,7 @@ def test_it_shows_what_to_do_and_where_zookeeper_differs(cluster: MigratingClust
     page.goto("about:blank")
 
 
-def test_the_replicas_of_the_log_are_followed(cluster: MigratingCluster, open_page: Open) -> None:
+def test_the_quorum_tab_updates_with_new_records_and_elections(cluster: MigratingCluster, open_page: Open) -> None:
     page = open_page(cluster.c.ui() + "?tab=quorum")
     leader = page.locator(".replicas tbody tr", has_text="leader")
     expect(leader).to_contain_text("3000")

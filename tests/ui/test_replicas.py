@@ -7,7 +7,7 @@ from pykraft.ui.elements import to_html
 from pykraft.ui.replicas import replicas
 
 
-def test_a_leader_that_votes_no_more_is_no_error() -> None:
+def test_the_replica_table_renders_when_the_leader_is_not_a_voter() -> None:
     """A removed leader keeps leading until the other voters have committed its removal."""
     voters = [ReplicaState(replica_id=number, log_end_offset=100 - number) for number in (2, 3)]
     found = to_html(replicas(PartitionData(leader_id=1, high_watermark=98, current_voters=voters)))

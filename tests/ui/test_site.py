@@ -51,7 +51,7 @@ async def site(log: Path) -> Site:
         ("GET", ("view",), {"else": "1"}, "400"),
     ],
 )
-async def test_what_it_refuses(
+async def test_an_invalid_request_gets_an_http_error(
     method: str, path: tuple[str, ...], query: dict[str, str], expected: str, site: Site
 ) -> None:
     with pytest.raises(HttpError) as refused:
@@ -59,13 +59,15 @@ async def test_what_it_refuses(
     assert re.match(expected, f"{refused.value.status.value} {refused.value}")
 
 
-async def test_a_log_that_is_gone_is_said_to_be(site: Site, log: Path) -> None:
+async def test_a_deleted_segment_gives_an_error_with_its_name(site: Site, log: Path) -> None:
     (log / SEGMENT).unlink()
     with pytest.raises(HttpError, match=SEGMENT):
         await site.answer(HttpRequest("GET", ("view",), {}, None))
 
 
-async def test_a_browser_waits_for_more(site: Site, autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_long_poll_without_changes_returns_after_the_maximum_wait(
+    site: Site, autojump_clock: trio.testing.MockClock
+) -> None:
     answer = await site.answer(HttpRequest("GET", ("more",), {"version": "0"}, None))
     assert isinstance(answer, dict)
     begun_s = trio.current_time()
@@ -73,7 +75,7 @@ async def test_a_browser_waits_for_more(site: Site, autojump_clock: trio.testing
     assert trio.current_time() - begun_s == pytest.approx(MORE_WAIT_S_MAX)
 
 
-def test_each_request_can_be_made_a_rule() -> None:
+def test_the_rule_suggested_for_each_request_matches_it() -> None:
     path = DATA / "journal/kafka-3.9.1.journal"
     rules = Rules()
     with path.open("rb") as stream:
