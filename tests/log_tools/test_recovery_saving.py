@@ -276,7 +276,9 @@ def test_a_directory_from_a_config_provider_contradicts_nothing(directories, cap
         pytest.param([(0, 5)], {}, 1, id="by Kafka and then by hand"),
     ],
 )
-def test_the_newest_replica_leads_only_if_kafka_removed_its_first_segments(epochs, configs, leader, is_survey_old, log):
+def test_the_newest_replica_leads_unless_its_first_segments_were_removed_by_hand(
+    epochs, configs, leader, is_survey_old, log
+):
     log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
     replica(1, {0: [0] * 10, 10: [0] * 10})
     replica(2, TRIMMED, epochs=epochs)
