@@ -92,7 +92,7 @@ def main():
     with tempfile.TemporaryDirectory(prefix="pykraft-upgrade-") as directory:
         assemble(Path(directory), release, options.against)
         command = [sys.executable, "-m", "pytest", "--continue-on-collection-errors", "--tb=short", "--dist=loadfile"]
-        command += [f"--ignore=tests/{name}" for name in INTERNAL]
+        command += [f"--ignore={parent}/{name}" for parent in ("tests", "tests/with_kafka") for name in INTERNAL]
         if release != RELEASES[-1]:
             command += [f"--override-ini=testpaths={FROZEN}"]
         elif options.against is None:
