@@ -109,7 +109,7 @@ class History:
         observer: Observer | None = None,
         watch: Watch | None = None,
     ) -> Iterator[Step | Series | None]:
-        """Index a log, which may still be growing, and yield its steps. `steps` can revisit any that was yielded.
+        """Yield each change of a log, which may still be growing, and index it so that `steps()` can replay it.
 
         Yields None whenever the end is reached, then continues with new records. `as_series` groups consecutive
         partition changes, which is faster. Raises LogError, OSError.

@@ -163,9 +163,9 @@ def _in_excerpt(change: PartitionStep, coverage: Coverage) -> PartitionStep:
 
 
 class Playback:
-    """The changes of a log up to the end of a window. `voters` are those of the snapshot that it begins with.
+    """Replays a log up to the end of a window of offsets or times. `voters` come from the starting snapshot.
 
-    With `is_whole` they begin at the earliest point of the log, otherwise at the last snapshot before the window.
+    With `is_whole` the replay begins at the log's earliest point, otherwise at the last snapshot before the window.
     """
 
     def __init__(self, source: StoredLog, window: Window, progress: Progress | None, *, is_whole: bool) -> None:

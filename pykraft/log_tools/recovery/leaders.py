@@ -1,15 +1,16 @@
-"""Chooses the copy of a partition that leads; no IO.
+"""Chooses which copy of a partition becomes its leader in a recovery; no IO.
 
 The aim is the copy that has all acknowledged messages, if there is one. Safety does not depend on this choice: whatever
 the chosen copy lacks is saved.
 
-1. The copy of the latest leader epoch tells which history counts.
+1. The copy with the latest leader epoch defines the valid history.
 2. A crash may have shortened that copy. The *tip* is the copy that continues it furthest.
-3. The tip may lack its beginning or a part of its middle. If Kafka itself may have removed that, it does not count: the
-   tip's newest messages may be acknowledged, whatever a checkpointed high watermark says. Today's settings can explain
-   a removal, and so can the checkpoints, which also tell of DeleteRecords and of settings that have changed since.
-   But a gap counts where the disk shows damage that neither Kafka nor a crash causes.
-4. Otherwise a copy that has these parts leads, unless it ends before messages that are known to be acknowledged.
+3. The tip may lack its beginning or a part of its middle. If Kafka itself may have removed those messages, the tip
+   still leads: its newest messages may be acknowledged, whatever a checkpointed high watermark says. Today's settings
+   can explain a removal, and so can the checkpoints, which also reflect DeleteRecords and earlier settings.
+   But a gap counts against the tip where the disk shows damage that neither Kafka nor a crash causes.
+4. If a gap counts against the tip, a copy that has the missing messages leads, unless it ends before messages that
+   are known to be acknowledged.
 5. Among copies with equal ends, the most complete one leads, whatever the checkpoints explain. A tie goes to a
    copy in the ISR, but a stray copy gains nothing from its broker's place there.
 
