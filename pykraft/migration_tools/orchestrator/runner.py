@@ -43,7 +43,7 @@ from pykraft.zookeeper.errors import ZooKeeperError
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 1800.0
 NOTIFY_AFTER_S: Final = 300.0
-"""A longer wait without progress triggers the plan's `notify` command: a broker restarts in less time."""
+"""The plan's `notify` command runs after this long without progress. A normal broker restart takes less time."""
 REMEDIES_MAX: Final = 3
 """The maximum number of automatic attempts, such as forced elections, to get a stalled migration going."""
 NORMAL_RESTART_S: Final = 120.0

@@ -353,8 +353,8 @@ def _is_unused(state: ClusterState, node: NodeState) -> bool:
 def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
     """Return the rollback mode of a node whose change is unfinished.
 
-    The node may never start in migration mode, so before the copy it goes straight to ZooKeeper mode, unless it is
-    part of a copy that can begin at any moment.
+    The node might be unable to start in migration mode, so before the metadata copy it goes straight to ZooKeeper mode.
+    The exception is a running node that has joined the migration, because the copy can then begin at any moment.
     """
     has_joined = state.status is not None and (
         node.kind is Kind.CONTROLLER or node.node_id in state.status.image.brokers
