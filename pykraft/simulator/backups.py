@@ -30,7 +30,7 @@ COPY_S_MAX: Final = 60.0
 """How long to wait for the copy from ZooKeeper. If faults prevent it, the run takes no backup."""
 CHECK_S: Final = 0.1
 RUN_S_MAX: Final = (0.05, 1.0, 3.0)
-"""The choices for the longest time between two restarts. The shortest ends before a leader has read ZooKeeper."""
+"""Upper bounds for the time between two restarts, drawn at random. Within 0.05 s, no leader has read ZooKeeper yet."""
 RUNS_MAX: Final = (1, 4)
 """The choices for the most quorum starts between two operator actions. With few, diverged logs often share epochs."""
 LONG_RUN_S: Final = 4.0
