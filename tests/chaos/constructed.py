@@ -31,7 +31,7 @@ SILENCE = "no response"
 
 
 class Leader(list):
-    """A partition and its log, which has one record in each batch."""
+    """A fake of both a leader partition and its log: a list of batches with one record each."""
 
     start_offset = size_bytes = 0
     end_offset = high_watermark = last_stable_offset = property(len)

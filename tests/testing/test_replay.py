@@ -109,7 +109,7 @@ def test_a_snapshot_or_a_text_dump_can_be_replayed(tmp_path):
 
 
 def with_a_fetched_snapshot(tmp_path, segment):
-    """Return a log whose snapshot has the topics a and b at offset 7, and whose segment does not lead there."""
+    """Return a log with a snapshot of the topics a and b at offset 7, and a short, empty or diverged segment."""
     leader = Log(tmp_path / "leader")
     leader.add(*topic("a", [1]))
     old = (leader.path / SEGMENT).read_bytes()

@@ -79,7 +79,7 @@ LONG_PAUSES = {
     "catch_up_s": PAUSE_S / 4,
     "restarts": 0,
 }
-"""The options for a service that commits every PAUSE_S: it does so twice before the first fault."""
+"""Chaos run options that let a service with a commit interval of PAUSE_S commit twice before the first fault."""
 RESTART_LOOP = ["sh", "-c", 'until "$@"; do sleep 1; done', "sh"]
 REMEDIES = {
     "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
