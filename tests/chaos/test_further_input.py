@@ -184,7 +184,7 @@ def test_an_earlier_pause_without_a_fault_leaves_a_stall_not_checked(run, pause_
         ("SIGTERM", (10, 20), True, "failed"),
     ],
 )
-def test_a_database_that_is_written_only_at_sigterm_shows_no_stall(run, signal, flushes_at, commits, expected):
+def test_a_service_that_flushes_only_at_sigterm_is_not_reported_as_stalled(run, signal, flushes_at, commits, expected):
     """The service writes to a database, which Kafka requests do not show, and commits only at shutdown, if at all."""
 
     def store_all():

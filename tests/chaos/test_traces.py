@@ -208,7 +208,7 @@ def test_a_stored_result_is_not_missing_if_the_run_ends_before_it_reaches_the_ou
     assert [found.offsets for found in s.report(unread=[7]).findings] == [[(3, 3)]]
 
 
-def test_a_crash_in_a_fault_suggests_a_restart_loop_even_if_it_is_allowed(s):
+def test_a_crash_during_a_fault_gets_restart_loop_advice_even_if_crashes_are_allowed(s):
     s.write(*range(COUNT))
     s.meet(f.PauseApplication())
     crash = {"crash": "instance 2 exited with code 1", "exited_s": s.now_s + 1}

@@ -28,7 +28,7 @@ def test_the_command_ends_and_leaves_no_node_running(name, tmp_path):
     assert "/server/" in done.stdout, "no signal arrived inside the node"
 
 
-def test_a_cluster_does_not_wait_for_brokers_that_cannot_register(tmp_path):
+def test_sigterm_stops_a_starting_cluster_whose_brokers_cannot_register(tmp_path):
     plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text('[[on]]\napi = "BrokerRegistration"\nhold = true\ntimes = inf\n')
     command = [*PYKRAFT, *COMMANDS["cluster"].split(), "--faults", plan, "--journal", journal]

@@ -48,11 +48,11 @@ def test_the_application_of_a_chaos_run_can_still_print(tmp_path):
 
 
 @pytest.mark.parametrize("command", ["history", "follow"])
-def test_a_command_that_only_prints_succeeds(command):
+def test_a_command_that_only_prints_exits_with_0_if_its_pipe_is_closed(command):
     assert without_reader("log", command, CONTROLLER_DATA)[0] == 0
 
 
-def test_following_an_idle_journal_ends(tmp_path):
+def test_following_an_idle_journal_ends_when_the_output_pipe_is_closed(tmp_path):
     path = tmp_path / "idle.journal"
     path.write_text('{"type": "journal", "format": 1, "time_ms": 0, "writer": "test"}\n')
     assert without_reader("journal", "follow", path) == (0, b"")

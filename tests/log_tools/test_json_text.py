@@ -11,7 +11,7 @@ from pykraft.log_tools.json_text import json_text
 
 
 @given(st.text())
-def test_any_string_round_trips_through_json(value: str) -> None:
+def test_any_valid_unicode_string_round_trips_through_json(value: str) -> None:
     assert (
         json.loads(json_text({"x": value.encode(errors="replace").decode()}))["x"]
         == value.encode(errors="replace").decode()

@@ -535,7 +535,7 @@ def test_the_commands_stop_at_a_mistake(mistake):
     [(20, 6, True), (20, 4, True), (25, 5, True), (25, 0, False)],
     ids=["appended", "truncated", "a new segment", "an empty segment"],
 )
-def test_the_commands_stop_if_a_replica_ends_elsewhere_than_in_its_survey(base_offset, messages, is_void, monkeypatch):
+def test_recovery_commands_stop_if_a_replicas_end_offset_has_changed(base_offset, messages, is_void, monkeypatch):
     monkeypatch.setenv("BLOCK_SIZE", "human-readable")
     directory = replica(1, WHOLE)
     replica(1, {2**40: [0] * 20}, STRAY, name="other")

@@ -210,7 +210,7 @@ def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[
     assert [(part.entity_type, part.entity_name) for part in message.entity] == entity
 
 
-async def test_l13_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
+async def test_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
     """Kafka continues in this case, and writes the records outside any transaction."""
 
     class Refuses:
@@ -453,7 +453,7 @@ async def bootstrap(h: MigratingController, version: MetadataVersion) -> None:
     h.runner.leader_changed(NODE_ID, 1)
 
 
-def test_leftover_records_remove_everything_that_an_unfinished_copy_wrote() -> None:
+def test_the_cleanup_after_an_unfinished_copy_removes_everything_that_it_wrote() -> None:
     sides = Sides()
     sides.apply(
         *topic(1, "t", 2),

@@ -119,7 +119,9 @@ async def test_pykraft_replaces_a_leftover_config(site):
 
 
 @pytest.mark.parametrize(("quorum_epoch", "avoided"), [(52, []), (53, ["controller-epoch"])])
-async def test_a_quorum_epoch_is_reported_only_if_more_than_two_above_zookeepers(site, quorum_epoch, avoided):
+async def test_the_controller_epoch_problem_is_reported_only_if_the_quorum_is_over_2_epochs_ahead(
+    site, quorum_epoch, avoided
+):
     await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))
     assert site.avoided == avoided
 

@@ -346,7 +346,7 @@ async def test_kafkas_sync_fails_if_one_of_several_missing_partitions_has_change
         ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)
 
 
-def test_kafka_writes_no_quota_if_one_of_several_entities_loses_its_last(sides):
+def test_kafka_writes_no_quota_of_a_delta_that_removes_the_last_quota_of_an_entity(sides):
     sides.apply(quota("k", 1, {"ip": "1"}))
     sides.image.take_delta()
     sides.apply(quota("k", 0, {"ip": "1"}, remove=True), quota("k", 1, {"user": "u"}))

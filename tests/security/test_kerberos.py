@@ -92,7 +92,7 @@ def test_a_failed_renewal_leaves_the_valid_ticket(kdc, caplog):
     assert "using the previous ticket" in caplog.text
 
 
-def test_a_server_with_a_new_key_gets_a_new_ticket(kdc):
+def test_a_client_gets_a_new_ticket_after_the_servers_key_is_rotated(kdc):
     kdc.add("rotated/localhost")
     more = {"sasl_kerberos_service_name": "rotated", "sasl_kerberos_min_time_before_relogin": 0}
     security = client(with_keytab("ed", kdc.add("ed")), **more)

@@ -74,7 +74,7 @@ async def test_the_node_logs_a_failing_diagnostic_and_keeps_serving(
 
 @pytest.mark.parametrize("error", [OSError("the connection broke"), KilledError()])
 @pytest.mark.parametrize("is_broken", [False, pytest.param(True, marks=pytest.mark.defect("a bug in a diagnostic"))])
-async def test_an_error_of_the_delivery_passes_an_observer_unchanged(error, is_broken, caplog):
+async def test_a_diagnostic_interceptor_propagates_a_delivery_error_unchanged(error, is_broken, caplog):
     delivered = []
 
     async def deliver(message):

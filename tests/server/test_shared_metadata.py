@@ -96,7 +96,7 @@ async def test_all_brokers_get_the_same_encoded_topics(nursery, monkeypatch, lik
 
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize("like_kafka", [False, True])
-async def test_large_metadata_is_built_in_a_thread_and_once_for_brokers_that_return_together(
+async def test_large_metadata_is_built_in_a_thread_and_shared_by_brokers_that_register_together(
     nursery, monkeypatch, like_kafka
 ):
     cluster = Cluster(monkeypatch, like_kafka=like_kafka)

@@ -100,7 +100,7 @@ def test_wait_for_needs_only_a_fetch_from_a_reader_that_is_not_kafkas_broker(cli
 
 
 @pytest.mark.parametrize(("api", "action"), [("Fetch", "hold"), ("BrokerHeartbeat", "hold"), ("Fetch", "drop")])
-def test_a_step_is_not_blamed_while_a_brokers_requests_time_out(monkeypatch, api, action):
+def test_a_replay_step_timeout_names_the_broker_requests_that_timed_out(monkeypatch, api, action):
     monkeypatch.setattr(timeouts, "SILENCE_S", 1)
     monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
     with replay(INCIDENT) as r, simulated_brokers(r, [99]):

@@ -149,7 +149,7 @@ async def test_a_dump_is_loaded_in_full_transactions(count, expected, monkeypatc
     assert await dump_tree(port) == znodes
 
 
-async def test_loading_fails_with_the_error_of_a_transaction() -> None:
+async def test_loading_a_dump_raises_the_error_of_a_failed_multi_request() -> None:
     port = FakeZooKeeper(now_ms=lambda: 1).connect()
     with patch.object(port, "multi_pipelined", return_value=[ZooKeeperError("lost")]), pytest.raises(ZooKeeperError):
         await load_tree(port, {"/a": ZnodeDump(b"x", 0, False)})

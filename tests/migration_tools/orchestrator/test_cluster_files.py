@@ -311,7 +311,7 @@ def confluent_findings(cluster):
         ("confluent.support.customer.id=anonymous\n", "", None),
     ],
 )
-def test_confluent_server_blocks_only_where_a_setting_would_be_wrong(broker, controller, severity, has_agents):
+def test_confluent_server_settings_cause_a_warning_or_a_blocker(broker, controller, severity, has_agents):
     cluster = by_hand(broker, controller)
     if has_agents:
         cluster.nodes.update({node_id: node.without_secrets() for node_id, node in cluster.nodes.items()})

@@ -96,7 +96,7 @@ def test_a_running_broker_that_stays_outside_the_isr_gets_advice_in_every_stage(
 
 
 @pytest.mark.parametrize("is_still_registered", [True, False])
-def test_a_node_whose_check_fails_after_its_restart_is_not_starting(is_still_registered):
+def test_a_restarted_node_whose_check_fails_is_reported_as_dead(is_still_registered):
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     cluster.down = None if is_still_registered else 0

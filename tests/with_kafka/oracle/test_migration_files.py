@@ -36,7 +36,7 @@ def oracle(tmp_path_factory):
     return keys, dict(zip(paths, verdicts, strict=True)), outcomes
 
 
-def test_kafka_accepts_each_file_or_the_dry_run_has_refused(oracle):
+def test_kafka_accepts_every_properties_file_that_passes_the_dry_run(oracle):
     _, verdicts, outcomes = oracle
     print(f"{CLUSTERS} clusters, {len(verdicts)} files: {dict(outcomes)}")  # noqa: T201 - figures for the docs
     assert {path.name: verdict["rejected"] for path, verdict in verdicts.items() if "rejected" in verdict} == {}
