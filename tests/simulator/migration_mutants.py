@@ -38,7 +38,7 @@ from tests.simulator import mutants
 mutant: Final = partial(mutants.mutant, scenario="migration")
 
 
-@mutant(16)
+@mutant(21)
 def a_replaced_controller_still_writes(patch: pytest.MonkeyPatch) -> None:
     usual = operations.fenced
 
@@ -86,7 +86,7 @@ def changes_are_published_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Writer, "_append_batches", append)
 
 
-@mutant(1)
+@mutant(8)
 def a_client_gets_its_answer_before_a_majority_has_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Controller, "high_watermark", property(lambda self: self.disk.end_offset))
 
@@ -97,7 +97,7 @@ def a_half_done_copy_is_left_open(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(jobs, "abort_transaction", lambda *_: [])
 
 
-@mutant(1)
+@mutant(2)
 def changes_during_a_write_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     usual = MigrationDriver._on_metadata
 
@@ -146,7 +146,7 @@ def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 
 
-@mutant(3)
+@mutant(2)
 def what_comes_and_goes_during_a_comparison_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(merged_changes, "_keep_removed_topics", lambda *_: None)
 
@@ -196,7 +196,7 @@ def a_restart_forgets_that_a_backup_was_refused(patch: pytest.MonkeyPatch) -> No
     patch.setattr(preconditions, "log_did_not_claim", lambda *arguments: None)
 
 
-@mutant(198, scenario="backups", violation="which its log never had")
+@mutant(21, scenario="backups", violation="which its log never had")
 def a_claim_does_not_record_its_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(claim.ClaimRecordUpdate, "ops", lambda *arguments: [])
 
