@@ -47,7 +47,7 @@ def test_the_command_of_a_rule_selects_its_case_and_does_not_skip_it():
     parser, groups = make_parser(["conformance"]), all_groups()
     load_all(parser)
     for case in CASES:
-        options = parser.parse_args(shlex.split(command(case))[1:])
+        options = parser.parse_args(shlex.split(command(case).replace("HOST:PORT", "127.0.0.1:9093"))[1:])
         selected = selection(options, groups)
         assert selected.run == [case.id]
         assert selected.missing(case, selected.like_kafka or case.since) is None, case.id
