@@ -1,4 +1,4 @@
-"""The principal that a ZooKeeper-mode broker gives to a controller, and whether it has ClusterAction there. Pure.
+"""Derives a controller's principal at a ZooKeeper-mode broker, and checks that it is allowed ClusterAction. Pure.
 
 Source: DefaultKafkaPrincipalBuilder.java, AclAuthorizer.scala (Kafka 3.9).
 """
@@ -37,7 +37,10 @@ def is_cluster_resource(path: str) -> bool:
 
 
 def principal_at(broker: Connection, node: Connection, certificate: bytes | None = None) -> str | None:
-    """Return the principal of a node with this `certificate`, or None if it cannot be told. Raises ConfigError."""
+    """Return the principal as which `broker` authenticates `node`, or None if that cannot be determined.
+
+    `certificate` is the node's client certificate. Raises ConfigError.
+    """
     config = broker.config
     if config.key_for(PRINCIPAL_BUILDER, broker.listener) in plugin_keys(config):
         return None

@@ -28,9 +28,10 @@ _LOCATION: Final = "ssl.keystore.location"
 
 
 def stored_certificates(files: Mapping[str, KafkaConfig]) -> dict[str, bytes]:
-    """Return the certificates, in DER, of the controllers among `files` whose key stores are on this machine.
+    """Return the DER certificate of each controller whose key store is on this machine, by file name.
 
-    A store counts if it is in the settings, if no other node has its path, or if it names the controller's host.
+    A store is taken to be the controller's if it is inline in the settings, if no other node uses the same path, or if
+    its certificate names the controller's host.
     """
     found = {}
     for name, config in files.items():

@@ -45,7 +45,7 @@ from pykraft.migration_tools.setting_readers import (
 )
 
 BROKER_SESSION_TIMEOUT: Final = "broker.session.timeout.ms"
-"""The time after which a silent broker loses its leaderships, as after ZOOKEEPER_SESSION_TIMEOUT in ZooKeeper mode."""
+"""The key of KRaft's counterpart to zookeeper.session.timeout.ms, after which a silent broker loses its leaderships."""
 HEARTBEAT_INTERVAL: Final = "broker.heartbeat.interval.ms"
 HEARTBEATS_PER_SESSION_MIN: Final = 3
 
@@ -120,7 +120,7 @@ class BrokerSettings:
     def __init__(self, brokers: Mapping[str, KafkaConfig]) -> None:
         self._of_broker = {name: for_controller(config) for name, config in brokers.items()}
         self.first: dict[str, str] = {}
-        """Every key, with the value of the first broker that has it."""
+        """Each setting of any broker, with its value at the first broker that sets it."""
         for settings in self._of_broker.values():
             self.first |= {key: value for key, value in settings.items() if key not in self.first}
         self.differing = [

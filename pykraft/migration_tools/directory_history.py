@@ -15,7 +15,7 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 
 class DirectoryHistory:
-    """The first appearance of each log directory in a metadata log."""
+    """Tracks which log directories `kafka-storage format` has created, from the registrations in a metadata log."""
 
     def __init__(self) -> None:
         self._is_formatted: dict[Uuid, bool | None] = {}

@@ -89,7 +89,10 @@ class Acceptances:
         return bool(matches)
 
     def accepted_names(self, code: Code, names: Iterable[str]) -> set[str]:
-        """Return the names for which a finding of this code is accepted, one by one or together."""
+        """Return those of `names` for which the operator has accepted the finding `code`.
+
+        An accepted id may name a single one of them, all of them, or all that are not accepted singly.
+        """
         found = {*names}
         left = {name for name in found if not self.accepts(finding_id(code, name))}
         is_rest_accepted = left and any(self.accepts(finding_id(code, *each)) for each in (found, left))

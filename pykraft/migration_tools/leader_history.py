@@ -1,4 +1,4 @@
-"""Where in the metadata log the copy ended, the active controller took over, and partitions changed. Pure."""
+"""Tracks the log offsets of the copy from ZooKeeper, the latest controller election and partition changes. Pure."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.security.client import ClientSecurity
 
 CONTROLLER_TIMEOUT_S: Final = 60.0
-"""The limit for all reads from one controller, including its log."""
+"""The total timeout for the requests to one controller, including the fetch of its log."""
 HIDDEN_RECORDS_MAX: Final = 500_000
 """The maximum number of records to fetch between the offset in /migration and the end of a later snapshot."""
 VOTER_SILENCE_S_MAX: Final = 10.0

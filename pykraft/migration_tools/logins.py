@@ -88,7 +88,7 @@ class Connection(NamedTuple):
 
     @property
     def user(self) -> str | None:
-        """The user name of a login with a password, if the file tells it."""
+        """The `username` of the JAAS login, or None if it is missing or comes from a config provider."""
         name = None if (login := self.login) is None else login.options.get("username")
         return None if name is None or any(placeholders(name)) else name
 
@@ -137,7 +137,7 @@ class Connection(NamedTuple):
 
     @property
     def client_auth(self) -> str:
-        """ssl.client.auth of this node's listener. With SASL, Kafka reads only the key with the prefix."""
+        """The listener's ssl.client.auth. For a SASL listener, Kafka reads only the listener-prefixed key."""
         key = self.config.key_for("ssl.client.auth", self.listener)
         return "none" if self.protocol.has_sasl and key == "ssl.client.auth" else self.config.get(key, "none").lower()
 

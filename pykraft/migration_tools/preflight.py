@@ -97,7 +97,7 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
 
     @property
     def live(self) -> LiveSettings:
-        """The settings that the brokers' files do not show."""
+        """The brokers' dynamic configs, and the session timeouts that ZooKeeper grants."""
         return LiveSettings(self.broker_configs, self.granted_ms)
 
 
@@ -179,8 +179,10 @@ def _readable_secrets(secrets: list[str]) -> Iterator[Finding]:
 
 
 def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Finding]:
-    """Warn of the topics that stand still while a broker restarts, as every broker does twice in a migration.
-    `static_min_isr` is the highest min.insync.replicas in the brokers' files."""
+    """Yield warnings about topics with too few replicas to stay available while a broker restarts.
+
+    A migration restarts every broker twice. `static_min_isr` is the highest min.insync.replicas in the brokers' files.
+    """
     dynamic = (topic_integer(config, MIN_ISR) for config in facts.broker_configs.values())
     default = max([facts.min_isr.get("", static_min_isr), *filter(None, dynamic)])
     replicas = sorted(facts.replicas.items())

@@ -36,7 +36,7 @@ from pykraft.migration_tools.setting_readers import (
 from pykraft.zookeeper.acl_znodes import AclEntry
 
 CLIENT: Final = "command_config"
-"""The subject of findings about pykraft's own connections: the key of a plan that names their settings."""
+"""The plan's key for pykraft's client settings. Findings about pykraft's own connections have it as their subject."""
 _UNKNOWN_PRINCIPAL: Final = "a principal that the files do not tell"
 
 
@@ -95,7 +95,7 @@ def _mechanisms(config: KafkaConfig, listener: str) -> tuple[str, ...]:
 
 
 def _has_jaas_file(broker: KafkaConfig) -> bool:
-    """Whether a broker that runs must have a JAAS file, since a SASL listener has no login in the properties."""
+    """Whether a broker must be using a JAAS file, because one of its SASL listeners has no sasl.jaas.config."""
     with suppress(ConfigError):
         return any(each.mechanism and each.jaas_key not in broker for each in _own_listeners(broker))
     return True

@@ -54,7 +54,7 @@ def check_dynamic_configs(brokers: Mapping[str, EffectiveConfig], live: LiveSett
 
 
 def check_restarts(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Finding]:
-    """Yield a finding for each dynamic config with which a broker would not start, or not as it runs now."""
+    """Yield a finding for each dynamic config that would break or change a broker's restart in KRaft mode."""
     differing: dict[str, list[str]] = {}
     unchecked: dict[str, list[str]] = {}
     for name, broker in brokers.items():
@@ -108,7 +108,9 @@ def _hidden_protocols(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Findin
 
 
 def _hidden_entries(broker: EffectiveConfig) -> dict[str, str]:
-    """Return the protocols of the controllers' listeners that a broker's file has and its dynamic map has not."""
+    """Return the controller listeners' entries of a broker's static protocol map that its dynamic
+    map lacks or changes.
+    """
     with suppress(ConfigError):  # The checks of the file report it.
         if PROTOCOL_MAP in broker.own:
             wanted, running = broker.file.protocol_map, broker.running.protocol_map
@@ -152,7 +154,7 @@ def _elections(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> It
 
 
 def _is_about_listeners(key: str, value: str) -> bool:
-    """Whether a dynamic config is one of Kafka's that only a single broker can have. These all concern listeners."""
+    """Whether a dynamic config concerns listeners: Kafka knows its key, and accepts it only for a single broker."""
     is_known = group_of(without_listener(key)) is not None or key != without_listener(key)
     is_limit = without_listener(key).startswith(_NODE_LIMITS)
     return is_known and not is_limit and not applicable_dynamic_configs({key: value}, per_broker=False)
@@ -186,7 +188,7 @@ def _in_file(file: KafkaConfig, key: str) -> str | None:
 
 
 def _is_same(broker: EffectiveConfig, key: str) -> bool | None:
-    """Whether a broker's file says the same as its dynamic config. None if that cannot be told."""
+    """Whether `key` has the same value in a broker's file as in its dynamic config; None if that is unknown."""
     written, dynamic = _in_file(broker.file, key), broker.own.get(key)
     if written is None and key != without_listener(key):
         return False

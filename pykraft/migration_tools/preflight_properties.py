@@ -74,11 +74,11 @@ def check_properties(
     connect: str | None = None,
     client: KafkaConfig | None = None,
 ) -> list[Finding]:
-    """Findings about each file, about all files together, and compared with ZooKeeper at `connect` if it was read.
+    """Check the nodes' server.properties singly, against each other and against ZooKeeper, and return the findings.
 
-    A ZooKeeper-mode broker is checked with its dynamic configs. The files are those of other machines. A check
-    that needs a config provider is left out, with a warning. `client` has the settings with which pykraft itself will
-    connect to the controllers.
+    `facts` come from the ZooKeeper at `connect`, if that was read. A ZooKeeper-mode broker is checked with its dynamic
+    configs. The files belong to other machines, so a check that needs a config provider is skipped with a warning.
+    `client` has the settings with which pykraft itself will connect to the controllers.
     """
     facts = facts or SurveyedCluster()
     configs = {name: KafkaConfig.of_other_machine(properties) for name, properties in files.items()}
@@ -119,7 +119,7 @@ def _secret(config: KafkaConfig) -> str | None:
 
 
 def _secrets_for(config: KafkaConfig, facts: SurveyedCluster) -> list[str]:
-    """Return the secrets in ZooKeeper that a node decrypts: a broker its own, and a controller all."""
+    """Return the secrets in ZooKeeper that a node must decrypt: its own for a broker, all for a controller."""
     with suppress(ConfigError):
         if _role(config) != "controller" and (number := node_id_of(config)) is not None and number >= 0:
             return [each for each in facts.secrets if each.startswith(f"{paths.broker_config(number)}: ")]
@@ -147,7 +147,7 @@ def _check_file(file: _File) -> list[Finding]:
 
 
 def _first_key(message: str) -> str:
-    """Return the first key that a message names, for the id of its finding."""
+    """Return the first Kafka config key in an error message, or an empty string. It becomes part of a finding's id."""
     found = re.search(r"[a-z]+(\.[a-z]+)+|listeners", message)
     return "" if found is None else found[0]
 
@@ -706,7 +706,7 @@ def _voters_text(config: KafkaConfig) -> str | None:
 
 
 def other_version(brokers: Iterable[KafkaConfig], version: MetadataVersion) -> str | None:
-    """An inter.broker.protocol.version of these brokers that is not the metadata.version of their controllers."""
+    """Return a broker's inter.broker.protocol.version that differs from the controllers' `version`, if any."""
     texts = (config.known.get(IBP) for config in brokers)
     return next((text for text in texts if text and parse_version(text) is not version), None)
 

@@ -92,11 +92,12 @@ def _needed_below(path: str, parents: set[str]) -> int:
 
 
 def with_equal_acls(wanted: Collection[str], stats: Mapping[str, Stat]) -> list[list[str]]:
-    """Group znodes so that the ACL of the first of each group is that of all.
+    """Group the znodes that are assumed to have equal ACLs, so that only one ACL per group has to be read.
 
-    ZooKeeper returns one ACL for each request, which makes that the slowest part of a large preflight. The znodes of a
-    topic's partitions are created by the ZooKeeper-mode controller, and an election takes a transaction. So those from
-    consecutive transactions have one creator, and one ACL unless it was changed for only some of them.
+    ZooKeeper returns one ACL per request, which makes these reads the slowest part of a large preflight. The
+    ZooKeeper-mode controller creates the znodes of a topic's partitions, and a controller election takes a transaction.
+    So znodes from consecutive transactions have the same creator, and the same ACL unless it was later changed for only
+    some of them.
     """
     if len(wanted) <= SINGLE_READS_MAX:
         return [[path] for path in wanted]

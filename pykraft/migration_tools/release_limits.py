@@ -71,7 +71,9 @@ IGNORED: Final = (
     ),
     Limit(MUTATION_RATE, lambda release: release.has_mutation_quotas, _mutation_quotas, "do not enforce it"),
 )
-"""The settings that older controllers describe and do not obey. pykraft's controller does the same for its release."""
+"""The settings that older Kafka controllers report in DescribeConfigs but ignore. pykraft's controller ignores them too
+when it imitates such a release.
+"""
 
 MISCOPIED: Final = (
     Limit(
@@ -123,7 +125,7 @@ OF_BROKERS: Final = (
         "support several log directories in KRaft mode only as early access",
     ),
 )
-"""The limits of older brokers."""
+"""The migration features that brokers of older Kafka releases do not handle."""
 
 
 def check_releases(

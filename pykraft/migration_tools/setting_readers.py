@@ -270,7 +270,10 @@ _PUBLISHED: Final = (QUORUM, ACCEPTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, 
 
 @lru_cache(maxsize=4096)
 def group_of(key: str) -> Group | None:
-    """Return the group of a key without a listener's prefix, or None if Kafka itself does not read the key."""
+    """Return the entry of GROUPS that says which nodes read `key`, or None if Kafka does not read it.
+
+    `key` must not have a listener prefix.
+    """
     if key not in BROKER_CONFIGS and key not in _OUTSIDE_KAFKA_CONFIG:
         return None
     return next((group for group in GROUPS if any(fnmatchcase(key, each) for each in group.patterns.split())), None)

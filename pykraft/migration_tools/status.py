@@ -65,7 +65,11 @@ class StageName(StrEnum):
 
 
 class StageState(StrEnum):
-    """WAITING: for an earlier stage or for the operator's decision. BLOCKED: until the operator fixes a problem."""
+    """The state of a migration stage.
+
+    A WAITING stage needs an earlier stage or the operator's decision. A BLOCKED one needs the operator to fix a
+    problem.
+    """
 
     DONE = "done"
     WAITING = "waiting"
@@ -189,7 +193,11 @@ def has_claimed_zookeeper(facts: StatusFacts) -> bool:
 
 
 def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: int, leader_epoch: int) -> bool:
-    """Whether ZooKeeper has the claim of a later or another leader, or was written up to a later record."""
+    """Whether ZooKeeper is ahead of the metadata log.
+
+    That is so if /controller names a later epoch or another leader of this epoch, or if /migration is past the log's
+    end.
+    """
     holder, stored = zookeeper.controller, zookeeper.migration
     if holder is not None and holder.is_kraft:
         claimed_epoch = holder.kraft_controller_epoch or 0
@@ -200,10 +208,11 @@ def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: 
 
 
 def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]) -> bool:
-    """Whether the beginnings of the log's epochs show that ZooKeeper was claimed or written from another log.
+    """Whether a controller with a different metadata log has claimed or written ZooKeeper.
 
-    After the copy, these are checks that a controller makes too. Before it, the sign is a claim that is older than its
-    epoch, by the leader's clock. A snapshot may hide the beginning of the first epoch that was read.
+    `log` has the start of each leader epoch; a snapshot may hide the start of the first. After the copy, this makes the
+    same checks as a controller. Before the copy, it looks for a claim that is older than its epoch, by the leader's
+    clock.
     """
     holder, stored = zookeeper.controller, zookeeper.migration
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
@@ -226,7 +235,7 @@ def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequ
 
 
 def is_of_other_cluster(facts: StatusFacts) -> bool:
-    """Whether the quorum rejects the brokers of this ZooKeeper."""
+    """Whether the quorum and ZooKeeper have different cluster ids, so that the quorum rejects the brokers."""
     return facts.other_cluster_id is not None
 
 
@@ -288,7 +297,7 @@ def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
 
 
 def is_dual_write_working(facts: StatusFacts) -> bool:
-    """Whether the stage dual-write is done."""
+    """Whether this ZooKeeper belongs to the quorum and the stage `dual-write` is done."""
     return not has_wrong_zookeeper(facts) and _dual_write(facts).state is StageState.DONE
 
 
@@ -321,9 +330,9 @@ def _with_wrong_zookeeper(facts: StatusFacts, name: StageName, check: Callable[[
 
 
 def verdict(found: Sequence[StageStatus]) -> str:
-    """`complete`, `blocked`, `unknown` or `on track`: the first of them that applies.
+    """Sum up the stages as `complete`, `blocked`, `unknown` or `on track`, whichever applies first.
 
-    After finalizing, only a broker that still runs in ZooKeeper mode is a matter of the migration.
+    A finalized migration is complete unless a broker still runs in ZooKeeper mode.
     """
     states = {stage.state for stage in found}
     done = {stage.stage for stage in found if stage.state is StageState.DONE}
@@ -335,9 +344,10 @@ def verdict(found: Sequence[StageStatus]) -> str:
 
 
 def metrics(facts: StatusFacts) -> dict[str, int | None]:
-    """Kafka's gauges of the migration, as on the active controller; None where ZooKeeper would be needed.
+    """Compute the migration gauges of Kafka's active controller.
 
-    Source: QuorumControllerMetrics.java, ControllerMetadataMetrics.java (kafka.controller:type=KafkaController).
+    A gauge is None if it needs missing ZooKeeper data. Source: QuorumControllerMetrics.java,
+    ControllerMetadataMetrics.java (kafka.controller:type=KafkaController).
     """
     brokers, zookeeper = facts.image.brokers.values(), facts.zookeeper
     writes = facts.image.zk_migration_state is ZkMigrationState.MIGRATION
@@ -506,7 +516,7 @@ def _into_migration_mode(facts: StatusFacts, zookeeper: ZooKeeperFacts, brokers:
 
 
 def _runs_migrating(image: MetadataImage, broker_id: int) -> bool:
-    """Whether a broker's heartbeats show that it is in migration mode; brokers of 3.4 do not show it otherwise."""
+    """Whether a broker is registered as migrating and is unfenced: in 3.4, the only sign of migration mode."""
     broker = image.brokers.get(broker_id)
     return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
@@ -582,10 +592,10 @@ def _other_attempt(facts: StatusFacts) -> str | None:
 
 
 def may_miss_a_voter(facts: StatusFacts) -> bool:
-    """Whether the leader may wait for ever for a controller that is ready to migrate.
+    """Whether the leader may never learn that another voter is ready to migrate, and so never begin the copy.
 
-    Before 3.7 controllers do not register. Kafka's leader then knows those that it has connected to, which it does in
-    an election: not one that has started later. Seen with 3.6.2; source: QuorumFeatures.java (3.6).
+    Before 3.7, controllers do not register. Kafka's leader knows only the voters that it connected to during its
+    election, and misses one that started later. Seen with 3.6.2; source: QuorumFeatures.java (3.6).
     """
     image = facts.image
     is_before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION

@@ -55,7 +55,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 BROKER_TIMEOUT_S: Final = 5.0
 READ_AGAIN_AFTER_S: Final = 0.5
-"""The time that a controller gets to claim ZooKeeper after its election, to record a copy, or to end a write."""
+"""The pause before the status is read again, so that a controller can finish a claim or a write in ZooKeeper."""
 WATCH_INTERVAL_S: Final = 1.0
 WRITE_IN_FLIGHT_S: Final = 3.0
 """The time that a znode gets to catch up with the log if no lag is allowed."""

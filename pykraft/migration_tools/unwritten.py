@@ -1,4 +1,4 @@
-"""The records of the metadata log that ZooKeeper has yet to get, and for how long /migration has stood still. Pure."""
+"""Tracks the metadata records not yet written to ZooKeeper, and how long /migration has not advanced. Pure."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Change(NamedTuple):
 
 
 def subject_of(record: Message) -> Subject | None:
-    """Return what a record changes in ZooKeeper, or None if ZooKeeper does not hold that."""
+    """Return the topic or the kinds of ZooKeeper writes that a record affects; None if ZooKeeper is unaffected."""
     match record:
         case TopicRecord() | PartitionRecord():
             return record.topic_id
@@ -103,7 +103,10 @@ class Unwritten:
         self.hidden = range(max(self.hidden.start, offset + 1), self.hidden.stop)
 
     def observe(self, stored_offset: int, now_s: float) -> None:
-        """Note the offset that /migration had after the log was read. `now_s` is from the observer's own clock."""
+        """Mark the records through `stored_offset` as written, and track how long that offset has not moved.
+
+        The offset must be read from /migration after the log. `now_s` is from the observer's own clock.
+        """
         self.forget_through(stored_offset)
         if stored_offset != self._stored_offset or not (self.changes or self.hidden):
             self._stored_offset, self._unmoved_since_s, self.differences = stored_offset, None, 0
@@ -111,7 +114,10 @@ class Unwritten:
             self._unmoved_since_s = now_s
 
     def note_comparison(self, differences: int, offset: int, now_s: float) -> None:
-        """Note the result of a comparison that began when the log ended at `offset`."""
+        """Record how many differences a comparison of ZooKeeper with the log has found.
+
+        If there are none, all records through `offset`, the log's end when the comparison began, count as written.
+        """
         self.differences, self.compared_s = differences, now_s
         if not differences:
             self.forget_through(offset)

@@ -27,7 +27,7 @@ from pykraft.zookeeper.port import Create, DataResult, ZooKeeperPort
 
 FIRST_PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 0.5
-"""The pause before each further reading doubles up to this."""
+"""The longest pause before differing znodes are read again. The pause doubles until it reaches this."""
 Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
 
 
@@ -65,7 +65,7 @@ async def missing_operations(
 
 
 class UnknownSecrets:
-    """The `PasswordEncoder` of a reader without the brokers' secret: each encrypted value equals any in the log."""
+    """Replaces `PasswordEncoder` when password.encoder.secret is unknown: a decoded value equals any string."""
 
     def encode(self, password: str) -> str:
         return password
@@ -110,7 +110,10 @@ class _Comparison:
             self._interfaces = [name for _, name in socket.if_nameindex()]
 
     def differences(self, image: MetadataImage) -> list[ZkOperation]:
-        """Compare the contents with a later image."""
+        """Return the differences between the znodes that were read and `image`, as ZooKeeper operations.
+
+        Later calls report writes only for the znodes that have differed in every call.
+        """
         # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
         planner = ZkPlanner(image.epoch, self._passwords, with_versions=False, tidies=False)
         if self.differing is None:
@@ -146,7 +149,7 @@ def _written_paths(operations: Iterable[ZkOperation]) -> set[str]:
 
 
 def _of_znodes(operations: Iterable[ZkOperation], wanted: set[str]) -> Iterator[ZkOperation]:
-    """Yield the operations that change one of these znodes. The partitions of a topic count one by one."""
+    """Yield the operations that change a `wanted` znode. A partition update is reduced to the wanted partitions."""
     for operation in operations:
         if ops := tuple(op for op in operation.ops if op.path in wanted):
             yield replace(operation, ops=ops) if operation.type is ZkOperationType.UPDATE_PARTITION else operation

@@ -41,7 +41,7 @@ _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
 
 
 class StoredMetadata(NamedTuple):
-    """The topics, users and tokens in ZooKeeper, as far as they can keep the copy from beginning."""
+    """The replica assignments, SCRAM users and delegation tokens in ZooKeeper, which can block the metadata copy."""
 
     assigned: Assigned
     scram_users: Sequence[str]
@@ -75,9 +75,10 @@ def zookeeper(
 async def survey(
     port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT, earlier_acls: Mapping[str, ZkAcls] | None = None
 ) -> Survey:
-    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes. `security` is that of `port`.
+    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes.
 
-    Each ACL takes a request, so those of topics and entities that are open in `earlier_acls` are not read again.
+    `security` has the credentials of `port`. Each ACL takes a request, so the ACL of a topic or config znode is not
+    read again if it granted the needed permissions in `earlier_acls`.
     """
     refused: dict[str, ZkCode] = {}
     stats: dict[str, Stat] = {}

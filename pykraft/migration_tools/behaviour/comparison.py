@@ -53,7 +53,10 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class _Rule(NamedTuple):
-    """How an aspect is compared. Without `all_subjects` or `all_keys`, only those in both observations count."""
+    """How one aspect of a cluster, such as its ACLs, is compared with the baseline.
+
+    Unless `all_subjects` or `all_keys` is set, only the subjects or keys that both observations have are compared.
+    """
 
     name: str
     all_subjects: bool = False
@@ -161,7 +164,10 @@ def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
 
 
 def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
-    """Compare a KRaft controller's settings with the brokers', any of which could be the ZooKeeper controller."""
+    """Yield each setting of a KRaft controller whose value no broker had in the baseline.
+
+    Any of the brokers could have been the ZooKeeper-mode controller.
+    """
     brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
     for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():
         for key, value in sorted(config.items()):

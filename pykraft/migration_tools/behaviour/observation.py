@@ -29,7 +29,10 @@ Facts: TypeAlias = dict[str, dict[str, str]]
 
 
 class Aspect(StrEnum):
-    """A part of a cluster's behaviour. The value is the second word of a difference's id."""
+    """A part of a cluster's behaviour that is compared with the baseline, such as its topics or ACLs.
+
+    The value appears in the id of a difference, as in `changed:topic-config:…`.
+    """
 
     ADDRESS = "address"
     TOPIC = "topic"

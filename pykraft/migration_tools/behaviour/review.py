@@ -76,7 +76,7 @@ def policy_findings(observation: Observation) -> list[Finding]:
 
 
 def gap_findings(observation: Observation) -> list[Finding]:
-    """Return a warning for each part of the behaviour that is not compared."""
+    """Return a warning for each part of the cluster's behaviour that could not be observed, and so is not compared."""
     return [
         warning(Code.NOT_COMPARED, name, f"is not compared: {one_line(reason)}", _remedy(reason))
         for name, reason in observation.gaps.items()

@@ -45,7 +45,7 @@ class Agent:
     """Reports the state of one node and applies its changes."""
 
     def __init__(self, node: ManagedNode, zookeeper: str, reporter: Reporter = lambda _: None) -> None:
-        """`zookeeper` is the zookeeper.connect for the node's settings."""
+        """Create the agent of `node`. `zookeeper` is the zookeeper.connect to put into the node's settings."""
         self._node, self._zookeeper, self._reporter = node, zookeeper, reporter
         self._failure: str | None = None
         self._tried_s = 0.0
@@ -186,7 +186,7 @@ class AgentsExecutor(Executor):
             await trio.sleep(POLL_INTERVAL_S)
 
     async def clean_up(self) -> None:
-        """Delete only the baseline: the agents still read their goal in the other znodes."""
+        """Delete the behaviour baseline after a rollback. The other znodes stay: the agents read their goal there."""
         with suppress(ZooKeeperError):  # The next migration replaces it.
             await self._cluster.behaviour.forget(await self._cluster.connected())
 
@@ -244,7 +244,7 @@ async def _follow_goal(
 
 
 async def _cancel_when_changed(port: ZooKeeperPort, followed: SharedState, scope: trio.CancelScope) -> None:
-    """Cancel when the goal is reached or replaced, or when an operator has run the command again."""
+    """Cancel `scope` once the migration goal in ZooKeeper is reached, replaced, or requested again by an operator."""
     while not scope.cancel_called:
         await trio.sleep(POLL_INTERVAL_S)
         with suppress(ZooKeeperError):

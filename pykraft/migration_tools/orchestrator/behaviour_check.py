@@ -141,7 +141,10 @@ class BehaviourCheck:
         return findings + review.gap_findings(now)
 
     async def _compare(self, baseline: Baseline, target: Target) -> tuple[Observation, list[Difference]]:
-        """Return an observation and its unaccepted differences: those that last, and every end offset that fell."""
+        """Observe the cluster, and return the observation with its unaccepted differences from the baseline.
+
+        A difference counts only if it persists, except that a decreased end offset always counts.
+        """
         fallen = {each.id: each for each in review.unaccepted(baseline.fallen, self._acceptances)}
 
         async def compare() -> tuple[Observation, list[Difference]]:
@@ -171,8 +174,11 @@ def _is_kraft_in_charge(state: ClusterState) -> bool:
 async def _target(
     port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, read_topic_ids: ReadTopicIds
 ) -> Target:
-    """Return what to observe. A broker that is ahead of the others describes the cluster, so that a difference shows
-    after the first restart of a stage. The configs of all topics are read only between stages."""
+    """Choose the brokers, listeners and controllers to query for the comparison with the baseline.
+
+    The broker that is furthest in the migration describes the cluster, so that a difference shows after the first
+    restart of a stage. The configs of all topics are read only between stages.
+    """
     modes = _broker_modes(state)
     listeners = await advertised_listeners(port, state, modes)
     control_plane, inter_broker = nodes.broker.known.get(CONTROL_PLANE_LISTENER, "").upper(), ""

@@ -25,9 +25,9 @@ Such a broker names a random broker as the controller in each response (KafkaApi
 brokers, the chance that all responses name the same one is one in a million.
 """
 QUERY_TIMEOUT_S: Final = 30.0
-"""The limit for the requests to a broker that has accepted the connection."""
+"""The total timeout for the requests to a broker, counted once it has accepted the connection."""
 _DEBUGGING_REPLICA: Final = -2
-"""With this replica id, followers respond to ListOffsets too, and with the log end offset."""
+"""The replica id for ListOffsets to which followers respond too, and which gets the log end offset."""
 _LATEST: Final = -1
 
 T = TypeVar("T")
@@ -60,7 +60,7 @@ class Brokers(Protocol):
         """Return what a broker knows of these topics."""
 
     async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        """Return where each leader epoch ends in a leader's log, or where a follower's log ends."""
+        """Return each partition's end offset at a broker: of the given epoch if it leads, else of its whole log."""
 
 
 class ListeningBrokers:

@@ -33,7 +33,7 @@ from pykraft.transport import open_stream
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
 
 MISSING_SETTLE_S: Final = 10.0
-"""How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
+"""How long a difference between ZooKeeper and the log must persist before it counts: a write may be in flight."""
 VALUES_SHOWN_MAX: Final = 3
 VALUE_CHARACTERS_MAX: Final = 300
 
@@ -70,7 +70,7 @@ async def missing_writes(
 
 
 async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
-    """Return lines about the first differences, with ZooKeeper's value and the log's."""
+    """Return lines that show ZooKeeper's value and the log's value for the first few `missing` writes."""
     shown = missing[:VALUES_SHOWN_MAX]
     held = await overwritten_values(port, shown)
     lines = []

@@ -82,9 +82,10 @@ class PlannedCluster:
     def __init__(
         self, plan: Plan, directory: Path, connect: Connect | None = None, *, execute: Execute | None = None
     ) -> None:
-        """`connect` replaces the connection to the plan's ZooKeeper, and `execute` the shell that runs its commands.
+        """Set up the plan's nodes and client settings.
 
-        Raises PlanError.
+        Raises PlanError. If given, `connect` replaces the connection to ZooKeeper, and `execute` the shell that runs
+        the plan's commands.
         """
         self.plan, self.directory = plan, directory
         self.nodes = {
@@ -116,7 +117,7 @@ class PlannedCluster:
         """
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
-        """Every later poll reports these warnings."""
+        """Warnings that are added to the result of every later poll."""
         self.state: ClusterState | None = None
         """The result of the last complete poll."""
         self.changed: int | None = None
@@ -160,7 +161,7 @@ class PlannedCluster:
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[Self]:
-        """Keep the ZooKeeper session, and with it the lock, from the first use until the end of the block."""
+        """Open the cluster for the block. The ZooKeeper session and its lock last from first use until the end."""
         async with background_tasks() as self._nursery:
             yield self
 
@@ -191,7 +192,7 @@ class PlannedCluster:
         return state
 
     async def _with_error(self, node: NodeState) -> NodeState:
-        """Add the last error in the log of a node that should run and does not."""
+        """Return a node's state, with the last error from its log if the node is unexpectedly down."""
         if node.runs or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER):
             return node
         return msgspec.structs.replace(node, error=await self.nodes[node.node_id].last_error())
@@ -455,7 +456,7 @@ class PlannedCluster:
         return ClusterFiles(self.settings, self.plan, self._runs, self._live)
 
     def may_be_down(self) -> list[str]:
-        """Return the nodes that should run and were not seen running at the end."""
+        """Return the names of the nodes that the run may have left down: stopped, starting, or in a restart."""
         nodes = () if self.state is None else self.state.nodes
         ids = {node.node_id for node in nodes if node.is_due or node.is_starting or not node.runs}
         ids -= {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}

@@ -101,7 +101,7 @@ class ClusterFiles:
             raise SettingsError(f"{self._name(node_id)}: {error}") from error
 
     def needs_new_agent(self, node_id: int, mode: Mode) -> bool:
-        """Whether an agent of revision 0 would write another file for this mode than `text_for` does."""
+        """Whether the node's agent must be newer than revision 0 to write the correct server.properties for `mode`."""
         node = self._nodes[node_id]
         now, then, original = Properties(node.text), Properties(self.text_for(node_id, mode)), parse(node.original())
         changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS
@@ -319,7 +319,10 @@ class ClusterFiles:
 
 
 def brokers_advertising(config: KafkaConfig, facts: SurveyedCluster) -> list[int]:
-    """Return the registered brokers that have every address which a file advertises. Empty if it names no host."""
+    """Return the ids of the brokers that are registered with all listeners that `config` advertises.
+
+    The result is empty if none of these listeners has a host and a port.
+    """
     try:
         listeners = config.advertised_listeners or config.listeners
     except ConfigError:

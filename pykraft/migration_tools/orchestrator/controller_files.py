@@ -42,7 +42,7 @@ from pykraft.security.login_contexts import PLAIN_MODULE
 
 LOG_DIRECTORY: Final = "/var/lib/kafka-controller"
 QUORUM_USER: Final = "kraft-quorum"
-"""The user of the controller listener if the brokers' own login does not work there."""
+"""The SASL user for the controller listener, used if the inter-broker login does not work there."""
 
 _LOOPBACK: Final = ("localhost", "127.", "[::1]")
 
@@ -163,7 +163,7 @@ def _needs_own_user(brokers: Iterable[KafkaConfig]) -> bool:
 def _security(
     theirs: Connection, listener: str, password: str, *, needs_own_user: bool
 ) -> tuple[Connection, dict[str, str]]:
-    """Return the connection to the controller listener, and its settings."""
+    """Derive the controller listener's connection and TLS and SASL settings from the inter-broker one, `theirs`."""
     own, names = theirs._replace(listener=listener), theirs.settings(ACCEPTING)
     if theirs.protocol.has_sasl and f"{theirs.prefix}ssl.client.auth" not in theirs.config:
         names.pop("ssl.client.auth", None)

@@ -77,7 +77,7 @@ _NOT_FETCHING: Final = Symptom(Link.BROKER_TO_CONTROLLER, "has not fetched the m
 
 
 def sampled_topics(status: StatusFacts) -> list[str]:
-    """Return the topics with the latest leader changes, followed by others."""
+    """Return up to SAMPLED_TOPICS_MAX topics to query the brokers about, those with the latest leader changes first."""
     topics = status.image.topics_by_id
     ids = dict.fromkeys(chain(reversed(status.history.leader_changes), topics))
     return list(islice((topics[topic_id].name for topic_id in ids if topic_id in topics), SAMPLED_TOPICS_MAX))
@@ -91,7 +91,7 @@ def all_topics(status: StatusFacts) -> list[str]:
 
 
 def changed_topics(status: StatusFacts, since_offset: int) -> set[str]:
-    """Return the topics with a partition that has changed at this offset or later, or may have in a snapshot."""
+    """Return the topics with a partition change since `since_offset`, or whose last change a snapshot hides."""
     topics, changes = status.image.topics_by_id, status.history.changes
     return {topic.name for topic in topics.values() if changes.get(topic.id, since_offset) >= since_offset}
 
@@ -143,7 +143,7 @@ def is_outdated(broker_id: int, known: PartitionView | None, partition: Partitio
 
 
 def is_proven(status: StatusFacts, broker_id: int, view: BrokerView | None) -> bool:
-    """Whether a broker without symptoms has shown that it gets its metadata from the active controller."""
+    """Whether there is proof that an up-to-date broker gets its metadata from the currently active controller."""
     registration = status.image.brokers[broker_id]
     if not registration.is_migrating_zk_broker:
         return True  # It fetches the log from this controller.

@@ -218,7 +218,7 @@ class FollowingCheck:
 
 
 def _followers(state: ClusterState) -> list[NodeState]:
-    """Return the brokers that should follow the KRaft controller now. None does before the copy."""
+    """Return the running brokers that should get their metadata from the KRaft controller; none outside dual write."""
     if not state.is_dual_write or state.zookeeper is None:
         return []
     found = []
@@ -241,14 +241,17 @@ def _restarting_again(state: ClusterState) -> list[NodeState]:
 
 
 def _follows(report: _Report) -> bool:
-    """Whether a broker has responded in full, without a symptom, and gets its metadata from a KRaft controller."""
+    """Whether a broker's report is complete, shows no outdated metadata, and shows a KRaft controller."""
     return report.view is not None and bool(report.view.has_kraft_controller) and not (report.symptoms or report.gap)
 
 
 async def _report(
     brokers: Brokers, status: StatusFacts, broker_id: int, topics: Sequence[str], since_s: Mapping[Symptom, float]
 ) -> _Report:
-    """Query a broker. `since_s` has the symptoms of its last report, and when each began."""
+    """Query a broker about `topics`, and report where its metadata differs from the controller's log.
+
+    `since_s` maps the differences (symptoms) of the broker's last report to the times at which they began.
+    """
     try:
         view = await brokers.view(broker_id, topics)
         gap = f"the plan's login may not describe {some(sorted(view.hidden))}" if view.hidden else ""

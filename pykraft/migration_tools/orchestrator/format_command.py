@@ -116,9 +116,9 @@ _ABSOLUTE_PATH: Final = re.compile(r"""(?<![^\s'"])/[^\s'"*?]*""")
 
 
 def format_command(cluster_id: str, release: str, quorum: Quorum) -> str:
-    """Return the command that formats a controller. Two shells read it, so it takes only values without quoting.
+    """Return the shell command that formats a controller's storage.
 
-    Raises PlanError.
+    A local and a remote shell both parse the command, so a value that would need quoting raises PlanError.
     """
     if not _WORD.fullmatch(cluster_id):
         raise PlanError(f"/cluster/id in ZooKeeper has {cluster_id!r}, which is no cluster id: check --zookeeper")
@@ -141,7 +141,10 @@ def format_command(cluster_id: str, release: str, quorum: Quorum) -> str:
 
 
 def install_command() -> str:
-    """Return the command that gives a controller its file, which has secrets: scp would leave it to the login user."""
+    """Return the ssh command that installs a controller's server.properties with mode 600.
+
+    The file has secrets, and with scp it would belong to the ssh user.
+    """
     return f"ssh {{host}} sudo install -o kafka -m 600 /dev/stdin {CONTROLLER_CONFIG} < {{properties}}"
 
 
@@ -152,11 +155,11 @@ def prepared_directory(command: str) -> str | None:
 
 
 def deletes(command: str) -> bool:
-    """Return whether a command shows that it deletes files. What a script of the operator's does cannot be seen."""
+    """Return whether the text of a shell command deletes files. Scripts that it calls are not inspected."""
     return _REMOVAL.search(command) is not None
 
 
 def deleted_paths(command: str) -> list[str]:
-    """Return the absolute paths that a command is seen to delete or to empty, each up to its first wildcard."""
+    """Return the absolute paths that a shell command's text deletes or empties, each cut at its first wildcard."""
     arguments = (found["arguments"] or found["found"] or "" for found in _REMOVAL.finditer(command))
     return [path for text in arguments for path in _ABSOLUTE_PATH.findall(text)]

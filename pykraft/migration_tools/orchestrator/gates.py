@@ -40,7 +40,10 @@ def stop_problems(
 def health_problems(
     state: ClusterState, excused: int | None = None, cut_off: Collection[int] = ()
 ) -> tuple[Reason, ...]:
-    """Return what is wrong with the cluster, apart from the node `excused` and the registrations of `cut_off`."""
+    """Return the reasons why the cluster is not healthy.
+
+    The node `excused` is ignored, and the brokers in `cut_off` need not be registered.
+    """
     reasons = []
     for node in state.nodes:
         if node.node_id == excused or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER):

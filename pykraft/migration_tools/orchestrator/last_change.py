@@ -1,4 +1,4 @@
-"""Follows the last change of a node until its effect is seen. The record in ZooKeeper outlives the orchestrator."""
+"""Tracks the latest restart or stop of a node until it takes effect, in a znode that outlives the orchestrator."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ async def _czxid(port: ZooKeeperPort, broker_id: int) -> int | None:
 
 
 def is_log_unread(state: ClusterState, shared: SharedState) -> bool:
-    """Whether the metadata log may have changes that no rollback has compared with ZooKeeper, and cannot be read.
+    """Whether the quorum is unreadable while its log may hold changes that were never compared with ZooKeeper.
 
-    A rollback compares them before it stops a controller, so its own stops do not count.
+    This is false if a rollback has stopped the controllers, because a rollback compares before it stops one.
     """
     zookeeper = state.zookeeper
     if state.status is not None or zookeeper is None or zookeeper.controller is None or zookeeper.migration is None:

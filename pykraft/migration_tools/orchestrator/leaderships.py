@@ -91,7 +91,10 @@ async def _restore(read: Read, elect: Callable[[Sequence[Partition]], Awaitable[
 async def _elect_in_kraft(
     controllers: Sequence[str], security: ClientSecurity | None, partitions: Sequence[Partition]
 ) -> None:
-    """Send the active controller a preferred leader election for the first partitions. Raises NodeRequestError."""
+    """Request preferred leader elections from the active KRaft controller.
+
+    Only the first ELECTIONS_PER_REQUEST_MAX partitions are sent. Raises NodeRequestError.
+    """
     topics: dict[str, list[int]] = {}
     for each in partitions[:ELECTIONS_PER_REQUEST_MAX]:
         topics.setdefault(each.topic, []).append(each.number)

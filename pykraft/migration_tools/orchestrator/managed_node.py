@@ -47,7 +47,7 @@ class ManagedNode:
     """A node of a `plan`, whose paths are relative to `directory`. Methods raise OSError, PlanError."""
 
     def __init__(self, plan: Plan, directory: Path, kind: Kind, node_id: int, execute: Execute | None) -> None:
-        """`execute` replaces the shell that runs the plan's commands."""
+        """Set up one node of the plan. If `execute` is given, it runs the plan's commands instead of a shell."""
         self.node_id, self.kind = node_id, kind
         self._plan, self._nodes = plan, plan.of(kind)
         self.file = NodeFile(directory / self._nodes.path(node_id), kind)
@@ -55,7 +55,7 @@ class ManagedNode:
         self._check = execute or partial(in_shell, directory, quiet=True)
         self._error, self._error_s = "", -math.inf
         self.changing: trio.CancelScope | None = None
-        """Set while the commands of a change run. Only cancelling this scope ends them early."""
+        """The shielded cancel scope of the running restart or stop, if any. Cancel it to abort the commands."""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.node_id}"

@@ -154,7 +154,7 @@ async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progr
 
 
 async def _differences(cluster: AgentsCluster) -> list[Finding]:
-    """Return the differences in behaviour that hold the agents back, as far as this host can query the brokers."""
+    """Return the blocking differences from the cluster's baseline, or none if this host cannot query the cluster."""
     try:
         return blockers(await cluster.review(Occasion.DRY_RUN))
     except (NodeRequestError, ZooKeeperError):

@@ -139,7 +139,7 @@ def _script(path: Path) -> dict[Path, bytes]:
 
 
 def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
-    """Return the copies of the brokers' files that do not exist yet."""
+    """Return the broker files still to be copied, as contents by target path. Raises PlanError if a copy differs."""
     for copy, (name, content) in sources.items():
         if copy.exists() and bytes(Properties.read(copy)) != content:
             raise PlanError(f"{copy} exists and differs from {name}: remove it, or put the plan in another directory")

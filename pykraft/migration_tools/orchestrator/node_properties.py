@@ -369,7 +369,7 @@ def _revert_broker(file: Properties, old: Properties) -> None:
 
 
 def _revert_protocols(file: Properties, old: Properties, added: Collection[str]) -> None:
-    """Remove the listeners among `added` that the protocol map did not have before."""
+    """Remove the `added` listeners from the protocol map of `file`, unless the `old` file had them too."""
     if PROTOCOL_MAP in file:
         earlier = _protocol_entries(old)
         new = set(added) - set(map(_listener_name, earlier))

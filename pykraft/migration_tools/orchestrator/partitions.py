@@ -87,7 +87,10 @@ def accepted_as_gone(partitions: Iterable[Partition], planned: Collection[int], 
 def unaccepted(
     found: Mapping[str, set[int]], acceptances: Acceptances, excused: Collection[str] = (), gone: Collection[int] = ()
 ) -> Mapping[str, set[int]]:
-    """Return the result of `under_replicated` without excused or accepted partitions, and without `gone` brokers."""
+    """Filter `found`, the out-of-sync replicas by partition, down to those that the migration must wait for.
+
+    Accepted and `excused` partitions are dropped, and so are the replicas of `gone` brokers.
+    """
     code = Code.UNDER_REPLICATED
     left = found.keys() - acceptances.accepted_names(code, found) - {*excused}
     left = {name for name in left if found[name].difference(gone)}

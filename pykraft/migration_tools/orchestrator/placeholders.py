@@ -36,7 +36,7 @@ TEXT_PROGRAMS: Final = (
 
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 _RELAYS: Final = frozenset({"ssh", "rsh", "su", "eval", "xargs", "watch", "parallel", "ansible"})
-"""Programs that make a command line of their arguments."""
+"""Programs such as ssh and xargs, which run their arguments as another command line."""
 _PLAIN: Final = re.compile(r"(?!-)[\w.,:/@%+=-]+|([\w.-]+@)?\[[0-9A-Fa-f:.]+(%\w+)?\]")
 _PLACEHOLDER: Final = re.compile(r"(?<!\$)\{(\w+)\}")
 _MESSAGE: Final = re.compile(r"(?<!\$)\{(message|message_json)\}")
@@ -47,7 +47,7 @@ _TOKEN: Final = re.compile(
     re.VERBOSE,
 )
 _NESTED: Final = re.compile(r"`|<<|[<>]\(|\$(?!\w|\{\w+\})")
-"""Shell syntax in which quotes follow other rules."""
+"""Matches shell syntax with its own quoting rules, such as command substitutions and here-documents."""
 _SIMPLE_SUBSTITUTION: Final = re.compile(r"\$\([\w ./+%:-]*\)")
 """A command substitution without quotes and placeholders, such as `$(hostname)`."""
 _QUOTED_VARIABLE: Final = {"bare": '"${{{}}}"', "double": "${{{}}}", "single": "'\"${{{}}}\"'"}
@@ -116,7 +116,7 @@ def may_run_path(command: str) -> bool:
 
 
 def filled_command(command: str, values: Mapping[str, str]) -> str:
-    """Like `filled`, but a value that is not plain is quoted, so that it stays one word inside the quotes around it."""
+    """Fill in a shell command's placeholders, quoting each value so that it stays one word even inside quotes."""
 
     def replace(token: re.Match[str]) -> str:
         quote = {"single": "'", "double": '"'}.get(token.lastgroup or "", "")

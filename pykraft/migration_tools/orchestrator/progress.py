@@ -41,12 +41,12 @@ class Progress:
                 self._reporter(as_warning(text))
 
     def begin(self, *reasons: str) -> None:
-        """Start the clock of a new wait, which is reported only if it lasts. Without reasons nothing is reported."""
+        """Start timing a new wait. Its `reasons`, if any, are reported only if the wait takes long."""
         self._reasons, self._since_s = reasons, trio.current_time()
 
     @contextmanager
     def meanwhile(self, reason: str) -> Iterator[None]:
-        """Give the current wait another reason during the block, which is reported only if it lasts."""
+        """Replace the reasons of the current wait with `reason` until the end of the block."""
         former, self._reasons = self._reasons, (reason,)
         try:
             yield

@@ -68,7 +68,10 @@ class ApprovalScope(StrEnum):
 
 
 class ApprovalRequest(NamedTuple):
-    """The description of the next change, which the reporter has received too, and whether the change finalizes."""
+    """A request to approve the next change: its description, and whether it finalizes the migration for good.
+
+    The reporter has already received the description.
+    """
 
     text: str
     is_irreversible: bool
@@ -301,7 +304,7 @@ class Runner:
         await trio.sleep(max(self._poll_interval_s, min(previous_s, self._last_poll_s)))
 
     async def _next(self) -> Step:
-        """Return the next step. An expected error, such as an unreachable node, may pass, so it becomes a WAIT."""
+        """Poll the cluster and return the next step. A transient error, such as an unreachable node, gives a WAIT."""
         progress = self._progress
         try:
             state = await self._cluster.poll(forward=self._phases is not ROLLBACK)
@@ -358,7 +361,10 @@ class Runner:
         return step
 
     async def _wait(self, step: Step, waited_s: float, begun_s: float) -> bool:
-        """Report a wait, pause after the poll that began at `begun_s`, and return whether the wait may go on."""
+        """Report why a step waits, and sleep until the next poll.
+
+        Return False if the run should stop waiting. `begun_s` is the time at which the last poll began.
+        """
         step = self._cluster.worded(step)
         is_over = waited_s >= self._timeout_s
         reasons = step.all_reasons if is_over or self._stall.seconds >= NORMAL_RESTART_S else list(step.reasons)
@@ -409,7 +415,7 @@ class Runner:
             self._executed_s = trio.current_time()
 
     def _announce(self, step: Step) -> None:
-        """Report a step, unless its request for approval has just done so."""
+        """Report the step that is about to run, unless the approval prompt has just shown it."""
         if step.action is not Action.RESTORE_LEADERS:
             self._progress.phase = step.phase
         if step.node is not None:

@@ -76,7 +76,7 @@ def shared(controller: Footprint, others: Iterable[Footprint]) -> Iterator[Findi
 
 
 def plan_findings(plan: Plan, configs: Mapping[int, KafkaConfig], new: Collection[int]) -> list[Finding]:
-    """Check the controllers that are `new`, and so still to be formatted, against all nodes of a plan."""
+    """Return findings about the directories and ports of the `new`, unformatted controllers, such as shared ones."""
     nodes = {
         node_id: footprint(kind, node_id, host, configs[node_id])
         for kind in Kind

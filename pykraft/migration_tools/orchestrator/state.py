@@ -164,7 +164,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def has_stopped_voter(nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
-    """Return whether a rollback has stopped a controller. One that was only added to the plan is no voter."""
+    """Return whether a rollback has stopped a voter. A planned controller outside the quorum does not count."""
     stopped = {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}
     return bool(stopped if status is None else stopped.intersection(status.voters))
 

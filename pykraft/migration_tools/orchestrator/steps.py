@@ -154,7 +154,7 @@ def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Pha
 
 
 def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
-    """Return what the operator should know before the changes ahead."""
+    """Return the warnings about the remaining restarts, such as that a small quorum will lose its majority."""
     found, count = list(state.warnings), len(state.controllers)
     if count <= SMALL_QUORUM_MAX and any(
         phase in (FORWARD[-1], ROLLBACK[0]) or (phase is FORWARD[0] and not is_down(state, node))
@@ -293,7 +293,7 @@ def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
 
 
 def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[Reason, ...]:
-    """Return what the phases before `phase` wait for, apart from the lag of the node itself."""
+    """Return the reasons why a phase before `phase` is unfinished, ignoring the lag of `node` in the quorum."""
     if phase not in FORWARD:
         return ()
     if state.status is not None and node.node_id in state.status.voters:
@@ -325,14 +325,17 @@ def _others_run(state: ClusterState, starting: NodeState | None) -> Iterator[boo
 
 
 def awaited(node: NodeState) -> Reason:
-    """Return what the change of a node waits for, after its command has ended."""
+    """Return why a node is not ready after its restart or stop command: it is stopping, starting, or has died."""
     if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER:
         return Wait.STOPPING(node=node)
     return Wait.STARTING(node=node, mode=node.mode.label) if node.runs else died(node)
 
 
 def _remedy(state: ClusterState, phase: Phase) -> Action | None:
-    """Return ELECT if the metadata copy could begin and does not. No broker depends on the KRaft controllers yet."""
+    """Return ELECT if the metadata copy is ready but may need a new quorum election to begin, else None.
+
+    The election is harmless, because no broker depends on the KRaft controllers yet.
+    """
     status = state.status
     if StageName.COPY not in phase.done or status is None or not may_miss_a_voter(status):
         return None

@@ -110,7 +110,7 @@ async def raise_state_versions(port: ZooKeeperPort, image: MetadataImage, report
 
 
 async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, range]:
-    """Return the versions that each state znode has to pass to reach its partition epoch."""
+    """Map each partition state znode whose version is below the partition epoch to `range(version, epoch)`."""
     found = {}
     async for topics in read_topics(port, sorted(image.topics_by_name), PlainPasswords(), strict=False):
         for name, held in topics.items():
