@@ -82,7 +82,7 @@ def record_versions(release: str) -> Mapping[str, tuple[int, int]]:
 
 
 def _as_of(release: str, changes: Mapping[str, Mapping[K, V | None]]) -> list[tuple[K, V]]:
-    """Return a release's entries, in order, from a table of each release's changes to the previous one."""
+    """Apply the `changes` of each release up to `release`, and return the resulting entries sorted by key."""
     if release not in changes:
         raise UnsupportedVersionError(f"release {release!r} is not known: {', '.join(changes)} are")
     found: dict[K, V | None] = {}

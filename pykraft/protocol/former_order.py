@@ -12,7 +12,10 @@ _TYPES: Final[dict[str, type]] = {"string": str, "uuid": bytes}
 
 
 class AcceptsFormerOrder(msgspec.StructMeta):
-    """Takes the arguments in the class's `FORMER_ORDER` when their types fit that order and not the current one."""
+    """A metaclass for messages that also accept positional arguments in an older field order, `FORMER_ORDER`.
+
+    The older order applies when the arguments' types fit it and do not fit the current order.
+    """
 
     FORMER_ORDER: tuple[str, ...]
 

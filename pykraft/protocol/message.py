@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 else:
 
     class RequestMessage:
-        """As a base class, `RequestMessage[…]` is `Message`: a running program needs no type parameters."""
+        """The run-time stand-in for the generic base of requests: `RequestMessage[…]` evaluates to `Message`."""
 
         def __class_getitem__(cls, classes):
             return Message

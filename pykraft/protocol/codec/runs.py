@@ -24,7 +24,7 @@ from pykraft.protocol.shapes import Shape, Shaped, pattern
 from pykraft.protocol.structs import AnyStruct
 
 RUN_MIN: Final = 3
-"""Arrays of fewer structs are read one by one."""
+"""The minimum array length for decoding structs in bulk. Shorter arrays are decoded one struct at a time."""
 RUN_MAX: Final = 5_000
 """The maximum number of structs decoded in one bulk call, during which no other thread can run."""
 SAMPLE: Final = 16

@@ -14,7 +14,7 @@ from pykraft.protocol.varint import long_varint, read_varint, varint
 # The packers of longer arrays are not kept.
 KEPT_MAX: Final = 512
 STRUCTS_AT_ONCE: Final = 5_000
-"""How many structs of a message's array are written before their parts are joined."""
+"""A long array is encoded in chunks of this many structs, and the bytes of each chunk are joined."""
 
 
 class AnyCount(dict[int, Callable[..., Any]]):
