@@ -11,7 +11,7 @@ from pykraft.protocol.uuids import ZERO_UUID, Uuid
 from pykraft.raft.voter_set import Endpoint, RecordedVoters, ReplicaKey, VoterNode, VoterSet
 
 RECOVER_QUORUM = "stop all controllers and brokers, and run `pykraft log recover` on their data directories"
-"""The advice of every error about a lost majority."""
+"""The recovery instruction in the error messages about a quorum that has lost its majority."""
 
 
 class QuorumConfig(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ class QuorumConfig(msgspec.Struct, frozen=True):
         return self.fetch_timeout_ms * 3 // 2
 
     def successor_backoff_ms(self, successors: list[int]) -> int:
-        """How long to wait for the successors that the resigning leader prefers to this node."""
+        """Return the election delay after EndQuorumEpoch, which grows with this node's position in `successors`."""
         limit = self.election_backoff_max_ms
         me = self.node_id
         position = successors.index(me) if me in successors else len(successors)

@@ -28,7 +28,7 @@ from pykraft.protocol.messages.vote_response import VoteResponseData
 from pykraft.raft.voter_set import Endpoint, RecordedVoters
 
 Token: TypeAlias = int
-"""Identifies a request for the caller; the node returns it with the response."""
+"""The caller's id for an incoming request. The Raft node returns it with the response."""
 
 RaftRequest: TypeAlias = (
     FetchRequestData
@@ -49,7 +49,7 @@ RaftResponse: TypeAlias = (
 
 
 class Started(msgspec.Struct, frozen=True):
-    """The log is open and read; the first event, sent once."""
+    """The first event of a Raft node, sent once after its log has been opened and read."""
 
 
 class Tick(msgspec.Struct, frozen=True):
@@ -186,8 +186,10 @@ class SendRequest(msgspec.Struct, frozen=True):
 
 
 class AppendFetched(msgspec.Struct, frozen=True):
-    """Append the whole batches that a leader sent, as far as `accepted_count` says; then report `LogFlushed`, also
-    when none is accepted."""
+    """An effect: append the first `accepted_count` batches of a Fetch response to the log.
+
+    The caller then reports `LogFlushed`, even if no batch was accepted.
+    """
 
     records: bytes
     epoch: int
@@ -222,7 +224,7 @@ class TruncateLog(msgspec.Struct, frozen=True):
 
 
 class Ignored(msgspec.Struct, frozen=True):
-    """Log a warning: another node sent something that cannot be true."""
+    """An effect: log a warning that the node has ignored an invalid message from another node."""
 
     reason: str
 

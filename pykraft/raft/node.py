@@ -577,7 +577,7 @@ class RaftNode:
         return self._config.address_among(self._endpoints_of(node_id))
 
     def _next_request(self) -> tuple[Collection[int], Callable[[int], RaftRequest]]:
-        """Return the destinations of the role's request, and a function that builds the request for one of them."""
+        """Return the ids of the nodes that the current role sends requests to, and a function from id to request."""
         state, me, epoch = self._state, self._me, self.epoch
         cluster_id, endpoints = self._config.cluster_id, self._config.endpoints
         match state:
@@ -738,7 +738,9 @@ class RaftNode:
         self._effects.append(Reply(event.token, response))
 
     def _leader(self, event: RequestReceived, endpoint_from: int) -> Leader:
-        """Return the leader for a response, with its endpoint from API version `endpoint_from` on."""
+        """Return the leader's id and epoch for a response, with its endpoint if the version is `endpoint_from` or
+        later.
+        """
         endpoint = self.leader_endpoint(event.listener) if event.api_version >= endpoint_from else None
         return Leader(-1 if self.leader_id is None else self.leader_id, self.epoch, endpoint)
 

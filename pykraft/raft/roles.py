@@ -33,7 +33,7 @@ TRANSITIONS: Final[dict[Role, frozenset[Role]]] = {
     _R.FOLLOWER: frozenset({_R.UNATTACHED, _R.PROSPECTIVE, _R.CANDIDATE, _R.FOLLOWER}),
     _R.RESIGNED: frozenset({_R.UNATTACHED, _R.CANDIDATE, _R.FOLLOWER}),
 }
-"""The legal transitions. A role follows itself only in a later epoch."""
+"""The roles that each role may change to. A transition to the same role needs a later epoch."""
 
 CAUSES: Final[dict[Role, str]] = {
     _R.UNATTACHED: "sees a later epoch",

@@ -232,10 +232,10 @@ class LeaderState:
         return self._advance()
 
     def fetched(self, key: ReplicaKey, offset: int, leader_end_offset: int, now_ms: int) -> bool:
-        """Another replica sent a valid Fetch; returns whether the high watermark advanced.
+        """Record a replica's valid Fetch, and return whether the high watermark advanced.
 
-        A reader with a negative id is anonymous and not recorded. At `OBSERVERS_MAX`, a new observer replaces
-        the one whose last fetch is the oldest.
+        A reader with a negative id is anonymous and not recorded. At `OBSERVERS_MAX`, a new observer replaces the one
+        whose last fetch is the oldest.
         """
         if key.id < 0:
             return False

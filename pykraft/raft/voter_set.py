@@ -132,9 +132,10 @@ class VoterHistory:
         return self._entries[-1] if self._entries else None
 
     def missing_records(self, leader: VoterNode) -> tuple[tuple[int, bytes], ...]:
-        """Return the control records that a new leader adds: the voter set with the leader's present endpoints.
+        """Return the control records that a new leader must write if the log's voter set is missing or outdated.
 
-        That includes the first set, in which `kafka-storage.sh format` has `localhost` for a listener without a host.
+        They have the leader's current endpoints. That also corrects the initial set, in which `kafka-storage.sh format`
+        writes `localhost` for a listener without a host.
         """
         if self.latest is None:
             return ()
