@@ -86,7 +86,7 @@ class Settings:
 
     @property
     def newest(self) -> str:
-        """The version of the clients."""
+        """The newest of the brokers' Kafka versions, which the clients use."""
         return releases.newest(self.versions)
 
     @property
