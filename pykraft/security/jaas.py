@@ -56,7 +56,7 @@ class _Token(NamedTuple):
 
 
 def _tokens(text: str, letters: str) -> Iterator[_Token]:
-    """Yield the tokens, and then `end` for ever."""
+    """Yield the tokens of a JAAS text, followed by an endless series of `end` tokens."""
     for found in _token_pattern(letters).finditer(text):
         kind = found.lastgroup
         if kind in ("double", "single"):
@@ -99,7 +99,7 @@ class _Parser:
         self.take()
 
     def text(self, expected: str, is_valid: Callable[[str], bool] = lambda _: True) -> str:
-        """Take a word or a string. Java does not accept single quotes in files."""
+        """Consume a word or a quoted string and return its value. As in Java, a file may not use single quotes."""
         text = self.next.text
         if text is None or (self._is_file and self.next.kind == "single") or not is_valid(text):
             raise self.error(expected)

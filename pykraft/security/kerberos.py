@@ -30,7 +30,7 @@ STEP_S_MAX: Final = 8.0
 """The timeout of one step that waits for DNS or the KDC. The library alone would wait half a minute."""
 
 FAILED_LOGIN_PAUSE_S: Final = 5.0
-"""For this long a failed login with a keytab is not repeated, however many connections are retried."""
+"""The backoff after a failed keytab login, shared by all connections of the client."""
 
 KINIT_S_MAX: Final = 60
 
@@ -126,7 +126,7 @@ class KerberosClient:
         raise HandshakeError(f"{server} requires a SASL security layer: allow the quality of protection auth there")
 
     def _call(self, function: Callable[[], _T]) -> _T:
-        """Call the library, which cannot be interrupted, in a thread that is left behind if it takes too long."""
+        """Run a GSSAPI call in a thread. The call cannot be interrupted, so a timeout abandons the thread."""
         result: Future[_T] = Future()
 
         def run() -> None:
@@ -213,7 +213,10 @@ class KerberosClient:
         return _Ticket(credentials, now, now + self._renewal_delay_s(life_s), now + life_s)
 
     def _acquire(self, failure: str, store: dict[str, str]) -> tuple[Any, int]:
-        """Return credentials and their remaining seconds. `failure` begins the message of a HandshakeError."""
+        """Acquire Kerberos credentials from `store`, and return them with their remaining lifetime in seconds.
+
+        Raises HandshakeError, whose message begins with `failure`.
+        """
         import gssapi
 
         def acquire() -> tuple[Any, int]:
@@ -295,7 +298,7 @@ def _new_memory_cache() -> str:
 
 
 def _server_name(server: ServicePrincipal) -> Any:
-    """Return the library's name for a server, in a form whose host the library does not rewrite."""
+    """Return a server's GSSAPI name as a Kerberos principal, so that the library does not canonicalize its host."""
     import gssapi
 
     realm = server.realm

@@ -22,7 +22,7 @@ _RULE: Final = re.compile(
 
 
 def is_rule(text: str) -> bool:
-    """Whether a text is a rule with valid patterns."""
+    """Whether a text is a valid entry of `sasl.kerberos.principal.to.local.rules`."""
     rule = _RULE.fullmatch(text)
     if rule is None:
         return text == "DEFAULT"
@@ -35,7 +35,10 @@ def is_rule(text: str) -> bool:
 
 
 def short_name(principal: str, rules: Iterable[str], default_realm: str) -> str | None:
-    """Return the name that the first applicable rule gives. None if there is none, or a rule cannot be applied."""
+    """Map a Kerberos principal to a local name by the first matching rule.
+
+    Returns None if no rule matches, or if a rule cannot be applied.
+    """
     parts = _PRINCIPAL.fullmatch(principal)
     if parts is None or "${" in principal:  # The value of a placeholder is not known.
         return None

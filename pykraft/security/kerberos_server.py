@@ -67,7 +67,7 @@ def _service_identity(options: KerberosOptions) -> tuple[Any, str]:
 
 
 class KerberosServer:
-    """One authentication: the client presents its ticket, and then accepts the offer of no security layer."""
+    """The server's side of one GSSAPI authentication: checks the ticket, then negotiates to use no security layer."""
 
     def __init__(self, credentials: Any, default_realm: str, rules: Sequence[str]) -> None:
         import gssapi

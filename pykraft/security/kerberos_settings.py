@@ -97,7 +97,7 @@ class KerberosOptions(NamedTuple):
 
 
 def service_name(settings: SecuritySettings, context: LoginContext) -> str:
-    """Return the first part of the principals of Kafka's nodes. Raises SecurityError."""
+    """Return the Kerberos service name, usually `kafka`, from JAAS or the settings. Raises SecurityError."""
     name = "sasl.kerberos.service.name"
     in_jaas, in_settings = context.options(KERBEROS_MODULE).get("serviceName", ""), settings.get(name)
     if in_jaas and in_settings and in_jaas != in_settings:

@@ -40,7 +40,7 @@ _CERTIFICATES: Final = "ssl.truststore.certificates"
 
 
 class OwnKey(NamedTuple):
-    """A private key, and its certificates in DER, the key's own first."""
+    """A private key and its certificate chain in DER, leaf first."""
 
     key: PemBlock
     chain: list[bytes]

@@ -13,7 +13,7 @@ from pykraft.security.sasl import Identity, LoginError, RetriableLoginError, Sas
 
 
 class Mechanism(NamedTuple):
-    """An enabled mechanism: the factory of its servers, and its `connections.max.reauth.ms`."""
+    """An enabled SASL mechanism: a factory for its `SaslServer`, and its `connections.max.reauth.ms`."""
 
     new_server: Callable[[], SaslServer]
     session_ms_max: int
@@ -45,7 +45,7 @@ class SaslServerAuthenticator:
         The connection then closes without a response, so that the client retries.
         """
         self.has_bare_messages = False
-        """Whether the next frame is a message of the mechanism without a header, as after SaslHandshake v0."""
+        """Whether the next frame is a raw SASL message without a Kafka request header, as after SaslHandshake v0."""
         self.session_ms_max = math.inf
         """A limit on the lifetime of new sessions, in addition to the mechanism's own."""
         self._mechanism = ""

@@ -15,7 +15,10 @@ SASL_NAME: Final = r"(?:[\x01-\x2b\x2d-\x3c\x3e-\x7f]|=2C|=3D)+"
 """The pattern of a name in the messages of SCRAM and OAUTHBEARER: ASCII, with ',' and '=' escaped."""
 
 Messages: TypeAlias = Generator[bytes, bytes, None]
-"""A client's authentication: yields each message and receives the response. Raises HandshakeError for a wrong one."""
+"""The client's side of a SASL exchange: a generator that yields messages and is sent the server's responses.
+
+It raises HandshakeError for an invalid response.
+"""
 
 
 class LoginError(PykraftError):

@@ -107,7 +107,7 @@ class SecuritySettings(msgspec.Struct, frozen=True):
         return self.config.integer(self.key(name), default)
 
     def shown(self, name: str) -> str:
-        """Return `key=value` for a message. Not for secrets."""
+        """Format a setting as `key=value` for an error message. Do not use this for secrets."""
         return self.config.shown(self.key(name))
 
     def read_file(self, name: str) -> bytes:

@@ -79,7 +79,7 @@ OBEYED: Final = frozenset(
         "security.inter.broker.protocol",
     }
 )
-"""The settings that mean what they mean in Kafka. A value that pykraft cannot obey is refused where it is read."""
+"""The security settings that pykraft implements as Kafka does. An unsupported value is rejected when it is read."""
 
 JAVA_CODE: Final[Mapping[str, Builtin]] = {
     "principal.builder.class": Builtin(

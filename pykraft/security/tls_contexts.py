@@ -69,9 +69,10 @@ def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> Se
 
 
 def check_rotation(settings: SecuritySettings, old: ServerContext, new: ServerContext) -> None:
-    """Raise SecurityError if new certificates change names that the settings protect.
+    """Raise SecurityError if new certificates change their DN or SANs although the settings forbid that.
 
-    Source: SslFactory.CertificateEntries.ensureCompatible. Unlike in Kafka, both settings default to true.
+    Unlike in Kafka, `ssl.allow.dn.changes` and `ssl.allow.san.changes` default to true. Source:
+    SslFactory.CertificateEntries.ensureCompatible.
     """
     dn, san = "ssl.allow.dn.changes", "ssl.allow.san.changes"
     protected = [name for name in (dn, san) if not settings.boolean(name, default=True)]
@@ -121,7 +122,7 @@ def _enabled_versions(settings: SecuritySettings, *, is_client: bool) -> list[st
 
 
 def _restrict_suites(context: ssl.SSLContext, settings: SecuritySettings, versions: list[str]) -> list[str]:
-    """Apply `ssl.cipher.suites`, and return those of the versions that still have a suite."""
+    """Apply `ssl.cipher.suites` to `context`, and return the TLS `versions` that still have a usable suite."""
     shown, suites = settings.shown("ssl.cipher.suites"), settings.choices("ssl.cipher.suites")
     usable = set()
     if "TLSv1.3" in versions and any(name in _TLS13_SUITES for name in suites):

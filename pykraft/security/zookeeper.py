@@ -105,7 +105,7 @@ class ZooKeeperSecurity(NamedTuple):
 
 
 IN_PLAINTEXT: Final = ZooKeeperSecurity()
-"""Neither TLS nor a login."""
+"""The settings of a ZooKeeper connection without TLS and without SASL."""
 
 
 def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
