@@ -33,9 +33,10 @@ FORMATTED: Final = OffsetAndEpoch(0, 0)
 
 
 def activate(ctx: OperationContext, directory: Path) -> ControllerResult[None]:
-    """The activation records; in a new log they include those of the bootstrap checkpoint, if there is one.
+    """Return the records that a controller writes when it becomes active.
 
-    Raises ActivationError, StorageError for a metadata.version unknown here, CorruptLogError, OSError.
+    In a new log they include those of the bootstrap checkpoint, if there is one. Raises ActivationError, StorageError
+    for an unknown metadata.version, CorruptLogError, OSError.
     """
     if ctx.image.features:
         return activation_records(ctx)

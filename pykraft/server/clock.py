@@ -34,9 +34,9 @@ def wall_clock() -> Callable[[], int]:
 
 
 def without_pauses(wall_ms: Callable[[], int]) -> Callable[[], int]:
-    """Return a clock for timeouts that begins at the wall clock's time.
+    """Return a monotonic clock for timeouts, in ms, that starts at the current value of `wall_ms`.
 
-    It falls behind by each step of the host's clock, and in a test by the time in which the node could not run.
+    It ignores jumps of the host's clock and, in a test, the time in which the node could not run.
     """
     if not _has_real_clock():
         return wall_ms

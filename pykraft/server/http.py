@@ -98,7 +98,7 @@ class HttpServer:
         await serve_connections(self.talk, listeners, self._make_room, DESCRIPTORS_RESERVED // 2)
 
     def _make_room(self, peer: str, limit: str) -> bool:
-        """Close the connection that has waited the longest for its client; False if all are in use."""
+        """Close the longest-idle connection to admit a new one. Return False if all connections are busy."""
         oldest = next(iter(self._waiting), None)
         if oldest is None:
             log.warning("%s: connection rejected: %d connections are in use (%s)", peer, self._connections, limit)

@@ -125,7 +125,7 @@ class _Slices:
         self._count = 0
 
     def is_full(self, count: int) -> bool:
-        """Add records, and return whether they end a slice."""
+        """Count `count` more records. Return True, and start a new slice, once SLICE_RECORDS is reached."""
         self._count += count
         if self._count < SLICE_RECORDS:
             return False

@@ -23,7 +23,7 @@ REGISTRATION_MS_MAX: Final = 8_000
 """How long a node may fetch the log without registering before it is reported. Brokers need a second or two."""
 CHECK_INTERVAL_MS: Final = 1_000
 KEPT_MAX: Final = 1_000
-"""How many reasons and nodes are remembered."""
+"""The maximum number of reported rejections, and of nodes, that are remembered."""
 BROKER_ID_BYTES: Final = 4
 
 log = logging.getLogger("pykraft.server.refusals")
@@ -79,9 +79,9 @@ class Refusals:
             self._readers.setdefault(node, (monotonic_ms(), host))
 
     def note_registration(self, frame: bytes) -> None:
-        """Note the sender of a BrokerRegistration, before a fault rule can keep it from being handled.
+        """Record that a broker has sent a BrokerRegistration, even if a fault rule then drops the request.
 
-        Only the id is read, with which every version begins: the rest can be as large as a request may be.
+        Only the broker id is decoded, which comes first in every version: the rest of the request may be very large.
         """
         with suppress(ProtocolError):  # The handler reports that to the sender.
             position = decode_request_header(frame)[2]

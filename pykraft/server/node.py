@@ -107,7 +107,7 @@ class Node:
     ) -> None:
         self.log = log
         self.bound_settings: NodeSettings | None = None
-        """The settings of `run_node`, with the port that each address got in place of 0."""
+        """The settings given to `run_node`, with each port 0 replaced by the port that was bound."""
         self._quorum = quorum
         self._endpoints = endpoints
         self._emit = emit = diagnostic("reporting an event", emit)
@@ -174,7 +174,7 @@ class Node:
             self.writer.subscribe(follower.update)
 
     def log_start(self) -> None:
-        """Write Kafka's line for a server that has started, unless it is written already."""
+        """Log Kafka's message that the server has started. Later calls do nothing."""
         if not self._has_logged_start:
             self._has_logged_start = True
             node_id = self.services.config.node_id
@@ -468,7 +468,7 @@ async def _listen(
 
 
 def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints: Sequence[Endpoint]) -> KafkaConfig:
-    """Return the configured properties, and those that the file of a Kafka controller would have for this node."""
+    """Return the configured properties, with defaults for those that Kafka requires, such as `process.roles`."""
     addresses = {each.name: f"{each.host}:{each.port}" for each in endpoints}
     defaults = {
         "process.roles": "controller",

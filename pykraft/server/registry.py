@@ -49,7 +49,7 @@ def handles(
     needs: AclOperation | None = None,
     forwardable: bool = False,
 ) -> Callable[[HandleT], HandleT]:
-    """Register the decorated function as the handler of `keys`; see `Handler` for the rest."""
+    """Register the decorated function as the handler of the APIs `keys`. `Handler` describes the options."""
 
     def register(handle: HandleT) -> HandleT:
         for key in keys:
@@ -85,4 +85,4 @@ _SHARED_MODULES: Final = {
     ApiKey.REMOVE_RAFT_VOTER: "raft_voters",
     ApiKey.UPDATE_RAFT_VOTER: "raft_voters",
 }
-"""The modules that are not named after their API."""
+"""The handler module of each API that has no module named after it."""

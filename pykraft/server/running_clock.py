@@ -15,7 +15,7 @@ import trio
 from pykraft.common import real_time
 
 LATENESS_S_MAX: Final = 0.1
-"""An event loop that is later than this for its next turn is stalled."""
+"""How late the event loop's next iteration may be before the loop counts as stalled."""
 
 
 class Stalls(trio.abc.Instrument):
@@ -23,7 +23,7 @@ class Stalls(trio.abc.Instrument):
 
     def __init__(self) -> None:
         self._state = 0.0, math.inf
-        """The total of the stalls that have ended, and the time from which the loop is stalled again."""
+        """The total seconds of past stalls, and the time after which the loop will count as stalled again."""
 
     def total_s(self, now_s: float) -> float:
         """Return the total stalled time up to the monotonic time `now_s`, including an ongoing stall."""
@@ -65,7 +65,7 @@ class RunningClock(trio.abc.Clock):
         trio.run(main, *arguments, clock=self, instruments=[self._own])
 
     def start_clock(self) -> None:
-        """Nothing has to be prepared."""
+        """Do nothing. trio's clock interface requires this method."""
 
     def current_time(self) -> float:
         now_s = real_time.monotonic()

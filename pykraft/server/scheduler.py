@@ -68,7 +68,10 @@ class Scheduling(Enum):
     THREAD = auto()
     """Queued, then computed in a worker thread on the committed image, while INLINE work goes on."""
     LOW_PRIORITY = auto()
-    """A long read that cannot run in a thread. One runs after each group, behind the pending time slices."""
+    """A long read that cannot run in a thread.
+
+    One such read runs after each group of tasks, and the pending time slices of long operations go first.
+    """
 
 
 class Task(msgspec.Struct, Generic[T], eq=False):

@@ -181,7 +181,7 @@ class RequestContext(msgspec.Struct, frozen=True):
         )
 
     def mutation_quota(self, strict_since: int) -> MutationQuota:
-        """The requester's quota for partition mutations; strict for requests from version `strict_since` on."""
+        """Return the requester's controller mutation quota, which is strict from API version `strict_since` on."""
         requester = self.requester
         return self.services.mutation_quotas.quota_for(
             requester.principal, requester.client_id, strict=self.api_version >= strict_since

@@ -194,8 +194,10 @@ def _check_node(config: ControllerConfig) -> None:
 
 
 def _about_zk_broker(config: ControllerConfig) -> str | None:
-    """Return advice if the properties are a ZooKeeper-mode broker's. Completing them would give a controller the
-    broker's id and directories."""
+    """Return an error message if the properties are those of a ZooKeeper-mode broker, else None.
+
+    A controller that started with them would take over the broker's id and directories.
+    """
     properties = config.properties
     has_broker_keys = "broker.id" in properties and "zookeeper.connect" in properties
     if not has_broker_keys or "process.roles" in properties or "node.id" in properties:

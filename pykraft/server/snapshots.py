@@ -95,7 +95,10 @@ class Snapshots:
         return None
 
     def _begin(self, image: MetadataImage) -> bool:
-        """Start a cursor on the current image; not while a transaction is open, because it may still be aborted."""
+        """Begin a snapshot of the image, and return True.
+
+        Returns False for an empty image, or during a transaction, which may still be aborted.
+        """
         if image.in_transaction or image.offset < 0:
             return False
         self._cursor, self._takeovers_at_begin = SnapshotCursor(image), self._writer.takeovers
@@ -129,7 +132,10 @@ class Snapshots:
             file.abandon()
 
     async def _take(self, cursor: SnapshotCursor) -> list[ApiMessageAndVersion]:
-        """The next records of the snapshot; none at its end, or after a change of the leader, which cancels it."""
+        """Return the next chunk of snapshot records.
+
+        It is empty at the end, or if a leader change cancels the snapshot.
+        """
 
         def take(image: MetadataImage) -> list[ApiMessageAndVersion] | None:
             # A standby may have applied the first record of its own epoch before it takes over.

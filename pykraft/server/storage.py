@@ -154,7 +154,7 @@ def _check_cluster_id(text: str) -> None:
 
 
 class Progress:
-    """Shows on a terminal, after PROGRESS_AFTER_S seconds, how much of a file is done."""
+    """Shows on a terminal how much of a file is processed, once the work has taken PROGRESS_AFTER_S seconds."""
 
     def __init__(self, what: str, clock: Callable[[], float] = real_time.monotonic) -> None:
         self._what = what

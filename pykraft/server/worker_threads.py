@@ -28,6 +28,6 @@ class WorkerThreads:
 
 
 LARGE_REQUESTS: Final = WorkerThreads(1)
-"""Decodes large requests and encodes their responses, one at a time."""
+"""The single worker thread that decodes large requests and encodes their responses."""
 HOST_NAMES: Final = WorkerThreads(10)
-"""Resolves host names, each of which can take half a minute."""
+"""The worker threads for DNS lookups, each of which can take half a minute."""

@@ -148,7 +148,7 @@ class Writer:
         self._epoch = None
 
     async def follow(self, catch_up: CatchUp) -> None:
-        """Bring the image to what another leader has committed. Does nothing while this node is active."""
+        """Apply the records that another leader has committed to the image. Does nothing while this node is active."""
         async with self._lock:
             if self._epoch is None:
                 await self._adopt(catch_up(self._image, self._publish_changes))
@@ -317,7 +317,10 @@ class Writer:
         return True
 
     def _check(self, task: Task[Any], ctx: OperationContext) -> bool:
-        """Return whether an operation qualifies for INLINE. Raises ApiError for one that must not be run now."""
+        """Check that an operation may run, and return whether its `inline_if` lets it run on the event loop.
+
+        Raises ApiError if the operation has timed out or is not allowed in pre-migration mode.
+        """
         if task.deadline_s is not None and trio.current_time() > task.deadline_s:
             if task.on_timeout is not None:
                 self._heartbeats.apply(task.on_timeout(ctx), ctx.monotonic_ms)
@@ -330,7 +333,7 @@ class Writer:
         return task.inline_if is not None and task.inline_if(ctx)
 
     async def _compute(self, task: Task[Any], run: Callable[[], T]) -> T | None:
-        """Call `run`, which changes nothing, in the thread that the task is scheduled for."""
+        """Call the read-only `run`: in a worker thread for `Scheduling.THREAD`, else on the event loop."""
         if task.scheduling is Scheduling.THREAD:
             return await trio.to_thread.run_sync(self._guard, task, run, abandon_on_cancel=True)
         return self._guard(task, run)

@@ -103,7 +103,7 @@ def read(variables: Variables, file: dict[str, str], root: Path, mounted: Path, 
 
 
 class _Files:
-    """Finds files where they are mounted, since this image does not copy them as Bitnami's does."""
+    """Resolves Bitnami's config paths to the mounted files, which pykraft's image does not copy as Bitnami's does."""
 
     def __init__(self, installed: Path, mounted: Path) -> None:
         self._installed = installed

@@ -15,7 +15,10 @@ from pykraft.server.container.variables import CLUSTER_ID, ImageSettings, Variab
 log = logging.getLogger(__name__)
 
 ROOT: Final = "PYKRAFT_CONTAINER_ROOT"
-"""The image sets this variable to `/`. Only then do mounted files and the image's data directories apply."""
+"""The environment variable that the container image sets to `/`.
+
+Mounted files and the image's data directories are used only if it is set.
+"""
 NAMES_SHOWN_MAX: Final = 20
 
 

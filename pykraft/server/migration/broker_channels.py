@@ -82,7 +82,7 @@ LARGE_REQUEST_TURN_MS: Final = 250
 
 RETRY_PAUSE_MS = 100
 IDLE_CONNECTION_MS: Final = 1_000
-"""After this time without a request, the broker may have closed the connection."""
+"""The idle time after which a connection may have been closed by the broker."""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 
@@ -228,7 +228,7 @@ class BrokerChannels:
         self._held.extend(self._batches(image, delta, [delta], zk_controller_epoch))
 
     def release_held(self, *, is_lost: bool) -> None:
-        """Send the oldest held change, or drop it if it `is_lost`."""
+        """Queue the oldest metadata change that was held back from the brokers, or drop it if `is_lost` is set."""
         batch, channels = self._held.popleft()
         if not is_lost and not batch.is_empty:
             self._unsent.append((batch, channels))
@@ -246,7 +246,10 @@ class BrokerChannels:
     def _batches(
         self, image: MetadataImage, delta: MetadataDelta, parts: Iterable[MetadataDelta], zk_controller_epoch: int
     ) -> Iterator[_Unbuilt]:
-        """Note a change that has led to `image`, and yield its batches: with `like_kafka`, one for each part."""
+        """Record a metadata change, and yield a batch of broker requests for each of its `parts`.
+
+        `image` is the metadata after the change.
+        """
         self._zk_controller_epoch = zk_controller_epoch
         self._sync(image)
         channels = list(self._channels.values())
@@ -263,7 +266,7 @@ class BrokerChannels:
                 yield Batch(self._position, zk_controller_epoch, excerpt, MetadataDelta(), is_refresh=True), channels
 
     def _add_full(self, image: MetadataImage) -> None:
-        """Add one batch for all brokers that need the full metadata, behind the changes up to `image`.
+        """Queue one batch with the full metadata of `image` for all brokers that need it, after the pending changes.
 
         A broker with queued requests has to wait: a LeaderAndIsr among them can still settle a missed deletion.
         """

@@ -45,7 +45,7 @@ class CopySource:
             raise
 
     async def _kafkas_problem(self, error: ZnodeError) -> Difference | None:
-        """Return what would go wrong under Kafka's controller with a znode that pykraft does not copy."""
+        """Return the known problem, if any, that Kafka's controller would have with the znode that caused `error`."""
         if isinstance(error.__cause__, UnsupportedSecretError):
             return None
         if isinstance(error, AmbiguousEntityError):

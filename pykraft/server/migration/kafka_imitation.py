@@ -35,7 +35,10 @@ class KafkaImitation:
         return self._differences.as_kafka(Difference.LEFTOVER_MIGRATION)
 
     def skips_write(self, ops: Sequence[Op]) -> bool:
-        """Return whether to skip a write that would fail. Kafka's sync does not write `/migration` by itself."""
+        """Return whether to skip a write of `/migration` alone, which would fail because its version is lost.
+
+        Kafka's controller makes no such write when it syncs ZooKeeper.
+        """
         return self._version_lost_by is not None and not ops
 
     def require_version(self) -> None:

@@ -81,7 +81,10 @@ async def confirm_leadership(writer: MetadataWriter) -> None:
 
 
 async def replace_refusal(port: ZooKeeperPort, content: RefusedLogs | None) -> None:
-    """Create or overwrite the znode of refused logs, or delete it if `content` is None. Raises ZooKeeperError."""
+    """Write the znode that lists the metadata logs whose migration was refused, or delete it if `content` is None.
+
+    Raises ZooKeeperError.
+    """
     path = refused_logs.PATH
     ops: list[Op] = [Delete(path, ANY_VERSION) if content is None else SetData(path, content.encode(), ANY_VERSION)]
     results = await port.multi(ops)

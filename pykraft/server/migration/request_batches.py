@@ -69,7 +69,7 @@ class Batch:
         return self.delta is not None and not self.delta.topics and not self.delta.brokers
 
     async def build(self, propagator: Propagator, broker_ids: Sequence[int]) -> dict[int, list[Queued]]:
-        """Return the requests for each of these brokers that gets any."""
+        """Build this batch's requests, by broker id. Brokers that need no request are left out."""
         if self.partition_count <= SMALL_BATCH_PARTITIONS_MAX:
             return self._build(propagator, broker_ids, False)
         return await trio.to_thread.run_sync(self._build, propagator, broker_ids, True, abandon_on_cancel=True)

@@ -24,7 +24,10 @@ _EXHAUSTED: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 
 Handler: TypeAlias = Callable[[trio.SocketStream], Awaitable[object]]
 MakeRoom: TypeAlias = Callable[[str, str], bool]
-"""Called with a new peer and the name of the limit. Cancels another connection, or logs why not and returns False."""
+"""A callback that closes another connection to admit a new one, or logs why it cannot and returns False.
+
+Its arguments are the new peer and the name of the limit that was reached.
+"""
 
 
 def _reject(peer: str, limit: str) -> bool:
@@ -81,7 +84,10 @@ async def _accept(listener: trio.SocketListener) -> trio.SocketStream:
 async def _move_below_reserve(
     stream: trio.SocketStream, make_room: MakeRoom, reserved: int
 ) -> trio.SocketStream | None:
-    """Close `stream`, and return the same connection on a descriptor below the reserve if one can be freed."""
+    """Move a connection from a reserved file descriptor to a lower one, by closing another connection.
+
+    Always closes `stream`. Returns the new stream, or None if no descriptor could be freed.
+    """
     with stream.socket, suppress(OSError):  # The peer may have reset the connection.
         peer = str(HostPort(*stream.socket.getpeername()[:2]))
         if make_room(peer, LIMIT_NAME):

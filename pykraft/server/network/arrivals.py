@@ -34,7 +34,7 @@ class Arrivals:
             self._selector.unregister(connection)
 
     async def run(self) -> None:
-        """Serve `wait_readable` until cancelled."""
+        """Wake the callers of `wait_readable` whose sockets have data, a few at a time, until cancelled."""
         while True:
             await trio.lowlevel.wait_readable(self._selector.fileno())
             for number, (key, _) in enumerate(self._selector.select(0), 1):

@@ -42,7 +42,7 @@ class Connection:
         self.host, port = stream.socket.getpeername()[:2]
         self.peer = str(HostPort(self.host, port))
         self.principal = principal
-        """The principal without SASL: that of the peer's certificate, or of every peer of the listener."""
+        """The peer's principal if there is no SASL: from its TLS certificate, or else the listener's default."""
         self.login: SaslServerAuthenticator | None = None
         """The SASL exchange, if the listener has SASL."""
         self.scope = trio.CancelScope()

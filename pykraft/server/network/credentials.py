@@ -38,7 +38,7 @@ class ClusterCredentials:
         return None if found is None else astuple(found)
 
     def of_token(self, token_id: str) -> Token | None:
-        """A delegation token; its password is its HMAC. Source: DelegationTokenManager.createBase64HMAC."""
+        """Look up a delegation token, whose password is its HMAC. Source: DelegationTokenManager.createBase64HMAC."""
         found = self._tokens.get(token_id)
         if found is None or not self._secret_key:
             return None

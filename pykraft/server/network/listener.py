@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 
 LISTEN_BACKLOG: Final = 128
 IDLE_S_MIN: Final = 10.0
-"""A connection without a request for so long can be closed for another one. Brokers send heartbeats more often."""
+"""The idle time after which a connection may be closed to admit a new one. Brokers send heartbeats more often."""
 LOGIN_S_MAX: Final = 10.0
 """How long a peer that has not authenticated may take for its next request."""
 _FETCH: Final = ApiKey.FETCH.to_bytes(2)

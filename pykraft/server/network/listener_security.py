@@ -55,7 +55,7 @@ class ListenerSecurity:
         self._static = KafkaConfig.of(config.properties)
         self._settings = settings = SecuritySettings(self._static, listener)
         self._used = settings, _versions(settings)
-        """The settings and file versions from which the context was made."""
+        """The settings and the file versions from which the current TLS context was built."""
         self._changed = trio.Event()
         self._tls = server_context(settings, protocol) if protocol.has_tls else None
         if self._tls is not None:

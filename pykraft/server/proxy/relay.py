@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 
 class Route(NamedTuple):
-    """Requests to `listen` go on to `controller`. Port 0 of `listen` is any free one."""
+    """A listening address of the proxy, and the controller to which it forwards. Port 0 listens on a free port."""
 
     listen: Address
     controller: Address

@@ -165,7 +165,7 @@ class QuorumDriver:
 
     @property
     def follows(self) -> bool:
-        """Whether another node leads, and is known."""
+        """Whether this node knows the leader, and the leader is another node."""
         return self._quorum.follows
 
     @property
@@ -296,7 +296,7 @@ class QuorumDriver:
         return cast("RaftResponse", waiting.response)
 
     async def append(self, batches: Sequence[bytes]) -> None:
-        """Make data batches durable and committed. Raises LeadershipLostError, LogError, OSError."""
+        """Append batches to the log and wait for their commit. Raises LeadershipLostError, LogError, OSError."""
         first, begun_ms = read_header(batches[0]), self._now_ms()
         epoch = first.leader_epoch
         async with self._appending:
@@ -348,7 +348,7 @@ class QuorumDriver:
         return self._nursery is not None and not self.is_voter
 
     async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
-        """Keep the voters in the log from now on, which is kraft.version 1. Raises ApiError."""
+        """Upgrade to kraft.version 1, which stores the voter set in the log. Raises ApiError."""
         await self._changes.upgrade(writer)
 
     async def shut_down(self) -> None:
@@ -362,7 +362,7 @@ class QuorumDriver:
             await self._progress.wait()
 
     def stop(self) -> None:
-        """End `run`."""
+        """Close the connections to the other controllers, and cancel the tasks of `run`."""
         if "_others" in vars(self):
             self._others.close()
         if self._nursery is not None:

@@ -37,7 +37,7 @@ CONNECT_TIMEOUT_S: Final = 2.0
 
 
 class Origin(Enum):
-    """Where the voters come from."""
+    """The source from which a starting node takes its voter set."""
 
     LOG = auto()
     CONFIGURED = auto()

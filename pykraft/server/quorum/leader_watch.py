@@ -19,7 +19,7 @@ CHECK_INTERVAL_S: Final = 0.5
 PATIENCE_S_MIN: Final = 4.0
 REPEAT_S_MIN: Final = 30.0
 REPEAT_S_MAX: Final = 600.0
-"""The interval between reports doubles from REPEAT_S_MIN to this."""
+"""The longest interval between warnings about a missing leader. The interval doubles from REPEAT_S_MIN."""
 
 
 class Watched(Protocol):

@@ -73,9 +73,10 @@ class LeadershipTask:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Apply the changes; reports started once this node is the active controller, or knows which one is.
+        """Activate or deactivate the controller at each leader change.
 
-        Raises ActivationError, StorageError, LogError, OSError when it cannot become the active controller.
+        The task reports started once this node is the active controller, or knows which node is. Raises
+        ActivationError, StorageError, LogError or OSError if the activation fails.
         """
         started, had_leader = False, True
         async for change in changes:

@@ -52,7 +52,10 @@ class Standby:
         self._missing_registration = missing_registration
 
     async def run(self) -> None:
-        """Follow the committed log until cancelled, and then make the last registration if this node was removed."""
+        """Replay the committed log until cancelled.
+
+        A node that was removed from the voters then registers once more, so that it blocks no later feature upgrade.
+        """
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._announce)

@@ -47,8 +47,7 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class QuorumStatistics:
-    """Records appended as the leader and fetched as a follower, the time from an append to its commit, and the traffic
-    of this node's requests to other controllers."""
+    """The data behind the Raft metrics: appended and fetched records, commit latency, and outgoing requests."""
 
     appended_records: Window = field(default_factory=Window)
     fetched_records: Window = field(default_factory=Window)

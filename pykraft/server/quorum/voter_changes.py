@@ -166,7 +166,7 @@ class VoterChanges:
         self._acknowledged_epoch = epoch
 
     async def upgrade(self, writer: MetadataWriter) -> None:
-        """Keep the voters in the log from now on, which is kraft.version 1. Raises ApiError."""
+        """Upgrade to kraft.version 1, which stores the voter set in the log. Raises ApiError."""
         async with self._changing:
             quorum = self._quorum
             if quorum.kraft_version:

@@ -46,7 +46,7 @@ class Addresses:
         return self._holders[broker_id].port
 
     def hand_over(self, broker_id: int) -> int:
-        """Return a broker's port and free it, so that a real broker can be that node. Raises OSError."""
+        """Release the port reserved for a recorded broker, and return it for a real broker to bind. Raises OSError."""
         port = self.port_of(broker_id)
         self._holders[broker_id].close()
         return port
@@ -57,7 +57,7 @@ class Addresses:
             each.close()
 
     def mapped(self, batch: Batch) -> Batch:
-        """Return the batch with the new addresses. Raises ProtocolError, OSError."""
+        """Return the batch with its recorded addresses replaced by the replay's. Raises ProtocolError, OSError."""
         if batch.control_types:
             pairs = zip(batch.control_types, batch.values, strict=True)
             values = [self._voters(each) if kind == ControlRecordType.KRAFT_VOTERS else each for kind, each in pairs]

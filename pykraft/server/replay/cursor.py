@@ -92,7 +92,7 @@ class Cursor:
         return self.last_offset if self._next_change is None else self._next_change.offset
 
     def release(self) -> Released:
-        """Release the next batch, and the rest of the transaction that it begins."""
+        """Make the next recorded batch visible to brokers. If it begins a transaction, include all of that."""
         batches, delta, self._unit_offset = list[Batch](), MetadataDelta(), self.log.end_offset
         while (logged := self._next) is not None and (not batches or self.image.in_transaction):
             batches.append(self._addresses.mapped(logged.batch))
@@ -135,16 +135,16 @@ class Cursor:
         self._next = self._take()
 
     def check_reachable(self, offset: int) -> None:
-        """Raise PointError unless an offset is in the batch that was released last, or later."""
+        """Raise PointError if `offset` is beyond the replay's end, or before the last released batch or transaction."""
         if offset > self.last_offset:
             raise PointError(f"the replay has no offset {offset}: it ends with {self.last_offset}")
         if offset < self._unit_offset:
             raise PointError(f"offset {offset} is past: the replay is at {self.offset}, and cannot go back")
 
     def find(self, selection: Selection, matches: Callable[[Change], object]) -> int:
-        """Return the offset of the first change that is not released yet, is selected, and matches.
+        """Return the offset of the next change in `selection` for which `matches` is true.
 
-        Raises SubjectError for a subject that the log lacks, and NotALogError if there is no such change.
+        Raises SubjectError if the log lacks the selected subject, and NotALogError if there is no such change.
         """
         kinds: dict[str, None] = {}
         for change in self._history(selection):

@@ -88,6 +88,6 @@ class Followers:
         return connected_s + RESTART_S if connected_s > heartbeat.time_s else heartbeat.time_s + SILENCE_S
 
     def _goes_on_fetching(self, broker_id: int, offset: int, since_s: float) -> bool:
-        """Return whether a broker's last two Fetch requests were past an offset, and the last came after a time."""
+        """Return whether a broker has fetched past `offset` twice in a row, the second time since `since_s`."""
         repeated = self._repeated_fetches.get(broker_id)
         return repeated is not None and repeated.offset > offset and repeated.time_s >= since_s

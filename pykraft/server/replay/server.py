@@ -362,7 +362,10 @@ class ReplayServer:
         await listener.serve([BoundListener([socket], endpoint)])
 
     async def release(self, offset: int, pace: float, on_change: Callable[[Change], None]) -> None:
-        """Release the log through an offset, at `pace` times the recorded speed. Raises LogError, OSError."""
+        """Make the log visible to brokers through `offset`, at `pace` times the recorded speed.
+
+        Raises LogError, OSError.
+        """
         cursor, begun_s = self.cursor, trio.current_time()
         begun_ms = cursor.time_ms or cursor.next_time_ms or 0
         slice_end_s = begun_s + RELEASE_SLICE_S
