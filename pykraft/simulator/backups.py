@@ -110,7 +110,7 @@ class BackupSimulation(MigrationSimulation):
         return not waiting.cancelled_caught
 
     def _begin_another_attempt(self) -> None:
-        """Roll back by hand, which leaves pykraft's own znodes, and start the voters with empty disks."""
+        """Simulate a manual rollback, which leaves pykraft's own znodes behind, and give the voters empty disks."""
         self._note_action("rolls back, and migrates again")
         elected = znodes.Controller(broker_id=BROKERS[0], timestamp_ms=self.wall_ms(), kraft_controller_epoch=-1)
         self._zookeeper.delete(paths.MIGRATION)
@@ -150,7 +150,10 @@ class BackupSimulation(MigrationSimulation):
             await self._run_from(newest, "brings the newest disks")
 
     async def _run_from(self, backup: Backup, action: str, *, may_pass: bool = False) -> None:
-        """Give the stopped voters these disks, let them run, and stop them. With `may_pass` they may lose topics."""
+        """Restore the stopped voters from `backup`, run them for a while, and stop them.
+
+        With `may_pass`, lost topics do not fail the simulation.
+        """
         self._note_action(action)
         self._insert(backup)
         self._zk_epoch_at_restore, self._migration_at_restore = self._zk_epoch(), self._migration()

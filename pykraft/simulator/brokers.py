@@ -100,7 +100,7 @@ class MigratingBroker:
         return self.replicas.apply(request, version)
 
     def knows(self, image: MetadataImage) -> bool:
-        """Tell whether the broker knows the leader of every partition in the image, and has just its own replicas."""
+        """Return whether the broker's partition leaders and hosted replicas match the image."""
         states = {
             (topic.name, number): (topic.id, state)
             for topic in image.topics_by_name.values()

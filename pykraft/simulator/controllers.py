@@ -55,7 +55,7 @@ class MigrationWorld(World, Protocol):
         """Open a ZooKeeper session for a controller."""
 
     def connect(self, host: str, port: int, *details: object) -> AbstractAsyncContextManager[BrokerConnection]:
-        """A connection to a broker."""
+        """Return a context manager that connects to the simulated broker at this address."""
 
 
 class SimulatedLog:

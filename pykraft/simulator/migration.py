@@ -96,7 +96,7 @@ class MigrationSimulation(Simulation):
             self._due.clear()  # Trio still has something to do.
 
     async def _run_clients(self) -> None:
-        """Make changes during the faults, and for a while after them."""
+        """Run the clients that change metadata, while faults are injected and for CALM_MS afterwards."""
         self._after(FAULTS_MS, self._heal)
         with trio.move_on_at((FAULTS_MS + CALM_MS) / 1000):
             async with trio.open_nursery() as clients:
@@ -191,7 +191,7 @@ class MigrationSimulation(Simulation):
 
     @asynccontextmanager
     async def connect(self, host: str, port: int, *details: object) -> AsyncIterator[MigratingBroker]:
-        """A connection to a broker."""
+        """Yield the simulated broker with this port, which stands in for a connection."""
         await trio.lowlevel.checkpoint()
         yield self._brokers[port]
 

@@ -75,7 +75,7 @@ class World(Protocol):
         """Call `done` after the delay of a simulated disk read."""
 
     def note(self, node_id: int, what: object) -> None:
-        """Keep an event or effect for the trace."""
+        """Add a node's Raft event or effect to the simulation's trace."""
 
 
 def directory_id(node_id: int) -> Uuid:

@@ -62,7 +62,7 @@ class Session(FakeZooKeeperPort):
         self._node_id = node_id
         self._network = network
         self._in_order = trio.Lock()
-        """The requests of one session arrive in order."""
+        """The lock that keeps this session's requests in order."""
 
     async def _request(self, on: On, touched: Sequence[str], apply: Callable[[tuple[str, ...]], Any]) -> Any:
         async def arrive() -> Any:

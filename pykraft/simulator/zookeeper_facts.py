@@ -33,7 +33,7 @@ _CODES: Final = {
 
 
 def first_difference(image: MetadataImage, tree: Tree) -> str | None:
-    """Describe a fact that only the log has, or only ZooKeeper; None if there is none."""
+    """Describe the first difference between the metadata image and ZooKeeper's tree; None if they agree."""
     wanted, held = set(_of_image(image)), set[Fact]()
     for path, node in tree.nodes.items():
         if node.data and node.data.startswith(b"{"):

@@ -103,7 +103,7 @@ class Broker:
         self.fetch_metadata()
 
     def kill(self) -> None:
-        """Close all connections; the controller does not notice."""
+        """Stop the broker and close its connections, without telling the controller."""
         self.is_running = False
         for session in list(self._waiting):
             session.stop_waiting()

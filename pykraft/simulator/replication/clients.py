@@ -41,7 +41,7 @@ class Producers:
         self._sequence, self.is_retrying = 0, False
 
     def write(self, *, needs_all: bool = True) -> None:
-        """Send a batch once."""
+        """Produce one new batch without retries; with acks=all if `needs_all` is set."""
         self._send(self._batch(), lambda code: None, needs_all=needs_all)
 
     def write_idempotent(self) -> None:

@@ -68,9 +68,9 @@ class FaultyCluster:
         self.world.play(10)
 
     def faults(self, delete_records: Step, *, may_lose: bool = True) -> dict[Step, float]:
-        """Return the faults of this seed, with weights: a few kinds happen often, and the others never.
+        """Draw a random weight for each kind of fault, so that in one run a few kinds are frequent and the rest absent.
 
-        Only a seed that `may_lose` records has unclean elections and lost disks.
+        Unclean elections and lost disks are included only with `may_lose`.
         """
         rng = self._random
         common = (self._kill, self._strand_records, self._move_leader, self._interrupt_leader)
@@ -91,7 +91,10 @@ class FaultyCluster:
         }
 
     def play(self, steps: Mapping[Step, float]) -> None:
-        """Take steps at random, by their weights, while messages are slow or lost."""
+        """Run STEPS actions on random partitions while the network delays and loses messages.
+
+        `steps` maps each action to the weight with which it is drawn.
+        """
         self.world.has_faults = True
         for step in self._random.choices(list(steps), list(steps.values()), k=STEPS):
             step(self._random.choice(list(self.invariants)))
@@ -104,7 +107,7 @@ class FaultyCluster:
         return self._random.choice(leaders) if leaders else None
 
     def wait(self) -> None:
-        """Let the time between two steps pass."""
+        """Run the simulation for a random time of at most `pace_ms`."""
         self.world.play(self._random.randint(0, self.pace_ms))
 
     def _some_replicas(self) -> list[int]:
@@ -238,7 +241,7 @@ class FaultyCluster:
             self._without_replication(index, lambda: self._kill(index, self.brokers[leader]))
 
     def _interrupt_leader(self, index: int) -> None:
-        """Let another replica lead for a moment, in which it writes nothing."""
+        """Move a partition's leadership to another replica and back, with no write in between."""
         leader = self.controller.partitions[index].leader
 
         def there_and_back() -> None:

@@ -80,7 +80,7 @@ class Controller:
         self.records.append(record)
 
     def register(self, identity: BrokerIdentity, previous_epoch: int) -> None:
-        """Register a new incarnation, after the end of the previous one's session."""
+        """Fence a broker's previous incarnation, register the new one, and store its epoch in `identity`."""
         self.fence(identity.id)
         request = identity.registration(previous_broker_epoch=previous_epoch)
         identity.epoch = self.run(partial(register_broker, request=request)).broker_epoch

@@ -39,7 +39,7 @@ class PartitionInvariants:
         return InvariantError(f"{self._name}: {reason}")
 
     def check(self, broker_id: int, replica: SimulatedPartition) -> None:
-        """Check a replica that may have changed."""
+        """Check a replica's leader epoch, high watermark and committed records. Raises InvariantError."""
         log, epoch = replica.log, replica.state.leader_epoch
         if 0 <= epoch < self._leader_epochs.get(broker_id, 0):
             raise self._fail(f"broker {broker_id} has gone back to leader epoch {epoch}")
@@ -62,7 +62,7 @@ class PartitionInvariants:
                 self._latest = log.high_watermark, epoch
 
     def is_committed(self, who: str, batch: bytes) -> None:
-        """Check a batch that is below a high watermark."""
+        """Record a batch as committed. Raises InvariantError if another batch was committed at its offsets."""
         header = read_header(batch)
         if self.may_lose:
             return
@@ -73,7 +73,7 @@ class PartitionInvariants:
                 raise self._fail(f"{what}: {who} has another one at offset {offset}, below the high watermark")
 
     def is_acknowledged(self, base_offset: int, batch: bytes) -> None:
-        """Check a batch that was acknowledged with acks=all."""
+        """Record a batch as acknowledged with acks=all. Raises InvariantError if it is not committed at that offset."""
         if not self.may_lose and self._committed.get(base_offset, b"")[HEADER_SIZE:] != batch[HEADER_SIZE:]:
             raise self._fail(f"a batch is acknowledged at offset {base_offset}, where it is not committed")
         self._acknowledged |= dict.fromkeys(range(base_offset, base_offset + read_header(batch).record_count), batch)
@@ -83,7 +83,7 @@ class PartitionInvariants:
         self._checked_to[replica] = min(self._checked_to.get(replica, 0), replica.log.end_offset)
 
     def check_end(self, logs: Mapping[int, SimulatedLog], leader: int) -> None:
-        """Check the logs of all replicas, which have caught up."""
+        """Check at the end of a run that all replicas have the same log and that no acknowledged record is lost."""
         start_offset = max(each.start_offset for each in logs.values())
         expected = list(logs[leader].batches(start_offset, logs[leader].end_offset))
         for broker_id, log in logs.items():

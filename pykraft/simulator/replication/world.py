@@ -55,7 +55,7 @@ class World:
         self.notes.append(Note(self.now_ms, node_id, text))
 
     def after(self, wait_ms: int, happen: Callable[[], object]) -> None:
-        """Call a function later."""
+        """Schedule a call of `happen` after `wait_ms` of virtual time."""
         heapq.heappush(self._due, (self.now_ms + wait_ms, next(self._numbers), happen))
 
     def at(self, time_s: float, happen: Callable[[], object]) -> None:
@@ -64,7 +64,7 @@ class World:
             self.after(int(max(0, time_s * 1000 - self.now_ms)) + 1, happen)
 
     def start(self, task: Task) -> None:
-        """Run the first step of a task now, and the others when they are due."""
+        """Run a generator task now, and resume it after each delay in ms that it yields."""
         if (wait_ms := next(task, None)) is not None:
             self.after(wait_ms, lambda: self.start(task))
 
@@ -77,7 +77,10 @@ class World:
         return self.has_faults and self.random.random() < self._loss
 
     def play(self, duration_ms: int, until: Callable[[], bool] | None = None) -> None:
-        """Let time pass, but only `until` a condition holds. Raises InvariantError."""
+        """Run the scheduled events for `duration_ms` of virtual time, or until `until()` holds.
+
+        Raises InvariantError.
+        """
         end_ms, due, steps = self.now_ms + duration_ms, self._due, 0
         while due and due[0][0] <= end_ms:
             time_ms, _, happen = heapq.heappop(due)

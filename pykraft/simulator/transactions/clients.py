@@ -111,7 +111,7 @@ class TransactionalProducer:
         self._note(f"has ended transaction {attempt.number}")
 
     async def _produce(self, attempt: Attempt, index: int) -> None:
-        """Write a record with a key of its own, and perhaps one that compaction removes later."""
+        """Produce a transactional batch with a unique key, a shared key that compaction can remove, or both."""
         keys = [b"%d-%d" % (attempt.number, len(attempt.acknowledged))]
         keys += self._random.sample(_SHARED_KEYS, self._random.randint(0, 1))
         keys = keys[self._random.randrange(len(keys)) :]

@@ -117,7 +117,7 @@ class Coordinator:
         partitions: Collection[PartitionName],
         on_written: Callable[[Collection[PartitionName]], None],
     ) -> None:
-        """Send a marker to each partition until it has one, as `MarkerSender.write` does."""
+        """Send a transaction marker to each partition, with retries, as `MarkerSender.write` does."""
         assert self._loaded is not None
         state_partition, left = self._loaded[0], set(partitions)
 

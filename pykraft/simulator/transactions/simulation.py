@@ -26,7 +26,10 @@ RELEASES: Final = ("3.4.1", "3.9.1", "4.4.0")
 """The simulated releases: one without transaction verification, one with it, and one with transaction version 2."""
 TRANSACTIONAL_IDS: Final = ("x", "y")
 HORIZON_MS: Final = 3_600_000
-"""delete.retention.ms, longer than a simulation: as in Kafka, a replica that is away for longer misses markers."""
+"""The topic's delete.retention.ms.
+
+It exceeds a simulation's length because, as in Kafka, a replica that is offline for longer misses transaction markers.
+"""
 WRITE_WAIT_MS: Final = 100
 LOSSY_SHARE: Final = 0.25
 """The share of seeds that may have data-losing faults, after which the transaction invariants need not hold."""
@@ -85,7 +88,7 @@ class TransactionSimulation:
     # -- steps ---------------------------------------------------------------------------------------------------
 
     def _after_write(self, fault: Step, index: int) -> None:
-        """Begin a fault in the moment in which the partition's leader has appended a batch, if that comes soon."""
+        """Inject a fault right after the partition leader's next append, or after WRITE_WAIT_MS without one."""
         if (leader := self._cluster.leader(index)) is not None:
             log = leader[1].log
             end_offset = log.end_offset

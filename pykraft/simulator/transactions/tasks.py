@@ -23,7 +23,10 @@ LATE_SHARE: Final = 0.15
 
 
 class Wait(Generic[T]):
-    """Suspends a coroutine. `begin` gets the function that resumes it with a result; only its first call counts."""
+    """An awaitable that suspends a coroutine until a callback resumes it with a result.
+
+    `begin` receives the callback. Only the callback's first call counts.
+    """
 
     def __init__(self, begin: Callable[[Callable[[T], None]], object]) -> None:
         self._begin = begin
