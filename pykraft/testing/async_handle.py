@@ -369,7 +369,7 @@ def asynchronous(
 
 
 async def _uninterrupted(function: Callable[[], T]) -> T:
-    """Call a function and wait for its end even if cancelled: nothing else could undo its effects."""
+    """Run a blocking function to completion, shielded from cancellation so that the caller can undo its effects."""
     if trio.lowlevel.in_trio_run():
         with trio.CancelScope(shield=True):
             return await trio.to_thread.run_sync(function)

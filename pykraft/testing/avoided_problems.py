@@ -20,12 +20,12 @@ def note(fields: Mapping[str, object]) -> None:
 
 
 def take() -> dict[str, str]:
-    """Return a description of each kind of problem since the last call."""
+    """Return and clear the noted problems that Kafka's controller would have caused, as descriptions by name."""
     return {problem: _noted.pop(problem) for problem in list(_noted)}
 
 
 def summary(tests: Iterable[tuple[str, Mapping[str, str]]]) -> list[str]:
-    """Return one line for each kind of problem, from the ids of tests and what `take` returned after them."""
+    """Return a line for pytest's summary on each avoided problem. `tests` pairs test ids with results of `take`."""
     by_problem: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for test, problems in tests:
         for problem, text in problems.items():

@@ -54,7 +54,7 @@ class _Block(_NotEntered, ContextDecorator):
         raise ArgumentError(f"{self._advice()}. For `async with` there are async_cluster() and its like")
 
     __aexit__ = None
-    """Python looks for this before it calls `__aenter__`. For `isinstance`, None means that the method is missing."""
+    """Must exist so that `async with` calls `__aenter__`. It is None so that `isinstance` treats it as missing."""
 
 
 class _AsyncBlock(_NotEntered, AsyncContextDecorator):
@@ -72,7 +72,7 @@ class _AsyncBlock(_NotEntered, AsyncContextDecorator):
         raise ArgumentError(self._advice())
 
     __exit__ = None
-    """Python looks for this before it calls `__enter__`. For `isinstance`, None means that the method is missing."""
+    """Must exist so that `with` calls `__enter__`. It is None so that `isinstance` treats it as missing."""
 
 
 def explained_block(start: FunctionT) -> FunctionT:

@@ -69,7 +69,10 @@ def client_report(requests: Iterable[Request], groups: Sequence[str], *, is_comp
 
 
 def is_idle(request: Request) -> bool:
-    """Return whether a request is a heartbeat without news, an empty Fetch or a Fetch of metadata, and has no error."""
+    """Return whether a request is routine traffic without an error.
+
+    That is an empty Fetch, a Fetch of the metadata log, or a heartbeat that changes no membership or assignment.
+    """
     if not request.is_readable or request.faults or not request.api.endswith(("Heartbeat", "Fetch")):
         return False
     if request.api == "OffsetFetch" or any(_failures(request)):

@@ -48,7 +48,7 @@ class ClusterBrokers:
         self.last_groups: list[str] = []
         """The latest description of each consumer group, kept for a report after the cluster has stopped."""
         self.removed_groups: list[str] = []
-        """A sentence on each group that had members at the last `reset(data=True)`."""
+        """A warning for each consumer group that still had members at the last `reset(data=True)`."""
         self._build = build
         self._observer: Observer | None = None
 
@@ -91,7 +91,7 @@ class ClusterBrokers:
                 trio.from_thread.check_cancelled()
 
     def start(self, task: Callable[..., Awaitable[object]]) -> None:
-        """Start a task in the brokers' thread, and return when it has reported that it has started."""
+        """Start a trio task in the brokers' thread, and block until it calls `task_status.started()`."""
         server_of(next(iter(self))).in_thread().start(task)
 
     def add(self, place: BrokerPlace, release: str | None) -> SimulatedBroker:

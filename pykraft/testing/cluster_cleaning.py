@@ -23,7 +23,7 @@ from pykraft.image.model import TopicPartition
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 REPLICATION_WAIT_S: Final = 1.0
-"""How long a call waits for followers in the ISR, before it cleans and after it has deleted."""
+"""How long forced compaction or retention waits for in-sync followers, before cleaning and after deleting."""
 _POLL_S: Final = 0.002
 
 
@@ -35,9 +35,9 @@ class _Partition(NamedTuple):
 
 
 def compact(brokers: ClusterBrokers, keys: list[TopicPartition], after_ms: int) -> int:
-    """Compact a topic's partitions now and `after_ms` later. Returns how many records the leaders lost.
+    """Compact a topic's partitions, and then again as if `after_ms` had passed.
 
-    Raises FaultError.
+    Returns the number of records removed from the leaders' logs. Raises FaultError.
     """
 
     def steps(partition: _Partition, now_ms: int) -> Iterator[None]:

@@ -43,7 +43,7 @@ def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
 
 
 def describe_groups(brokers: ClusterBrokers) -> list[str]:
-    """Return a sentence for each group. Those that have something left to consume come first."""
+    """Describe each consumer group in a sentence. Groups with records left to consume come first."""
 
     def is_done(group: AnyGroup, commits: Commits) -> bool:
         with suppress(NotYetError):
@@ -54,7 +54,7 @@ def describe_groups(brokers: ClusterBrokers) -> list[str]:
 
 
 def describe_removal(brokers: ClusterBrokers) -> list[str]:
-    """Return a sentence for each group whose members are about to lose their topics and their commits."""
+    """Return a warning for each consumer group that still has members when `reset(data=True)` removes it."""
     return [
         f"group {group.id!r} had {len(group.members)} member(s) during reset(data=True), which may repeat or skip"
         " records now: close the clients first, or use reset(records=True)"

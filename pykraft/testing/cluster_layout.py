@@ -71,7 +71,7 @@ _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "the cluster has no ZooKeeper": ("zookeeper.*", "password.encoder.*"),
     "the cluster keeps no data after it ends": ("log.dir", "log.dirs", "metadata.log.dir"),
 }
-"""Patterns of the settings that a cluster refuses, by the reason."""
+"""The patterns of the Kafka settings that a test may not set, keyed by the explanation in the error."""
 _OF_LISTENERS: Final = ("listener.", "listeners", "advertised.listeners", "inter.broker.listener.name")
 _MECHANISM_WITH_DOTS: Final = re.compile(r"\.scram\.sha\.(256|512)\.")
 
@@ -110,7 +110,7 @@ def broker_places(
 
 
 def _ports(what: str, given: int | Sequence[int], count: int, *, lowest: int) -> Sequence[int]:
-    """Return a port for each broker, from the first of consecutive ports or from a list."""
+    """Return `count` ports: the `given` list, or consecutive ports from the `given` number. 0 gives all zeros."""
     if not isinstance(given, Sequence) or _is_text(given):
         first = check_number(what, given, lowest, PORT_MAX)
         given = range(first, first + count) if first else [0] * count
@@ -126,7 +126,7 @@ def first_controller_id(broker_ids: Iterable[int]) -> int:
 
 
 def check_number(what: str, value: object, lowest: int, highest: int) -> int:
-    """Return a whole number within its range. Raises ConfigError."""
+    """Return `value` if it is an integer from `lowest` to `highest`. Otherwise raise ConfigError."""
     if isinstance(value, bool) or not isinstance(value, int) or not lowest <= value <= highest:
         raise ConfigError(f"{what} cannot be {value!r}: give a number from {lowest} to {highest}")
     return value
@@ -177,9 +177,9 @@ def release_named(text: str) -> Release:
 
 
 def dotted_settings(overrides: Mapping[str, object], listener: str | None = None) -> dict[str, str]:
-    """Return Kafka's settings for arguments with `_` for `.`.
+    """Convert keyword arguments such as `min_insync_replicas` to Kafka settings with dotted keys.
 
-    The names of mechanisms and of listeners, those in `listeners` and `listener`, keep their own spelling.
+    SCRAM mechanisms get their hyphens, and the listener names from `listeners` and `listener` keep their underscores.
     """
     names = [listener or "", *re.findall(r"(\w+)://", str(overrides.get("listeners", "")))]
     prefixes = sorted((listener_prefix(each) for each in names if "_" in each), key=len, reverse=True)

@@ -149,7 +149,7 @@ def no_such_topic(brokers: ClusterBrokers, topic: str) -> str:
 
 
 def _withheld(leaders: list[SimulatedPartition]) -> Iterator[str]:
-    """Describe the records that the leaders have and a consumer does not get."""
+    """Describe how many records consumers cannot read: aborted, behind an open transaction, or not replicated."""
     aborted = unstable = unreplicated = 0
     for log in (each.log for each in leaders):
         start, stable, committed = log.start_offset, log.last_stable_offset, log.high_watermark

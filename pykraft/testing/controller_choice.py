@@ -18,7 +18,7 @@ from pykraft.faults.rule import Rules
 def draw_controller(
     own_id: int, alive: Collection[int], brokers: Iterable[SimulatedBroker], rules: Sequence[Rules], rng: Random
 ) -> int | None:
-    """Return one of the `alive` brokers for a response of the broker `own_id`, or None if that should name itself."""
+    """Choose a random healthy broker for broker `own_id` to report as the controller; None means `own_id` itself."""
     matches = [rule.match for own in rules for rule in own if isinstance(rule, RequestRule) and _is_in_force(rule)]
     if any(match.broker == own_id and match.api in FORWARDABLE for match in matches):
         return None  # The test waits for an admin request at this broker.

@@ -83,7 +83,7 @@ class ControllerGroup:
         return thread
 
     def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
-        """Call a function in the thread of the serving controller, and again in the next one's after a failover."""
+        """Run `function` in the serving controller's thread. If a failover interrupts it, retry on the successor."""
         deadline_s = real_time.monotonic() + LEADER_TIMEOUT_S
         while True:
             thread = self.wait_available(deadline_s - real_time.monotonic())
@@ -120,7 +120,10 @@ class ControllerGroup:
         )
 
     def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
-        """Call `found` after each event and request, and return its first true result; a false one at the timeout."""
+        """Call `found` after each event and request until its result is true, and return that result.
+
+        At the timeout, return its false result.
+        """
 
         def found_while_running() -> T:
             try:

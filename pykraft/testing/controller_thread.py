@@ -49,7 +49,7 @@ class _Run:
         self.is_stopped = False
         """Whether `stop` or `kill` was called for this run."""
         self.is_end_wanted = False
-        """Whether `error` is the work of `kill` or of a rule."""
+        """Whether the test caused `error` on purpose, with `kill` or a fault rule."""
         self.error: BaseException | None = None
         self.led_epoch = -1
         self.migration_state = "UNINITIALIZED"

@@ -23,12 +23,15 @@ EVENTS_KEPT_MAX: Final = 10_000
 
 _MARK: Final = re.compile(r"([0-9a-f]{8})-([0-9]{1,18})-([0-9]{1,18})")
 FROM_THE_LOG: Final = frozenset({"broker_registered", "broker_unfenced", "broker_fenced", "broker_unregistered"})
-"""The events that each controller of a quorum reports when it replays the same record."""
+"""The events that come from log records, which every controller of a quorum therefore reports."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A moment in a cluster, for `since=`. It and its `str()` are valid for a quorum and each of its controllers."""
+    """A position in a cluster's history of requests and events, to pass as `since=`.
+
+    A mark and its `str()` are valid for a quorum and for each of its controllers.
+    """
 
     history: str
     last_request: int
@@ -39,7 +42,7 @@ class Mark:
 
 
 class History:
-    """What the controllers of a cluster share: the journal, the numbers of events, and the waiting threads.
+    """The request journal, event counter and change notifications that the controllers of a cluster share.
 
     `external_broker_ids` belong to brokers that the test starts itself, so that simulated brokers take other ids.
     """
@@ -62,7 +65,7 @@ class History:
             return Mark(self._id, self.journal.last_number, self.last_event)
 
     def resolve(self, since: Mark | str | None) -> Mark:
-        """Return the mark that `since` stands for; None is the beginning. Raises FaultError."""
+        """Convert `since` to a `Mark` of this cluster; None means the start of its history. Raises FaultError."""
         if since is None:
             return Mark(self._id, 0, 0)
         parts = _MARK.fullmatch(str(since))
@@ -97,7 +100,7 @@ class Timeline:
         self._history.changes.notify()
 
     def after(self, number: int) -> list[dict[str, object]]:
-        """Return the kept events with a higher number, oldest first."""
+        """Return the retained events whose sequence number is above `number`, oldest first."""
         return [each for each in self.events.copy() if _number(each) > number]
 
     def clear(self) -> None:
@@ -107,7 +110,7 @@ class Timeline:
             self.last_dropped = 0
 
     def commit(self, image: MetadataImage) -> None:
-        """Show a committed image to the watchers, in the thread of its controller."""
+        """Call each watcher with a newly committed image. Runs in the controller's thread."""
         for watch in self._watchers.copy():
             watch(image)
 

@@ -361,7 +361,7 @@ def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
 
 
 def _by_name(mark: str, value: object) -> str:
-    """Return the option that a mark's positional argument probably stands for."""
+    """Return the keyword form to suggest for a pytest mark's positional argument, such as `release='3.9'`."""
     if isinstance(value, dict):
         return f"**{value!r}"
     if isinstance(value, int) and mark in _COUNTED:

@@ -273,7 +273,7 @@ def _id_conflict(last: MetadataImage, node_id: int, *, option: str) -> FaultErro
 
 
 def _listing(changes: Sequence[Change]) -> str:
-    """Return the end of a wait's error, which names the changes that the call has released."""
+    """Return a suffix for a timeout's message that lists the changes which the call has released to brokers."""
     if not changes:
         return ""
     lines = [f"  {each.offset}: {each.text}" for each in changes[:LISTED_CHANGES_MAX]]
@@ -283,7 +283,10 @@ def _listing(changes: Sequence[Change]) -> str:
 
 
 def offset_of(log: StoredLog, point: Point, name: str) -> int:
-    """Return the offset that a point names, or the last one at that time. Raises FaultError, LogError, OSError."""
+    """Convert `point`, an offset or a time, to an offset of the log; a time gives the last offset until then.
+
+    Raises FaultError, LogError, OSError.
+    """
     if isinstance(point, bool) or not isinstance(point, Point):
         raise FaultError(f"{name}={point!r}: give an offset, or a time such as '12:00:00' or '-10m'")
     return lookup.offset_at(log, point) or 0

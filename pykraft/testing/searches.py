@@ -48,7 +48,7 @@ class RequestSearch:
         """The number of the last request that needs no further check. All matches up to it are in `_found`."""
 
     def so_far(self) -> list[Request]:
-        """Return all matches. Raises ControllerError if some since the mark may have been dropped."""
+        """Return the matching requests. Raises ControllerError if the journal may have dropped some after `since`."""
         found = [each for each in self._journal.after(self._after) if self._matches(each)]
         if self._journal.has_dropped(self._match.api, self._after):
             _report_dropped(f"the journal has dropped older {self._api}requests", has_mark=self._has_mark)
@@ -121,7 +121,7 @@ class EventSearch:
         self._fields = _event_fields(event, fields, voters)
 
     def so_far(self) -> list[dict[str, object]]:
-        """Return all matches. Raises ControllerError if some since the mark may have been dropped."""
+        """Return the matching events. Raises ControllerError if the timeline may have dropped some after `since`."""
         if self._timeline.last_dropped > self._after:
             _report_dropped("older events have been dropped", has_mark=self._has_mark)
         return self._matches()
@@ -243,7 +243,10 @@ class ImageCondition(Generic[T]):
         self.changes.notify()
 
     def result(self, timeout_s: float) -> T:
-        """Return the true result. Raises the condition's error, or WaitTimeoutError."""
+        """Return the condition's first true result.
+
+        Raises the condition's error, or WaitTimeoutError if there is none.
+        """
         if self._error is not None:
             raise self._error
         if self._results:

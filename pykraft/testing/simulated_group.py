@@ -26,7 +26,10 @@ START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
 """The time added to the start timeout for each broker. Hundreds take seconds, and much longer on a loaded machine."""
 HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
-"""The heartbeat interval grows with the group: small tests never wait, and large ones do not flood the controller."""
+"""The seconds that each broker of a group adds to the heartbeat interval.
+
+Small tests then hardly wait, and large groups do not flood the controller.
+"""
 HEARTBEATS_IN_SESSION_MIN: Final = 4
 
 _running: Final[Counter[tuple[str, int]]] = Counter()

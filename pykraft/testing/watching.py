@@ -124,7 +124,10 @@ def has_own_cluster() -> bool:
 
 
 def host_advice() -> str | None:
-    """Return what to do if a library keeps the nodes of a shared `Cluster` from running, or has ended them."""
+    """Return the message of an UnsupportedHostError that affects a started `Cluster`, if any.
+
+    It says what to do about a library that keeps the nodes from running or has ended them.
+    """
     for cluster in clusters_with_clients(started):
         for error in (host_error(), *(thread.error for thread in group_of(cluster).threads)):
             if isinstance(error, UnsupportedHostError):

@@ -23,7 +23,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 ZooKeeper: TypeAlias = FakeZooKeeper | str
 """An in-memory ZooKeeper, or the connect string of a real one."""
 OWN: Final = "/zookeeper"
-"""ZooKeeper's own subtree."""
+"""The path of ZooKeeper's internal znodes, which are not copied."""
 
 
 @asynccontextmanager

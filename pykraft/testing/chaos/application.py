@@ -47,7 +47,7 @@ class Instance:
         return None if process is self._signalled else code
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal, unless the instance has been told to end. Any thread may call this."""
+        """Signal the instance's process group, unless it has had SIGTERM or SIGKILL. Any thread may call this."""
         if (process := self._process) is None or process is self._signalled:
             return
         if number in (signal.SIGTERM, signal.SIGKILL):

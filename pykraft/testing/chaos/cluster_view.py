@@ -39,7 +39,11 @@ _LANES: Final = {
 def clients_view(
     brokers: ClusterBrokers, faults: Sequence[InjectedFault], run: ChaosDriver | None, started_s: float
 ) -> ClientsView:
-    """Return the view since the start of the latest chaos run, or else of the cluster. Runs in the brokers' thread."""
+    """Collect the partitions, groups and faults for the web page about clients.
+
+    Runs in the brokers' thread. The view covers the time since the start of the latest chaos run, or else of the
+    cluster.
+    """
     everything, leaders = Targets(brokers).everything(), brokers.leaders()
     partitions = [(each, leaders.get(each.key)) for each in everything if each.topic not in INTERNAL_TOPICS]
     ends = {(each.topic, each.key.partition): leader.log.high_watermark for each, leader in partitions if leader}

@@ -14,7 +14,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 
 
 class BrokerConditions:
-    """The impairments in force. Its methods may be called from any thread but the brokers'."""
+    """The active faults (impairments) of running brokers. Call its methods from any thread but the brokers'."""
 
     def __init__(self, brokers: ClusterBrokers) -> None:
         self._brokers = brokers
@@ -23,12 +23,12 @@ class BrokerConditions:
         self._lock = threading.Lock()
 
     def add(self, impaired: Impaired) -> None:
-        """Impair brokers, all at the same moment."""
+        """Apply the given impairments to their brokers, all at the same moment."""
         with self._lock:
             self._change([*self._active, *impaired])
 
     def remove(self, impaired: Impaired) -> None:
-        """Undo `add`."""
+        """End the given impairments, and leave all others active."""
         with self._lock:
             self._change([each for each in self._active if each not in impaired])
 

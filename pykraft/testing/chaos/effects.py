@@ -72,7 +72,7 @@ class FaultEffects:
     """Plans the effect of each kind of fault. Any method may be called from any thread but a node's."""
 
     def __init__(self, handle: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None]) -> None:
-        """`wait_for_metadata` returns when the brokers know all committed changes."""
+        """Prepare to inject faults. `wait_for_metadata` blocks until the brokers know all committed changes."""
         self.targets = Targets(brokers)
         self.before_deletion: Callable[[], None] = lambda: None
         """Called in the brokers' thread before a fault deletes records."""
@@ -304,7 +304,7 @@ class FaultEffects:
             self._wait_for_metadata()
 
     def wait_in_sync(self, broker_id: int | None = None) -> None:
-        """Wait until a broker's replicas, or all, are in their ISRs. Raises WaitTimeoutError."""
+        """Wait until the replicas of `broker_id`, by default of all brokers, are in sync. Raises WaitTimeoutError."""
 
         def is_in_sync(state: PartitionRegistration) -> bool:
             wanted = [each for each in state.replicas if broker_id in (None, each) and each in self._brokers.by_id]

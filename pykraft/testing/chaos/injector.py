@@ -16,7 +16,7 @@ from pykraft.testing.chaos.effects import Effect, FaultEffects
 
 FAULTS_KEPT_MAX: Final = 10_000
 ACTIVE_MAX: Final = 200
-"""Each fault with `for_s` has a thread until its end."""
+"""The maximum number of faults that are active at once. Each fault with `for_s` occupies a thread."""
 
 log = logging.getLogger(__name__)
 
@@ -154,7 +154,7 @@ class FaultInjector:
             watcher(injected)
 
     def end_all(self) -> None:
-        """End all faults: first those that keep a broker from registering, then those that have stopped one."""
+        """End all faults. Those that have stopped a broker end last, so that the broker can register again."""
         with self._lock:
             active = [each for each in self._active.values() if each._effect is not None or each._timer is not None]
         for each in sorted(active, key=lambda each: each._effect is None or each._effect.waits_for_controller):

@@ -33,7 +33,7 @@ class InputTemplate(NamedTuple):
 
     @property
     def placeholder(self) -> bytes | None:
-        """The placeholder in the value, or else in the key or a header."""
+        """The first placeholder, `{id}` or `{uuid}`, in the record's value, key or headers, in that order."""
         return next((form for part in self.parts for form in (AS_NUMBER, AS_UUID) if form in part), None)
 
 

@@ -30,7 +30,7 @@ PENDING_S: Final = 0.3
 PENDING_MIN: Final = 3
 """A partition is skipped while it has this many unacknowledged records, or `PENDING_S` worth if that is more."""
 WRITE_S: Final = 15.0
-"""A record that is not acknowledged within this time is not expected in the output."""
+"""The timeout for writing an input record. A record that times out is not expected in the application's output."""
 POSITIONING_S: Final = 10.0
 """For this long after the first Fetch, only fetched partitions get records.
 

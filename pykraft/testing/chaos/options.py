@@ -85,7 +85,7 @@ class ChaosOptions:
 
     @property
     def output_topics(self) -> tuple[str, ...]:
-        """The topics in which the run looks for the input's tokens."""
+        """The application's output topics, which are searched for the unique token of each input record."""
         return (self.output_topic,) if isinstance(self.output_topic, str) else tuple(self.output_topic or ())
 
     @property

@@ -27,7 +27,10 @@ class OutputError(PykraftError):
 
 
 class OutputReader:
-    """Counts the input's tokens in the output, and keeps the result of the latest `read` in `output`."""
+    """Reads the application's output, and counts how often the unique token of each input record occurs in it.
+
+    `output` has the result of the latest `read`.
+    """
 
     def __init__(self, brokers: ClusterBrokers, written: WrittenInput, options: ChaosOptions) -> None:
         self.output = ReadOutput(written, options.output_topics)

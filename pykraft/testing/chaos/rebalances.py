@@ -95,7 +95,7 @@ class Rebalancer:
             self.done.set()
 
     def stop(self) -> None:
-        """Let the new member leave; in the brokers' thread."""
+        """Make the extra member leave the consumer group. Call this in the brokers' thread."""
         self._membership.cancel()
 
     async def _stay(self, join: JoinGroupRequestData | ConsumerGroupHeartbeatRequestData) -> None:

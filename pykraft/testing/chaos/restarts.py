@@ -36,7 +36,7 @@ SURVIVAL_S: Final = 3.0
 Before that, the restarted instance may still end it.
 """
 TAKEOVER_S: Final = 2.0
-"""How long an instance stays paused while the others work on its partitions."""
+"""How long an application instance stays paused after its consumer group has removed it."""
 
 
 class Restarter:
@@ -69,7 +69,7 @@ class Restarter:
         self._counts_connections = len(application.instances) > 1
         """Whether to count connections to see that all instances work, if there is no group. False after a timeout."""
         self._left_s: float | None = None
-        """The time of the last restart or pause, until the application is back from it."""
+        """When an instance was last restarted or paused; None once the application has recovered."""
         self._peers: AbstractSet[str] = frozenset()
         self._members: AbstractSet[str] = frozenset()
         """The ids of the group members when the last signal was sent.
@@ -83,7 +83,10 @@ class Restarter:
         return self._usual_members >= len(self._application.instances) and are_groups_stable(self._brokers)
 
     def is_back(self) -> bool:
-        """Return whether the application works, and its groups have all their members again; in the brokers' thread."""
+        """Return whether the application has recovered from its last restart or pause, with all group members.
+
+        Call this in the brokers' thread.
+        """
         if self._left_s is None:
             return True
         if self._recorder.ledger.is_restarting:
@@ -95,7 +98,7 @@ class Restarter:
         return are_alive and len(members) >= self._usual_members and are_groups_stable(self._brokers)
 
     def wait_until_back(self, interrupted: threading.Event) -> None:
-        """Wait for `is_back`. After each restart or pause, all calls together wait for a bounded time."""
+        """Wait until the application has recovered. The timeout counts from its last restart or pause."""
         if self._left_s is not None:
             left_s = self._left_s + return_timeout_s(self._recorder, self._options) - self._recorder.now_s()
             if self._wait(self.is_back, max(0.0, left_s), interrupted):
@@ -191,9 +194,9 @@ class Restarter:
         return any(len(self._busy_peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
 
     def _busy_peers_of(self, broker: SimulatedBroker) -> set[str]:
-        """Return the connections that produce or fetch side by side.
+        """Return the peer addresses of the connections that are producing or fetching concurrently at a broker.
 
-        One client can have further connections to a broker: for its bootstrap, or one that it has just replaced.
+        This leaves out a client's bootstrap connection, and one that it has just replaced.
         """
         first_records_s = self._recorder.first_records_s
         peers = self._peers_of(broker) & first_records_s.keys()
@@ -204,7 +207,10 @@ class Restarter:
         return {peer for broker in self._brokers for peer in self._peers_of(broker)}
 
     def _peers_of(self, broker: SimulatedBroker) -> set[str]:
-        """Return the open connections on which a client has worked; in the brokers' thread."""
+        """Return the peer addresses of a broker's open connections with client activity.
+
+        Runs in the brokers' thread.
+        """
         return {
             connection.peer
             for connection in clients_of(broker).listener.network.connections

@@ -47,14 +47,14 @@ TICK_S: Final = 0.25
 JOIN_S: Final = 10.0
 """How long the schedule waits for the first Fetch of a client that has looked for a group's coordinator."""
 POLL_S_MAX: Final = 1.0
-"""Twice the time for which consumers let a Fetch wait by default."""
+"""The longest expected time between a consumer's Fetch requests: twice the default of fetch.max.wait.ms."""
 OUTPUT_POLL_S: Final = 1.0
 OUTPUT_READS_PER_CATCH_UP: Final = 4
 OUTPUT_QUIET_S: Final = 10.0
 """How long an incomplete output is watched for growth, once the application has committed all its input."""
 
 Progress = Callable[[float, str], None]
-"""Called with the seconds since the schedule's start, and a sentence."""
+"""A callback for progress messages, which gets the seconds since the schedule's start and the message."""
 
 
 def chosen_schedule(
@@ -68,7 +68,7 @@ def chosen_schedule(
     instances: int,
     session_timeout_s: float,
 ) -> Schedule:
-    """Return the schedule in `source`, or else that of the seed for this cluster. Raises FaultError."""
+    """Return the fault schedule in `source`, or generate one from `seed` if that is None. Raises FaultError."""
     if source is None:
         log_dirs = min(len(clients_of(each).log_dirs.ids) for each in brokers)
         return seeded_schedule(
@@ -198,7 +198,7 @@ class ChaosDriver:
             self._say("the schedule waits until the application is back; its old session may have to time out")
 
     def _sleep_until(self, condition: Callable[[], object], timeout_s: float) -> bool:
-        """Return whether a condition, which runs in the brokers' thread, came true in time and without interruption."""
+        """Poll `condition` in the brokers' thread until it is true. Return False on a timeout or an interruption."""
         deadline_s = self.recorder.now_s() + timeout_s
         while not self._brokers.call(condition):
             if self.recorder.now_s() >= deadline_s or self.runner.interrupted.wait(TICK_S / 2):
@@ -214,7 +214,7 @@ class ChaosDriver:
         return aimed(fault, rates, ledger.consumers.latest_client)
 
     def _wait_for_application(self) -> bool:
-        """Return whether the application has begun in time."""
+        """Wait until the application produces or fetches. Return False if it does not within `start_timeout_s`."""
         ledger = self.history.ledger
         timeout_s = self._options.start_timeout_s
         if not self._sleep_until(lambda: ledger.consumers.clients if self._input else ledger.first_use_s, timeout_s):

@@ -35,11 +35,11 @@ class ApplicationSteps(Protocol):
 
 
 class ScheduleRunner:
-    """Begins each step at its time, in a thread of its own, since a shutdown or a restart takes a while.
+    """Injects each fault of a schedule at its time, in its own thread because shutdowns and restarts are slow.
 
-    A step that does not fit the cluster's state at that moment is skipped. `interrupted` ends `run` early.
-    `aim` may change a fault when its time has come; `schedule` then has the changed one. It returns None to leave
-    a step out. The steps of the `application` come each after the one before it.
+    A step that does not fit the cluster's state at that moment is skipped. Setting `interrupted` ends `run` early. The
+    callback `aim` gets each fault when it is due, and returns the fault to inject, which `schedule` then records, or
+    None to leave the step out. Steps that act on the `application` run one after the other.
     """
 
     def __init__(

@@ -121,7 +121,9 @@ class Signaller:
         self._on_moment(moment)
 
     def _holds_results(self, topic: str) -> bool:
-        """Return whether a topic is the output, or one on the way there, such as a repartition topic of Streams."""
+        """Return whether a topic holds the application's output or intermediate results, as a
+        repartition topic does.
+        """
         if not self._options.has_output or topic in self._options.output_topics:
             return True
         return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)

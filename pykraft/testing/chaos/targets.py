@@ -48,7 +48,10 @@ class Targets:
         return newest.metadata_log.read(all_partitions)
 
     def partitions(self, topic: str | None, partition: int | None) -> list[Found]:
-        """Return one partition, a topic's, or all but the internal ones. Raises FaultError if there is none."""
+        """Return the partitions that match `topic` and `partition`.
+
+        Raises FaultError if there is none. None matches any partition, and any topic that is not internal.
+        """
         known = self.everything()
         found = [each for each in known if each.topic == topic or (topic is None and each.topic not in INTERNAL_TOPICS)]
         if not found:
@@ -64,7 +67,7 @@ class Targets:
         return max(found, key=lambda each: ends.get(each.key, -1))
 
     def group_partitions(self, group: str | None) -> list[Found]:
-        """Return a group's partition of `__consumer_offsets`, or all. Raises FaultError."""
+        """Return the `__consumer_offsets` partition of `group`, or all of them if it is None. Raises FaultError."""
         found = [each for each in self.everything() if each.topic == OFFSETS_TOPIC]
         if not found:
             raise FaultError("no client has used a consumer group yet, so there is no coordinator")
@@ -84,7 +87,10 @@ class Targets:
         return any(each.topic == TRANSACTIONS_TOPIC for each in self.everything())
 
     def _transaction_partition(self, transactional_id: str | None) -> Found:
-        """Return the partition of `__transaction_state` for an id, or for the latest one. Raises FaultError."""
+        """Return the `__transaction_state` partition of a transactional id, by default the most recently used id.
+
+        Raises FaultError.
+        """
 
         def latest() -> str | None:
             running = [services for each in self._brokers if each.running and (services := clients_of(each).services)]

@@ -56,9 +56,9 @@ def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
 
 
 def _shown_to_be_down(coverage: Coverage, last_offset: int) -> set[int]:
-    """Return the brokers that a record has fenced, unless a later one shows them at work.
+    """Return the brokers that a partial log shows as fenced, with no later sign that they run.
 
-    Every broker registers as fenced, so a registration counts only in a snapshot, or if nothing is missing after it.
+    Every broker registers as fenced, so a registration counts only in a snapshot, or if no later record is missing.
     """
     down = set[int]()
     for record in coverage.records:
@@ -85,7 +85,7 @@ def _partitions_min(topic: TopicImage) -> int:
 
 
 def _filled(topic: TopicImage, running: Sequence[int]) -> TopicImage:
-    """Return a topic with healthy partitions in the place of the missing ones, and as many replicas as the others."""
+    """Return the topic with its missing partitions added, fully in sync and with the others' replica count."""
     size = max((len(state.replicas) for state in topic.partitions.values()), default=1)
     partitions = {}
     for index in range(_partitions_min(topic)):

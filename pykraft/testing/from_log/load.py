@@ -42,8 +42,10 @@ BROKER_ACL: Final = Acl(
 
 
 def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:
-    """Return the records that give an empty cluster, whose brokers are registered, the features, topics, configs,
-    quotas and ACLs of a shape."""
+    """Return the records that load a recorded cluster's features, topics, configs, quotas and ACLs.
+
+    The target cluster must be empty, with its brokers registered.
+    """
     wanted = MetadataImage()
     wanted.features = dict(ctx.image.features)
     if shape.features is not None:

@@ -99,11 +99,11 @@ class Shape:
         return [each._replace(rack=self.brokers[each.broker_id].rack or None) for each in places]
 
     def settings_with(self, given: Mapping[str, str]) -> dict[str, str]:
-        """Return Kafka's settings for all nodes; the `given` ones replace those that the shape needs."""
+        """Return the Kafka settings that the recorded cluster needs on all nodes, overridden by the `given` ones."""
         return {**self._settings, **given}
 
     def prepare(self, brokers: Mapping[int, SimulatedBroker]) -> None:
-        """Give brokers that have not started their log directories, and hold their replicas that are out of sync.
+        """Before the brokers start, give them their recorded log directories and pause their out-of-sync replicas.
 
         Raises DescriptorLimitError.
         """

@@ -31,11 +31,14 @@ class Waiting(Arguments):
 
     @property
     def needed(self) -> int:
-        """The number of matches below which the request fails."""
+        """The minimum number of matching items for the HTTP request to succeed."""
         return self.count or int(self.wait_s is not None)
 
     def require(self, found: Sequence[T], instead: Callable[[], object]) -> Sequence[T]:
-        """Return the matches if there are enough. Raises HttpError, which shows what there is `instead`."""
+        """Return `found` if it has at least `needed` items.
+
+        Otherwise raise HttpError 404 with the result of `instead`.
+        """
         if len(found) >= self.needed:
             return found
         matches = f"only {len(found)} of {self.needed} matches" if found else "no match"
@@ -45,7 +48,7 @@ class Waiting(Arguments):
 
 
 def filters(item: type) -> type[Waiting]:
-    """Return the arguments of a list whose items have this type: `Waiting`, and a filter for each field."""
+    """Build the argument class of a route that lists `item`s: a `Waiting` with one filter for each field of `item`."""
     fields = []
     for name, annotated in get_type_hints(item, include_extras=True).items():
         is_scalar = isinstance(msgspec.inspect.type_info(get_type_hints(item)[name]), _SCALARS)
@@ -74,7 +77,7 @@ async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[
 
 
 async def polled(items: Callable[[], list[Item]], arguments: Waiting, given: Given) -> list[Item]:
-    """Return the matching items, once there are enough. Raises FaultError, HttpError."""
+    """Poll `items` until enough of them match the filters, and return those. Raises FaultError, HttpError."""
     select: Callable[[Iterable[Item]], list[Item]] = selector(arguments, given)
     found = await until(lambda: select(items()), arguments.wait_s, lambda found: len(found) >= arguments.needed)
     return list(arguments.require(found, items))

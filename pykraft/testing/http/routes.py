@@ -40,7 +40,7 @@ STATUSES: Final[Mapping[type[PykraftError], HTTPStatus]] = {
     ControllerError: HTTPStatus.SERVICE_UNAVAILABLE,
     PykraftError: HTTPStatus.CONFLICT,
 }
-"""The status for each error of a route; the first that fits applies."""
+"""The HTTP status for each exception class that a route may raise. The first matching class applies."""
 
 
 class Arguments(msgspec.Struct):

@@ -131,7 +131,7 @@ async def _run(handle: Handle, started: trio.Event) -> None:
 
 
 def _failure(handle: Handle) -> BaseException | None:
-    """Return the error that ends the process. The crash of a single controller is the crash of its process."""
+    """Return the node failure that should end the process, if any. Outside a quorum, an injected crash counts too."""
     if isinstance(handle, Controller):
         return handle.error if handle.has_ended_by_itself else None
     try:

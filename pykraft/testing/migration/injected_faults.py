@@ -40,7 +40,7 @@ class InjectedFaults:
         return list(dict.fromkeys(rule for handle in handles for rule in handle.rules if rule.applied))
 
     def may_hide_log(self) -> bool:
-        """Whether a rule may keep the log of running controllers from being read."""
+        """Whether a fault rule on a quorum API may make the metadata log unreadable although controllers run."""
         return any(isinstance(rule, RequestRule) and rule.match.api in _QUORUM_APIS for rule in self._lasting_rules())
 
     def excuse_status(self, state: ClusterState) -> ClusterState:

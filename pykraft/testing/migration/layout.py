@@ -47,7 +47,7 @@ _OWN_KEYS: Final = frozenset(
         MIGRATION_FLAG,
     }
 )
-"""The settings that differ between the nodes or between the stages."""
+"""The Kafka settings that a test may not override, because they differ by node or by migration stage."""
 
 
 @dataclass(frozen=True, slots=True)

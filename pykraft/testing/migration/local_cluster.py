@@ -76,7 +76,7 @@ class FixtureCluster(LocalCluster):
         return step_for_test(step)
 
     async def _compared_with_disks(self, state: ClusterState) -> ClusterState:
-        """Make a rollback's checks with the log on the controllers' disks."""
+        """Compare ZooKeeper with the log on the controllers' disks for a rollback, and return the updated state."""
         assert state.zookeeper is not None
         assert state.zookeeper.migration is not None
         configs = {node.node_id: self._local_nodes.config(node.node_id) for node in state.controllers}
@@ -106,7 +106,10 @@ class FixtureCluster(LocalCluster):
 
 
 class UnattendedCluster(FixtureCluster):
-    """Gives up early on a stopped broker that nothing can start: the test has no other thread, and no rule."""
+    """A cluster whose migration fails early when it waits for a broker that the test has stopped.
+
+    It is for tests with no other thread and no fault rule, in which nothing could start the broker.
+    """
 
     _hopeless_since_s = math.inf
 

@@ -171,7 +171,7 @@ class LocalCopy:
         return str(file)
 
     def _stand_ins(self, real: KafkaConfig, node_id: int, kind: Kind) -> dict[str, str]:
-        """Return the settings that take the place of unknown values, of plugins and of logins."""
+        """Return local substitutes for a node's unknown id and secrets, its custom authorizer and its super.users."""
         unknown = self._unknown.intersection(real)
         settings = {key: str(node_id) for key in unknown & {"broker.id", "node.id"}}
         settings |= dict.fromkeys(unknown & {SECRET, *TOKEN_KEYS}, OWN_SECRET)
@@ -186,7 +186,7 @@ class LocalCopy:
     def _addresses(
         self, real: KafkaConfig, node_id: int, kind: Kind, port_of: Callable[[int, str], int]
     ) -> dict[str, str]:
-        """Return the listeners, with their real names, and a static quorum."""
+        """Return the settings of local PLAINTEXT listeners, named as in the real file, and of a static quorum."""
         known = KafkaConfig.of({key: value for key, value in real.known.items() if value != HIDDEN})
         inter_broker, quorum = known.inter_broker_listener_name, self.controller_listener
         if kind is Kind.BROKER:

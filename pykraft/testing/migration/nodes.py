@@ -101,7 +101,7 @@ class LocalNodes(ABC):
 
     @abstractmethod
     def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
-        """Raise the error that a broker with this Kafka version and these settings would cause."""
+        """Raise an error if a broker cannot run with this Kafka version and these settings."""
 
     @abstractmethod
     def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:

@@ -18,7 +18,7 @@ class Ports:
         self._lock = threading.Lock()
 
     def of(self, node_id: int, listener: str) -> int:
-        """Return the port of a node's listener, which is held from the first call on. Raises LabError."""
+        """Return the port of a node's listener. The first call picks a free port and binds it. Raises LabError."""
         if listener not in self._ports[node_id]:
             self._ports[node_id][listener] = port = free_port()
             self._bind(port)

@@ -49,12 +49,15 @@ class RealNodes(LocalNodes):
         like_kafka: bool = False,
         log_dirs: int = 1,
     ) -> None:
-        """`zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if there is one. `pykraft` makes
-        all or the given controllers pykraft's. The other nodes run the lab's Kafka version, or theirs in `versions`.
+        """Set up the brokers and the controllers in `lab`.
 
-        The nodes have the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
+        `zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if it is given. `pykraft` selects
+        the controllers that run pykraft: True for all, or their ids. The other nodes run their Kafka version in
+        `versions`, by default the lab's. `log_dirs` is the number of each broker's log directories.
+
+        The nodes get the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
         settings. With `copy`, call `ports.close()` at the end. With `like_kafka`, pykraft's controllers have Kafka's
-        problems, and nothing is repaired at the brokers. `log_dirs` is their number of log directories.
+        problems, and nothing is repaired at the brokers.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self.ports, self._log_dirs = Ports(), log_dirs

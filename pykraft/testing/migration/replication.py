@@ -40,7 +40,7 @@ class Replication(Protocol):
     """Changes the ISRs of simulated brokers."""
 
     def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
-        """Prepare the start of a broker. In ZooKeeper mode it has no `SimulatedBroker`."""
+        """Prepare replication for a broker that is starting. `broker` is None in ZooKeeper mode."""
 
     def format(self, node_id: int) -> None:
         """Erase the replicas of a stopped broker."""
@@ -111,9 +111,10 @@ class ByRequests:
 
 
 class FromImage:
-    """A restarted broker joins the ISRs in the controller's image, and no partition changes before the copy.
+    """Simulates replication by adding a restarted broker to the ISRs that it finds in the controller's image.
 
-    This is for rehearsals of large clusters, whose brokers decode neither requests nor the metadata log.
+    No partition changes before the metadata copy. This is for rehearsals of large clusters, whose brokers decode
+    neither requests nor the metadata log.
     """
 
     def __init__(self, leader: Leader) -> None:
@@ -149,7 +150,7 @@ class FromImage:
 
 
 def _count_behind(node_id: int, leaders: Collection[int] | None, image: MetadataImage) -> int:
-    """Count the partitions of `leaders`, or else all, whose ISR lacks a broker's replica."""
+    """Count a broker's replicas outside the ISR. If `leaders` is given, count only the partitions that they lead."""
     partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())
     behind = (each for each in partitions if node_id in each.replicas and node_id not in each.isr)
     return sum(leaders is None or each.leader in leaders for each in behind)

@@ -173,7 +173,7 @@ class SimulatedBrokers:
     # -- znodes of the brokers -------------------------------------------------------------------------------------
 
     def _register(self, node_id: int) -> None:
-        """Register a broker with the listeners of its file. Their ports are held, and refuse connections."""
+        """Write a broker's znode in /brokers/ids. The ports of its listeners are bound, but refuse connections."""
         config = read_config(self._paths[node_id])
         registration = znodes.BrokerRegistration(
             version=5,

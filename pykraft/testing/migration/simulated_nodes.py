@@ -45,9 +45,10 @@ class SimulatedNodes(LocalNodes):
         controller_options: Mapping[str, Any] | None = None,
         replication: Callable[[Leader], Replication] = FromImage,
     ) -> None:
-        """`copy` has the files of these nodes; without it they have Kafka's defaults. Their files name the `chroot`.
+        """Write the nodes' files and start the brokers. Raises ConfigError.
 
-        The options are those of `SimulatedBroker` by broker id, and of `controller()`. Raises ConfigError.
+        The files come from `copy`, or else have Kafka's defaults; their zookeeper.connect ends with `chroot`.
+        `broker_options` go to `SimulatedBroker`, by broker id, and `controller_options` to `controller()`.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self._copy = copy = copy or LocalCopy(

@@ -105,7 +105,10 @@ class ZooKeeperController:
 def _steps(
     state: PartitionState, live: list[int], able: list[int], *, is_unclean: bool, prefers: bool
 ) -> Iterator[PartitionState]:
-    """Yield the states that a partition goes through. `able` are the `live` replicas whose log has its topic id."""
+    """Yield a partition's next states: after any election or ISR shrink, and after each follower joins the ISR.
+
+    `able` are the `live` replicas whose log has the partition's topic id.
+    """
     isr = [each for each in state.isr if each in live] or (live[:1] if is_unclean else [])
     leader = state.leader if state.leader in isr and not prefers else next(filter(isr.__contains__, live), NO_LEADER)
     if (leader, isr or state.isr) != (state.leader, state.isr):
