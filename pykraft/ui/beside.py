@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 SEND_INTERVAL_S: Final = 0.2
 CLIENTS_INTERVAL_S: Final = 0.5
 END_S_MAX: Final = 5.0
-"""How long the process may take to end before it is killed."""
+"""How long the web UI's child process may take to exit before it is killed."""
 
 Clients: TypeAlias = Callable[[], ClientsView | None]
 """A function that returns the current data for a cluster's clients page."""

@@ -62,7 +62,7 @@ class ChangeIndex:
         weakref.finalize(self, _discard, self._file)
         self._positions = array("q", [0])
         self.counts = array("i")
-        """The number of changes, by step."""
+        """The number of metadata changes in each step of the log's history."""
         self._noted: list[Change] = []
 
     def note(self, entry: Entry) -> None:
@@ -81,7 +81,7 @@ class ChangeIndex:
         self._positions.append(self._positions[-1] + self._write(_ENCODER.encode_lines(lines)))
 
     def add_series(self, series: Series) -> None:
-        """Append steps that change one partition each. Raises OSError."""
+        """Add a series of history steps, each with one partition change, to the index. Raises OSError."""
         lines = [_ENCODER.encode(_line(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)]
         self._noted = []
         self._write(b"".join(lines))
@@ -100,9 +100,9 @@ class ChangeIndex:
         return found[: most + sum(line.is_sum for line in found)]
 
     def search(self, steps: range, text: str, matches: Callable[[Line], bool]) -> Iterator[list[Line]]:
-        """Yield the matching lines of each step in a range, which may run backwards.
+        """Yield the changes that contain `text`, ignoring case, and satisfy `matches`, as one list per history step.
 
-        Only lines that contain `text`, in upper or lower case, are looked at. Raises OSError.
+        The range `steps` may run backwards. Raises OSError.
         """
         needle, positions = _ENCODER.encode(text)[1:-1].lower(), self._positions
         while steps:

@@ -17,7 +17,7 @@ from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.page import hidden
 
 AROUND: Final = 100
-"""How many steps are listed before the chosen one, and how many after it."""
+"""How many steps of the log's history are listed on each side of the selected step."""
 CHANGES_MAX: Final = 30
 """The most changes that are listed for the selected timeline step."""
 MATCHES_MAX: Final = 3
@@ -106,7 +106,7 @@ class ChangeList:
     def _with_ends(
         self, items: list[Element], earlier: int, later: int, size: int, address: ClusterAddress
     ) -> list[Element]:
-        """Add links to the steps just outside the list, where there are any."""
+        """Return `items` between the links "Earlier changes" and "Later changes", where such changes exist."""
         first, last = (
             [e("li", e("a", text, href=address.link(at=self._history.offset(each))), class_="further")]
             if 0 <= each < size

@@ -15,7 +15,7 @@ class Changes:
         self._token: trio.lowlevel.TrioToken | None = None
 
     def next(self) -> trio.Event:
-        """Return an event that the next change sets."""
+        """Return a `trio.Event` that the next call of `notify` sets."""
         token = trio.lowlevel.current_trio_token()
         if self._next is None or token is not self._token:
             self._token = token

@@ -38,7 +38,10 @@ class GroupView(NamedTuple):
 
 
 class Bar(NamedTuple):
-    """A fault or a finding on the timeline, in seconds after its start. `lanes` are the labels of its lanes."""
+    """A fault or a finding, drawn as a bar in the timeline rows that `lanes` names.
+
+    Times are in seconds since the start of the timeline.
+    """
 
     text: str
     lanes: Sequence[str]

@@ -42,7 +42,7 @@ from pykraft.ui.timeline import timeline
 from pykraft.ui.tracks import Tracks
 
 PREVIEW_BYTES_MIN: Final = 4 << 20
-"""A log of this size shows its newest state before its history is read."""
+"""The log size from which the page previews the newest metadata while the history is still being read."""
 
 
 class ClusterPage:
@@ -183,8 +183,11 @@ class ClusterPage:
         return found
 
     def views(self, steps: Mapping[int, Sequence[ClusterAddress]]) -> Iterator[list[View]]:
-        """Yield the views of consecutive steps. The log is played once, and an element is built again only when its
-        part of the cluster has changed. Raises LogError, OSError."""
+        """Render the page at consecutive steps of the log's history, and yield the views of each step.
+
+        The log is replayed once, and an element is rebuilt only when its part of the cluster has changed. Raises
+        LogError, OSError.
+        """
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
         item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))
         for step, health in self._with_health(min(steps), max(steps)):
@@ -230,7 +233,7 @@ class ClusterPage:
         return [self._head(step, size, address), main, side, time_line(self._lanes(size), address, place, size, second)]
 
     def _previewed(self, step: Step, health: HealthTracker, size: int, address: ClusterAddress) -> list[Node]:
-        """Show the newest state above the part of the time line that was read."""
+        """Render the newest metadata as a preview, with the part of the timeline that has been read so far."""
         moment = Moment(step.image, self._tracks.elections_until(size))
         content = (
             table(TABLES[address.tab], moment)

@@ -71,7 +71,7 @@ class ConversationPage:
     """
 
     def __init__(self, reading: Reading, *, can_send: bool = False) -> None:
-        """With `can_send`, each request has a button to send it again."""
+        """Create an empty requests panel. With `can_send`, each request gets a button that sends it again."""
         self._reading = reading
         self._can_send = can_send
         self.topic_names: dict[bytes, str] = {}
@@ -121,7 +121,7 @@ class ConversationPage:
             yield line
 
     def cause(self, offset: int) -> Node | None:
-        """A link to the request whose last record has this offset."""
+        """Return a link to the request that wrote the metadata records ending at `offset`, if it is still listed."""
         first, lines = self._kept
         number = self._by_record.get(offset, -1) - first
         if number < 0:
@@ -336,7 +336,7 @@ _ROUTINE: Final = frozenset({"Fetch", "BrokerHeartbeat", "BeginQuorumEpoch", "Pr
 
 
 def _is_chosen(line: Line, only: str) -> bool:
-    """Whether a request belongs to one of _CHOICES."""
+    """Whether a request's row passes the filter `only`, such as `errors`. An empty filter passes all rows."""
     if only == "errors":
         return line.result in ("error", NO_RESPONSE)
     if only == "rare":

@@ -26,8 +26,11 @@ class Element(NamedTuple):
 
 
 def e(tag: str, *children: Node | None, **attributes: str | float | bool | None) -> Element:
-    """An element. `class_` and `aria_label` stand for `class` and `aria-label`; True is an attribute without a value,
-    and what is None or False is left out."""
+    """Build an HTML or SVG element.
+
+    `class_` and `aria_label` stand for `class` and `aria-label`. True gives an attribute without a value. Attributes
+    that are None or False, and children that are None, are left out.
+    """
     given = {
         name.rstrip("_").replace("_", "-"): "" if value is True else str(value)
         for name, value in attributes.items()

@@ -86,7 +86,7 @@ def _table(found: FrameFields, frame: bytes, has_records: bool) -> Iterator[Elem
 
 
 def _words(name: str) -> list[Node]:
-    """Let a long field name break only between its words."""
+    """Insert `<wbr>` between the words of a camelCase field name, so that it wraps only there."""
     return [part for word in re.split(r"(?=[A-Z])", name) for part in (e("wbr"), word)][1:]
 
 

@@ -32,7 +32,7 @@ PITCH: Final = 14
 """Pixels from one square to the next."""
 SIDE: Final = 10
 MARK: Final = 3
-"""The thickness of the line under a change."""
+"""The thickness in pixels of the underline that marks a changed replica."""
 COLUMNS_WIDTH: Final = 630
 """The total width of the broker columns in pixels, for a window 1280 pixels wide."""
 CELL_WIDTH_MAX: Final = 112
@@ -63,7 +63,7 @@ The key is a broker id, or a topic id and whether its replicas are drawn as squa
 
 
 def forget(kept: Kept, topic_ids: Iterable[bytes]) -> None:
-    """Remove the elements of topics that have changed."""
+    """Remove the rendered elements of these topics from the cache `kept`."""
     for key in product(topic_ids, (False, True)):
         kept.pop(key, None)
 
@@ -186,7 +186,7 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
 def _rows(
     topic: TopicImage, has_squares: bool, width: int, delta: MetadataDelta, brokers: Collection[int], address: Address
 ) -> Iterator[Element]:
-    """Yield the row of a topic, and its partitions if it is opened."""
+    """Yield a topic's row of the grid, and the details of its partitions if the user has expanded the topic."""
     is_open = topic.name == address.opened
     link = address.link(opened="" if is_open else topic.name)
     name = e("a", e("bdi", topic.name), href=link, aria_expanded="true" if is_open else "false", title=topic.name)

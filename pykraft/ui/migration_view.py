@@ -13,7 +13,7 @@ from pykraft.ui.present import Lag, Present, ZooKeeperView
 from pykraft.ui.tracks import Election
 
 DATA_MAX: Final = 400
-"""Characters of a znode that are shown."""
+"""The maximum number of characters shown of a znode's data."""
 EXPLANATION_MAX: Final = 1_000
 CHART_WIDTH: Final = 600
 CHART_HEIGHT: Final = 60

@@ -56,7 +56,10 @@ LOOK_INTERVAL_S: Final = 0.2
 
 
 class Reading:
-    """How far a file was read. `is_done` once its end was reached; `problem` is the error that ended it earlier."""
+    """The progress of loading the file that a page shows.
+
+    `is_done` is set at the file's end, and `problem` is the error that stopped the loading earlier.
+    """
 
     def __init__(self, name: str, others: Mapping[str, str] = MappingProxyType({})) -> None:
         """`name` is the source's display name. `others` maps the titles of the navigation tabs to their URLs."""

@@ -53,10 +53,10 @@ class Znode(NamedTuple):
 
 
 class ZooKeeperView(NamedTuple):
-    """ZooKeeper compared with the log.
+    """The result of comparing ZooKeeper with the metadata log, for the migration page.
 
-    `differences` counts them all. `znodes` has the first that must be written, and `explanations` the first that the
-    znodes do not show, such as a value of the log that a broker cannot parse.
+    `differences` is the total count. `znodes` has the first few znodes that need a write. `explanations` describes the
+    first few other differences, such as a value in the log that a broker cannot parse.
     """
 
     facts: ZooKeeperFacts | None = None

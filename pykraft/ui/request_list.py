@@ -27,7 +27,7 @@ FENCED: Final = "fenced"
 If it recurs, the broker is not catching up.
 """
 TEXT_CLASSES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "quiet"}
-"""The style of each result."""
+"""The CSS class for each outcome of a request."""
 SUBJECT_LENGTH: Final = 200
 BAR_FROM_S: Final = 0.0001
 BAR_DECADES: Final = 5
@@ -57,7 +57,7 @@ class LineReader:
         self._applied: dict[str, str] = {}
 
     def read(self, request: Request) -> Line:
-        """Return the line of the next request."""
+        """Summarize a request as a row of the list: its sender, API, subject and outcome."""
         who = self._parties.of(request)
         try:
             api, text = request.api, outcome(request)
@@ -71,7 +71,7 @@ class LineReader:
         return Line(request, who, api, ", ".join(self._subjects.of(request)), text, result)
 
     def correct(self, lines: list[Line]) -> None:
-        """Give earlier lines the names that later requests have revealed, such as that of a controller."""
+        """Update the senders' names in earlier rows, for example once a later request has identified a controller."""
         renamed = self._parties.renamed
         if renamed != self._applied and len(renamed) <= RENAMED_MAX:
             self._applied = renamed.copy()
@@ -113,7 +113,7 @@ class Envelopes:
             self.of[number] = other
 
     def forget(self, before: int) -> None:
-        """Drop the pairs of the requests before this number."""
+        """Forget the Envelopes of the forwarded requests whose number is below `before`."""
         self.of = {inner: outer for inner, outer in self.of.items() if inner >= before}
 
     def arranged(self, numbers: Sequence[int]) -> Iterator[tuple[int, bool]]:
@@ -128,7 +128,7 @@ class Envelopes:
 
 
 def searcher(words: str) -> Callable[[Line], bool]:
-    """Return a test for lines that contain every word, in any case, and no word that begins with `-`.
+    """Return a predicate for the rows that contain all search `words`, ignoring case; `-word` excludes rows.
 
     `broker 2` is one word, and a word that ends in a digit does not match a longer number.
     """
@@ -149,7 +149,7 @@ def searcher(words: str) -> Callable[[Line], bool]:
 
 
 def table(rows: Sequence[Element]) -> Element:
-    """Return the rows under their column heads."""
+    """Render the request list: the column headings, followed by `rows`."""
     heads = e(
         "div",
         e("span", "Time"),
@@ -164,7 +164,10 @@ def table(rows: Sequence[Element]) -> Element:
 
 
 def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> Element:
-    """Return the row of a request; one that `is_nested` stands under its Envelope, and names the client."""
+    """Render a request's row.
+
+    With `is_nested` it is a forwarded request below its Envelope, and shows the client id.
+    """
     request, subject = line.request, shortened(line.subject, SUBJECT_LENGTH)
     who = (is_nested and request.client_id) or line.who
     mark = "└" if is_nested else "→" if request.sent.is_incoming else "←"

@@ -29,7 +29,7 @@ MORE_PAUSE_S: Final = 0.25
 READING_PAUSE_S: Final = 1.0
 """The delay before a long poll returns while a file is still being read, since each refresh slows the reading."""
 VIEWS_MAX: Final = 2
-"""How many views are made at a time; each can take a core."""
+"""The maximum number of page views that are rendered at once. Each can occupy a core."""
 STATIC: Final = Path(__file__).parent / "static"
 _HEADERS: Final = {
     "Cross-Origin-Resource-Policy": "same-origin",

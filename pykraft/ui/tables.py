@@ -30,7 +30,7 @@ Row = tuple[str, ...]
 
 
 class Moment(NamedTuple):
-    """The metadata at a moment, and the elections up to it."""
+    """The metadata image at one offset of the log, and the elections until that offset."""
 
     image: MetadataImage
     elections: Sequence[Election]

@@ -12,7 +12,7 @@ from pykraft.ui.lanes import Span, axis, lane, percent
 from pykraft.ui.tracks import STARTING, Tracks, peaks
 
 LANES_MAX: Final = 6
-"""How many brokers have a lane of their own: those that are in trouble now, then those that were fenced most often."""
+"""The most brokers that get their own row in the timeline: unhealthy ones first, then the most often fenced."""
 CHART_HEIGHT: Final = 20
 SHUT_DOWN: Final = "shut down"
 """The state of a broker fenced after a controlled shutdown.

@@ -43,7 +43,7 @@ class Tracks:
         self.unclear_stops: set[tuple[int, int]] = set()
         """The (broker id, timeline step) of each fencing that may have been a controlled shutdown."""
         self.under_replicated = array("l")
-        """How many partitions were under-replicated, by step."""
+        """The number of under-replicated partitions after each step of the log's history."""
         self.offline = array("l")
 
     def add(self, step: Step, health: HealthTracker) -> None:
@@ -76,7 +76,7 @@ class Tracks:
         self.offline.append(len(image.leaderless))
 
     def add_series(self, series: Series) -> None:
-        """Note steps that change one partition each."""
+        """Append the counts of under-replicated and offline partitions for a series of single-partition changes."""
         under_replicated, offline = self.under_replicated[-1], self.offline[-1]
         for _, _, _, _, before, after in series.steps:
             under_replicated += _is_under_replicated(after) - _is_under_replicated(before)
@@ -100,7 +100,7 @@ class Tracks:
         return self.elections[: bisect_right(self.elections, number, key=lambda election: election.number)]
 
     def states(self, number: int) -> dict[int, str]:
-        """The state of each broker after a step."""
+        """Return the state of each broker, by id, after step `number` of the log's history."""
         found = {}
         for key, track in [*self.brokers.items()]:  # Another thread may add one.
             place = bisect_right(track, number, key=lambda span: span.start)
@@ -114,7 +114,7 @@ def _is_under_replicated(state: PartitionRegistration | None) -> bool:
 
 
 def _more_under_replicated(change: TopicDelta, topic_id: bytes, image: MetadataImage) -> int:
-    """By how much a topic's change raises the number of partitions that are under-replicated."""
+    """Return the net increase in under-replicated partitions that a topic's change causes."""
     if change.removed is not None:
         return -sum(map(_is_under_replicated, change.partitions_before().values()))
     now = image.topics_by_id[topic_id].partitions
