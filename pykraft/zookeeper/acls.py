@@ -29,7 +29,7 @@ WORLD_ALL: Final[ZkAcls] = (ZkAcl("world", "anyone", PERM_ALL),)
 """Open to everyone: ZooKeeper's OPEN_ACL_UNSAFE."""
 
 CREATOR_ALL: Final[ZkAcls] = (ZkAcl("auth", "", PERM_ALL),)
-"""Only the authenticated creator; ZooKeeper replaces it by the connection's identities."""
+"""The ACL that gives all permissions to a znode's creator only. ZooKeeper stores the connection's identities."""
 
 CREATOR_ALL_WORLD_READ: Final[ZkAcls] = (*CREATOR_ALL, ZkAcl("world", "anyone", PERM_READ))
 

@@ -68,7 +68,7 @@ class ZnodeDump(msgspec.Struct, frozen=True, rename={"acls": "acl"}):
 
 
 TreeDump = dict[str, ZnodeDump]
-"""Path to znode, parents before their children. The root is not in it."""
+"""Maps the path of each znode except the root to its content, with parents before their children."""
 
 
 class Ephemerals(enum.Enum):
@@ -244,7 +244,7 @@ def _load_ops(tree: Mapping[str, ZnodeDump], ephemerals: Ephemerals) -> Iterator
 
 
 def _advance_counter(tree: Mapping[str, ZnodeDump], parent: str) -> Iterator[Op]:
-    """Advance the parent's counter beyond the highest number in the dump.
+    """Yield dummy creates and deletes that move the sequence counter of `parent` past its children in the dump.
 
     ZooKeeper counts creations, and the dump has fewer children than were ever created.
     """

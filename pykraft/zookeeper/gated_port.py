@@ -31,7 +31,7 @@ class ZooKeeperReads:
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperAclReads:
-    """Access lists to read; the response is that of `ZooKeeperPort.read_acls`."""
+    """A request for the ACLs of znodes. Its response is the result of `ZooKeeperPort.read_acls`."""
 
     paths: Sequence[str]
 

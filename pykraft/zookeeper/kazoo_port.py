@@ -58,7 +58,7 @@ from pykraft.zookeeper.settings import parse_connect
 log = logging.getLogger(__name__)
 
 READS_PER_REQUEST_MAX: Final = 1000
-"""Reads in one multiRead."""
+"""The maximum number of reads in one multiRead request."""
 
 SINGLE_READS_PER_BATCH_MAX: Final = 100
 """The number of single reads that are sent together to a ZooKeeper without multiRead."""
@@ -314,7 +314,7 @@ class KazooPort:
         return Request(jute.MULTI, body, partial(jute.decode_multi, chroot=self._chroot))
 
     def _multi_read_bodies(self, requests: Sequence[ReadRequest]) -> Iterator[tuple[int, bytes]]:
-        """Split reads into requests below the size limit: (number of reads, body) of each."""
+        """Encode reads as multiRead requests within the size limit, and yield the read count and body of each."""
         for begin in range(0, len(requests), READS_PER_REQUEST_MAX):
             chunks = [requests[begin : begin + READS_PER_REQUEST_MAX]]
             while chunks:
@@ -357,9 +357,9 @@ class KazooPort:
             await self.session.wait_connected(after_connection=connections)
 
     async def _send(self, request: Request[_T], connection: int | None = None) -> Request[_T]:
-        """Send a request on the current connection; with `connection`, only if that is the current one.
+        """Send a request on the current connection.
 
-        Raises NotConnectedError when nothing was sent.
+        Raises NotConnectedError if nothing was sent, as when `connection` is given and is not the current one's number.
         """
         await self._in_flight.acquire()
         with self._lock:

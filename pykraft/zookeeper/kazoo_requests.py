@@ -77,9 +77,9 @@ class Request(Generic[_T]):
 
 
 class ReadBatch(Request[list[_T | ReadError]]):
-    """Several single reads that are sent together and answered to trio together.
+    """Several single reads that are sent together, and whose results are handed to trio all at once.
 
-    Waking trio's thread for each of them costs more than the reads.
+    Waking trio's thread for each result would cost more than the reads.
     """
 
     __slots__ = ("_reads", "_results")

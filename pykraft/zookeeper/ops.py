@@ -25,7 +25,7 @@ MAKE_PATH_ATTEMPTS_MAX: Final = 5
 
 
 async def get_data_many(port: ZooKeeperPort, wanted: Sequence[str]) -> list[DataResult | ReadError]:
-    """Data of each path, in order."""
+    """Read several znodes, and return the data or the error of each, in the order of `wanted`."""
     results = await port.read_many([GetData(path) for path in wanted])
     return [result for result in results if not isinstance(result, ChildrenResult)]
 

@@ -196,7 +196,7 @@ def acl_resource(pattern: PatternType, resource_type: str, name: str) -> str:
 
 
 def acl_change_prefix(pattern: PatternType) -> str:
-    """Path to which ZooKeeper appends the counter for a change notification."""
+    """Return the path prefix of the sequential znodes that announce ACL changes of this pattern type."""
     return ACL_CHANGE_PREFIX_LITERAL if pattern is PatternType.LITERAL else ACL_CHANGE_PREFIX_EXTENDED
 
 

@@ -275,7 +275,7 @@ class ZooKeeperPort(Protocol):
         """Maximum size of one request, the server's `jute.maxbuffer`; see `request_bytes`."""
 
     async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
-        """One result for each request, in order; a ReadError for a read that failed.
+        """Run the reads, and return their results in order, with a ReadError for each that failed.
 
         The reads are not a snapshot: writes may happen between them.
         """
@@ -304,7 +304,7 @@ _OP_FIXED_BYTES: Final = 32
 
 
 def request_bytes(ops: Sequence[ReadRequest | Op], chroot: str = "") -> int:
-    """Upper bound in bytes of a request with `ops` in a session with `chroot`; keep it under `request_bytes_max`."""
+    """Return an upper bound for the encoded size of a request with `ops`, to compare with `request_bytes_max`."""
     total = _OP_FIXED_BYTES + len(ops) * len(chroot.encode())
     for op in ops:
         path = op.path

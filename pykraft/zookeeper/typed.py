@@ -15,9 +15,10 @@ class TypedZnode(NamedTuple):
 
 
 def typed(path: str, data: bytes | None) -> TypedZnode:
-    """The content of the znode at `path`; kind "" for a directory and for a znode that Kafka does not know.
+    """Decode a znode's data according to its `path`, and return its kind and value.
 
-    Raises ZnodeError for content that Kafka, or the migration, cannot accept.
+    The kind is empty for a directory and for a znode that Kafka does not know. Raises ZnodeError for content that
+    Kafka, or the migration, cannot accept.
     """
     match path.strip("/").split("/"):
         case ["controller"]:

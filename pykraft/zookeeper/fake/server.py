@@ -197,7 +197,7 @@ class FakeZooKeeper:
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
     def inject(self, fault: Fault) -> Fault:
-        """Add a fault; see `unused_faults`."""
+        """Inject a fault into later requests, and return the fault. See also `unused_faults`."""
         self.faults.append(fault)
         return fault
 
