@@ -216,7 +216,7 @@ def options(arguments: list[str] | None = None) -> argparse.Namespace:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark topic creation and broker fencing, print the results, and return the exit code."""
     args = options()
     jars.ensure(args.kafka, progress)
     figures: list[Figure] = []

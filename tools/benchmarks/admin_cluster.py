@@ -165,7 +165,10 @@ class Progress:
 
 
 class ZooKeeperOffsets:
-    """The metadata offset in `/migration`, which both implementations store with a change's last write, over time."""
+    """Records when the metadata offset in `/migration` changes.
+
+    Both pykraft and Kafka store that offset with the last ZooKeeper write of a change.
+    """
 
     def __init__(self, client: KazooClient) -> None:
         self._client = client
@@ -180,12 +183,12 @@ class ZooKeeperOffsets:
         return offset
 
     def reached(self, offset: int) -> float | None:
-        """When `offset` was stored, None when it was not yet."""
+        """Return the monotonic time at which `/migration` was first seen at `offset` or later, or None."""
         return next((at for at, stored in self.seen if stored >= offset), None)
 
 
 class Cluster:
-    """A controller, its brokers and a client. The methods that measure wait until all is quiet first."""
+    """A controller with simulated brokers and an admin client. Each measurement first waits until they are idle."""
 
     def __init__(
         self, node: Node, brokers: list[SimulatedBroker], arrivals: Arrivals, zookeeper: KazooClient | None
@@ -200,7 +203,7 @@ class Cluster:
         self._connection.close()
 
     def create(self, topics: dict[str, int]) -> Times:
-        """Create topics of that many partitions by one request, placed by the controller."""
+        """Time one CreateTopics request without assignments. `topics` maps names to partition counts."""
         request = CreateTopicsRequestData(
             topics=[
                 CreatableTopic(name=name, num_partitions=count, replication_factor=BROKERS)
@@ -313,7 +316,7 @@ class Cluster:
         return sent_s, decode_response(response, key, version)[2], responded_s
 
     def _quiet(self) -> None:
-        """Wait until nothing but the controller's NoOpRecords moves any more and ZooKeeper has caught up."""
+        """Wait until the brokers have received only NoOpRecords for QUIET_S, and ZooKeeper has caught up."""
         items = self._arrivals.items
         news_s, looked, last_change = time.monotonic(), 0, -1
 
@@ -369,7 +372,7 @@ def _check(answer: Any) -> None:
 
 @contextmanager
 def clusters(folder: Path, impls: Sequence[str], version: str, *, dual_write: bool) -> Iterator[dict[str, Cluster]]:
-    """A cluster of each implementation, with its own ZooKeeper in dual write; all end with the block."""
+    """Run a cluster for each implementation until the end of the block. With `dual_write`, each has a ZooKeeper."""
     with ExitStack() as stack:
         brokers: list[SimulatedBroker] = []
         started = {}

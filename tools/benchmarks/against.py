@@ -85,7 +85,7 @@ def _measure(tree: Path, benchmark: str, options: Sequence[str]) -> dict[str, fl
 
 
 def main() -> int:
-    """Measure and report; 1 when a figure is more than 5 % above that of a commit."""
+    """Run a benchmark here and at earlier commits. Return 1 if a result here is more than 5 % higher."""
     parser = argparse.ArgumentParser(
         prog="tools/bench against",
         description=__doc__,

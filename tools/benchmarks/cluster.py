@@ -152,7 +152,7 @@ def produce(servers: str, count: int, *, topic: str = TOPIC, value: bytes = VALU
 
 
 def single_writes_s(servers: str, count: int = WRITES) -> float:
-    """Return the time for messages to one partition, each after the acknowledgement of the one before."""
+    """Return the seconds to produce `count` messages to one partition, waiting for each acknowledgement."""
     errors: list[object] = []
     producer = Producer({"bootstrap.servers": servers, "acks": "all", "linger.ms": 0, **CLIENT})
     begun_s = 0.0
@@ -210,7 +210,7 @@ def idle_percent(pids: list[int], duration_s: float) -> float:
 
 
 def further_cluster_ms() -> float:
-    """Return the median time to start a cluster in this process, without the first."""
+    """Return the median time to start a cluster in this process, after one warm-up start."""
     times_ms = []
     for _ in range(1 + FURTHER_CLUSTERS):
         begun_s = time.monotonic()
@@ -342,7 +342,7 @@ WITH_KAFKA: Final = ("kafka", "coordinators")
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark `pykraft cluster`, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.add_argument("--part", action="append", choices=PARTS, help="measure only this part; can be repeated")
     options.add_argument("--messages", type=int, default=100_000, metavar="N", help="messages there and back (100000)")

@@ -18,12 +18,12 @@ from pykraft.transport import BlockingConnection
 TOPICS: Final = 10
 TIMEOUT_S: Final = 120.0
 REST_S: Final = 0.3
-"""A cluster is at rest when it has used less than a twenty-fifth of a core for this long."""
+"""How long a cluster must use less than 4 % of a core to count as idle."""
 _PRODUCE_VERSION: Final = 9
 
 
 class Costs(NamedTuple):
-    """The processor time of three loads, and how often a running broker was fenced during them."""
+    """The CPU time to create topics, bring a broker back in sync and produce, and the count of unwanted fencings."""
 
     creation_s: float
     return_s: float
@@ -32,7 +32,7 @@ class Costs(NamedTuple):
 
 
 def costs(partitions: int) -> Costs:
-    """Measure three brokers with default settings and that many partitions of three replicas."""
+    """Measure the CPU time of a default three-broker cluster with `partitions` partitions of three replicas."""
     with cluster(3) as c:
 
         def create() -> None:

@@ -97,7 +97,7 @@ class Case:
         return GOALS.get((impl, "decode" if direction == "read" else direction), math.inf)
 
     def good(self, impl: str, direction: str) -> bool:
-        """Whether the goal is met; yes when there is none, or the peer does not offer the message."""
+        """Whether pykraft meets its speed goal against the codec `impl`; True if there is no goal or no measurement."""
         return not self.ratio(impl, direction) > self.goal(impl, direction)
 
 
@@ -126,7 +126,7 @@ def metadata_value(topics: int, partitions: int, lagging: int = 0) -> Message:
 
 
 def fetch_value(*, records: bool = False) -> Message:
-    """A FetchResponse of 1000 partitions; with `records`, 100 to 299 bytes of them in each."""
+    """Build a FetchResponse of 1000 partitions. With `records`, each has 100 to 299 bytes of records."""
     sizes = random.Random(1)
     return fetch_response.FetchResponseData(
         session_id=7,
@@ -233,7 +233,7 @@ def cases() -> list[Case]:
 
 
 def names_of(cls: type[AnyStruct], version: int) -> dict[str, Any]:
-    """The attributes that a version has, as measure.py expects them."""
+    """Return the attribute names of a struct in one version, nested as measure.py expects them."""
     names: dict[str, Any] = {"plain": [], "structs": {}, "arrays": {}}
     for one in layout(cls):
         if version in one.versions:
@@ -290,7 +290,7 @@ def asked(impl: str, every: list[Case]) -> list[Case]:
 
 
 def measure(impl: str, every: list[Case], kafka: str) -> None:
-    """Measure all messages with one implementation; keeps the faster time where there is one already."""
+    """Time the codec `impl` on all cases in a subprocess. Each case keeps its fastest time so far."""
     every = asked(impl, every)
     lines = "".join(question(impl, case) + "\n" for case in every)
     environment = {**os.environ, "PYTHONPATH": str(ROOT)} if impl == "pykraft" else None

@@ -27,8 +27,10 @@ AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
 
 @dataclass(slots=True)
 class Figure:
-    """One measured quantity; `ratio_max` is the largest pykraft / `baseline` that is good enough, `value_max` the
-    largest value of pykraft's."""
+    """One measured quantity, with the values of each implementation and pykraft's goals.
+
+    `ratio_max` limits pykraft's value divided by that of `baseline`, and `value_max` limits pykraft's value itself.
+    """
 
     name: str
     unit: str

@@ -61,7 +61,7 @@ def fail_over(quorum: Quorum, number: int) -> float:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark the failover of the active controller, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.add_argument(
         "--kills", type=int, default=5, metavar="N", help="how often a controller is killed in a run (5)"

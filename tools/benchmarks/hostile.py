@@ -154,7 +154,7 @@ class Target:
         return BlockingConnection(HOST, self.node.port, "bench", TIMEOUT_S)
 
     def create(self, replicas: Callable[[int], list[int]]) -> None:
-        """Create the partitions; `replicas` says where each is."""
+        """Create topics with PARTITIONS partitions in all. `replicas(n)` returns the brokers of the nth partition."""
         with self.connect() as connection:
             for first in range(0, PARTITIONS, REQUEST_PARTITIONS):
                 assignments = [
@@ -295,7 +295,10 @@ CROWD_ROW: Final = f"{FAILURES} of {CROWD} brokers fail"
 
 
 def measure(target: Target, probe: Probe, send: Callable[[Target], None]) -> tuple[list[float], float]:
-    """The delays of the heartbeats in ms while `send` runs and shortly after, and the memory added at most, in MB."""
+    """Run `send`, and return the heartbeat latencies in ms and the controller's peak memory growth in MB.
+
+    The measurement goes on for SETTLE_S after `send` returns.
+    """
     pid = target.node.process.pid
     time.sleep(SETTLE_S)
     Path(f"/proc/{pid}/clear_refs").write_text("5")  # the peak begins anew
@@ -327,7 +330,7 @@ def cluster(impl: str, version: str, brokers: int) -> Iterator[tuple[Target, Pro
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark heartbeats during expensive requests, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.epilog = "example: tools/bench hostile --only pykraft --runs 1 --rows 'leaders,brokers read'"
     options.add_argument("--rows", default="", metavar="TEXT[,TEXT]", help="only rows whose names have one of these")

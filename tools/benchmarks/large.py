@@ -22,7 +22,7 @@ FIRST_COMMIT: Final = "failover until the next commit"
 FIRST_COMMIT_RATIO_MAX: Final = 1.25
 TURN_MS_MAX: Final = 500
 GROWTH_MAX: Final = 12
-"""How many times as much the large cluster may cost as a tenth of it."""
+"""The highest acceptable ratio of the large cluster's cost to that of a cluster a tenth of its size."""
 FOR_EACH_BROKER: Final = "all brokers have metadata"
 """Marks the report rows that send full metadata to every broker. Their growth is computed per broker."""
 WARM_UP_CHANGES: Final = 5
@@ -57,7 +57,7 @@ class Results:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark the migration of a large cluster, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0], runs=1)
     option = options.add_argument
     option("--size", choices=SIZES, help="measure one size only")

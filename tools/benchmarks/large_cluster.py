@@ -233,7 +233,7 @@ class LargeCluster:
             self.peak_memory_mb = max(self.peak_memory_mb, resident_mb(node.process.pid, "VmHWM"))
 
     def _enters(self, state: str) -> Callable[[], bool]:
-        """Return the condition that a migration driver enters a state after this call."""
+        """Return a predicate that is true once a migration driver has entered `state` after this call."""
         seen = len(self._watch.states)
         return lambda: any(entered == state for entered, _ in self._watch.states[seen:])
 

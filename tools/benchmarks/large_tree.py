@@ -35,7 +35,7 @@ _CREDENTIAL: Final = f"salt=c2FsdHNhbHRzYWx0c2FsdA==,stored_key={_KEY},server_ke
 
 
 class Size(NamedTuple):
-    """A cluster. Each topic has three configs, and each user a SCRAM credential and a quota."""
+    """The size of a generated cluster. Each topic has three configs, and each user a SCRAM credential and a quota."""
 
     name: str
     brokers: int

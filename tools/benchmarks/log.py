@@ -33,7 +33,7 @@ ACTIVE_TIMEOUT_S = 180.0
 RETRY_INTERVAL_S = 0.005
 MEMORY_PER_PARTITION_MAX = 600
 WIDE = Cluster(partitions=200_000, partitions_per_topic=50, brokers=100, record_version=0)
-"""A cluster of 3.6 or earlier in which few partitions have the same replicas."""
+"""A sample cluster with so many brokers that few partitions have the same replicas, in the format of Kafka 3.6."""
 
 # Both run in processes of their own: memory is counted from their start, and nothing of the other is in it.
 _REPLAY = """
@@ -84,7 +84,7 @@ print(json.dumps({"seconds": seconds, **spent}))
 
 
 def dump(impl: str, log: Path, version: str) -> float:
-    """Seconds that one implementation's dump tool takes, the whole process."""
+    """Return the seconds that `pykraft log dump` or kafka-dump-log takes on a log, including its start-up."""
     return (run_command("dump", log) if impl == "pykraft" else run_kafka_dump(log, version)).seconds
 
 
@@ -155,7 +155,7 @@ def alone(folder: Path, args: Any) -> tuple[dict[str, str], bool]:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark reading and writing the metadata log, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.add_argument("--part", choices=("week", "partitions", "recovery"), help="measure one sample only")
     week_options(options)
@@ -181,7 +181,7 @@ def main() -> int:
 
 
 def measure_partitions(args: Any) -> tuple[list[Figure], dict[str, str], bool]:
-    """Return the figures of the log of many partitions, the notes, and whether the goals in the notes are met."""
+    """Benchmark a log with many partitions. Return the figures, further results as text, and whether those pass."""
     figures = [
         Figure(f"dump of {args.partitions} partitions", "s", ratio_max=1 / 3),
         Figure(f"dump, {WIDE.brokers} brokers, topics of {WIDE.partitions_per_topic}", "s", ratio_max=1 / 3),

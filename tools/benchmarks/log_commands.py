@@ -29,7 +29,7 @@ RATIOS_MAX: Final = {
     "diagnose": 1 / 4,
     "image": 1 / 5,
 }
-"""The goal of each command, as a share of the time of kafka-dump-log."""
+"""The highest acceptable run time of each `log` command, as a fraction of the time of kafka-dump-log."""
 GROWTH_MAX: Final = 11.0
 """The limit on a command's time for the whole log, divided by its time for a tenth of the log."""
 MEMORY_GROWTH_MAX: Final = 1.5

@@ -64,7 +64,7 @@ def _text(cost: Cost) -> str:
 
 
 def _measure(partitions: int, batches: int, args: argparse.Namespace) -> tuple[Cost, Cost]:
-    """Return the median costs of a survey and of a recovery."""
+    """Return the median time and memory of `log survey` and of `log recover` on generated broker data."""
 
     def median_of(costs: list[Cost]) -> Cost:
         found = Cost(*map(median, zip(*costs, strict=True)))

@@ -41,7 +41,7 @@ class Cluster(NamedTuple):
 
 
 def values(cluster: Cluster, *, seed: int = 1) -> Iterator[bytes]:
-    """The framed records: features, brokers, then topics with their partitions."""
+    """Yield a sample cluster's encoded metadata records: features, brokers, then topics with their partitions."""
     rng = random.Random(seed)
     partitions, partitions_per_topic, brokers, record_version = cluster
     directories = [random_uuid(rng) for _ in range(brokers)]

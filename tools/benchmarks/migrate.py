@@ -32,7 +32,7 @@ GOAL_PARTITIONS = 5_000
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark the metadata copy from ZooKeeper, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.add_argument(
         "--partitions",
@@ -91,7 +91,7 @@ def _measure(args: object, partitions: int, folder: Path) -> list[Figure]:
 
 
 def _make_template(folder: Path, version: str, partitions: int) -> tuple[Path, str]:
-    """The data directory of a ZooKeeper that holds the tree, and the cluster id in it."""
+    """Fill a new ZooKeeper with a cluster of this size, and return its data directory and the cluster id."""
     begun = time.monotonic()
     with Lab(folder / "template", version) as lab:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB)

@@ -52,9 +52,9 @@ class Command:
         self.memory = Figure(f"{name}, peak memory", "MB", memory_ratio_max, baseline="before")
 
     def measure(self, folder: Path, arguments: Sequence[str], problem: Callable[[], str] = lambda: "") -> None:
-        """Run the command in `folder` with each package.
+        """Run `pykraft migration ARGUMENTS` in `folder` from each source tree, and record its CPU time and memory.
 
-        Exits with 2 if it fails, or if `problem` describes one after the run with today's package.
+        Exits with 2 if the command fails, or if `problem` returns a message after the run of this checkout.
         """
         for name, source in self._trees.items():
             command = [sys.executable, "-m", "pykraft", "migration", *arguments]
@@ -161,7 +161,7 @@ def _measure_rehearsal(trees: Mapping[str, Path], size: Size, runs: int) -> list
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark a rollback's dry run and a rehearsal, print the results, and return the exit code."""
     options = argparse.ArgumentParser(description=__doc__)
     option = options.add_argument
     option("--part", choices=PARTS, help="measure one part only")

@@ -17,7 +17,7 @@ OPTIONS = {"pykraft": [], "plain": ["--assert=plain"]}
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark a pytest session with one cluster test, print the results, and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runs", type=int, default=5, help="runs of each session, alternating (5)")
     parser.add_argument("--json", action="store_true", help="the figures as JSON on stdout")

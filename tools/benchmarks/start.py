@@ -63,7 +63,7 @@ def start(lab: Lab, impl: str) -> tuple[Node, float]:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark a controller's start-up time and memory, print the results, and return the exit code."""
     options = parser(__doc__.splitlines()[0])
     options.add_argument("--idle", type=float, default=4.0, metavar="S", help="seconds before memory is read (4)")
     args = options.parse_args()

@@ -134,7 +134,7 @@ def measure(lab: Lab, impl: str, folder: Path) -> tuple[float, Crowd]:
 
 
 def main() -> int:
-    """Measure and report."""
+    """Benchmark handshakes and heartbeats over TLS, print the results, and return the exit code."""
     args = parser(__doc__.splitlines()[0]).parse_args()
     jars.ensure(args.kafka, progress)
     connected = Figure("connections with a handshake and a request", "1/s")

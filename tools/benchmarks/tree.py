@@ -48,7 +48,7 @@ def compact(content: object) -> bytes:
 
 
 def of_empty_cluster(cluster_id: str, brokers: int) -> Nodes:
-    """(path, data) of the znodes of a cluster without topics, parents first."""
+    """Yield the path and data of each znode of a cluster without topics, parents first."""
     yield from ((path, b"") for path in _EMPTY_PATHS)
     yield "/cluster/id", compact({"version": "1", "id": cluster_id})
     yield "/controller_epoch", b"1"
@@ -59,7 +59,10 @@ def of_empty_cluster(cluster_id: str, brokers: int) -> Nodes:
 
 
 def nodes(partitions: int, cluster_id: str) -> Nodes:
-    """(path, data) of every znode, parents first: topics of 25 partitions with one config each, on 3 brokers."""
+    """Yield the path and data of each znode of a three-broker cluster, parents first.
+
+    Its topics have up to 25 partitions and one config each.
+    """
     rng = random.Random(partitions)
     yield from of_empty_cluster(cluster_id, BROKERS)
     for first in range(0, partitions, PARTITIONS_PER_TOPIC):
@@ -117,7 +120,7 @@ def load(connect: str, partitions: int) -> str:
 
 
 def write(connect: str, source: Nodes) -> None:
-    """Create znodes in a ZooKeeper (HOST:PORT), many to a multi. Raises LabError when one is there already."""
+    """Create znodes in the ZooKeeper at HOST:PORT, in batched transactions. Raises LabError if one exists."""
     client = zookeeper_client(connect)
     client.start(timeout=ANSWER_TIMEOUT_S)
     try:

@@ -20,6 +20,6 @@ def differences() -> list[dict[str, Any]]:
 
 
 def render(page: str) -> str:
-    """Return the page with the current list."""
+    """Return `page` with a regenerated table of the differences between pykraft's brokers and Kafka's."""
     rows = ((each["requests"], " ".join(each["text"].split())) for each in differences())
     return page_parts.put(page, "differences", page_parts.table("requests | difference", rows))

@@ -81,7 +81,7 @@ MACHINES: Final[dict[str, tuple[type[Enum], Callable[[], Iterator[Arrow]]]]] = {
 
 
 def diagram(names: list[str], arrows: list[Arrow]) -> str:
-    """Mermaid's text for a machine that begins in the first state; moves from a state to itself are left out."""
+    """Return a Mermaid state diagram that starts at `names[0]`, without transitions from a state to itself."""
     arrows = [arrow for arrow in arrows if arrow.source != arrow.target]
     lines = [f"    [*] --> {names[0]}"]
     for source, target, label in arrows:

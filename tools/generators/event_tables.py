@@ -13,7 +13,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/events.md"
 
 
 def render(page: str) -> str:
-    """Return the page with the current events."""
+    """Return `page` with a regenerated table of the controller's events."""
     rows = (
         (f"`{name}`", event.when, ", ".join(f"`{each}`" for each in event.fields)) for name, event in EVENTS.items()
     )

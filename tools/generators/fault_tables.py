@@ -28,7 +28,7 @@ def rules(words: RuleOptions) -> str:
 
 
 def render_options(page: str) -> str:
-    """Return the page with the current options. Options that all kinds of rules share get their own table."""
+    """Return `page` with regenerated tables of the fault rules' options: the shared ones, then those of each kind."""
     words = [kind.words for kind in KINDS.values()]
     common = {name: word for name, word in words[0].items() if all(each.get(name) == word for each in words)}
     kinds = [f"### Every rule\n\n{rules(common)}"]
@@ -42,7 +42,7 @@ def render_options(page: str) -> str:
 
 
 def render_routes(page: str) -> str:
-    """Return the page with the current routes."""
+    """Return `page` with regenerated tables of a controller's HTTP routes."""
     tables = (
         f"### {routes.title}\n\n{table('route | arguments | effect', map(_route, routes))}" for routes in all_tables()
     )
@@ -50,19 +50,19 @@ def render_routes(page: str) -> str:
 
 
 def render_more_routes(routes: Iterable[Route], page: str) -> str:
-    """Return the page with the current routes that a command has besides those of a controller."""
+    """Return `page` with a regenerated table of `routes`, which a command serves in addition to a controller's."""
     own = (each for each in routes if not each.path.startswith("/inject/"))  # faults.md has those.
     return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, own)))
 
 
 def render_chaos(page: str) -> str:
-    """Return the page with the current schedules."""
+    """Return `page` with a regenerated table of the shipped fault schedules."""
     schedules = ((f"`{name}`", load_schedule(name).description) for name in shipped_names())
     return page_parts.put(page, "schedules", table("name | what happens", schedules))
 
 
 def render_faults(page: str) -> str:
-    """Return the page with the current options of rules, and the faults by name without their shared options."""
+    """Return `page` with regenerated tables of the rules' options, and of the named faults with their own options."""
     return page_parts.put(
         render_options(page), "faults", table("fault | options | effect", map(_fault, faults.FAULTS.values()))
     )

@@ -13,6 +13,6 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/migration-checks.m
 
 
 def render(page: str) -> str:
-    """Return the page with the current codes."""
+    """Return `page` with a regenerated list of the codes of migration findings."""
     codes = ", ".join(f"`{code}`" for code in sorted(Code))
     return page_parts.put(page, "codes", textwrap.fill(codes, 120, break_on_hyphens=False))

@@ -14,7 +14,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "launcher.md"
 
 
 def render(page: str) -> str:
-    """Return the page with the current tables."""
+    """Return `page` with regenerated tables of the log lines and logger names that match Kafka's."""
     lines = [(f"`{_with_capitals(line.words)}`", line.moment, f"`{line.logger.split('.')[-1]}`") for line in LogLine]
     page = page_parts.put(page, "lines", table("the line contains | when | logger", lines))
     loggers = [(f"`{own}`", f"`{kafkas}`") for own, kafkas in KAFKA_LOGGERS.items()]

@@ -22,7 +22,7 @@ HEADERS: Final = {
 
 
 def render(page: str) -> str:
-    """Return the page with the current entries."""
+    """Return `page` with regenerated tables of how pykraft's migration differs from Kafka's."""
     rows: defaultdict[str, list[tuple[str, ...]]] = defaultdict(list)
     for difference in Difference:
         entry = difference.value

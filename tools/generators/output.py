@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Output(NamedTuple):
-    """The text of each file of a generator. Any other file that matches a pattern in `owned` is left over."""
+    """The files that a generator produces, as texts by path. Any other file that matches `owned` is obsolete."""
 
     texts: Mapping[Path, str]
     owned: Sequence[Path] = ()

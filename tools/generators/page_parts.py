@@ -12,7 +12,7 @@ def table(header: str, rows: Iterable[tuple[str, ...]]) -> str:
 
 
 def put(page: str, title: str, part: str) -> str:
-    """Return the page with the part replaced. Exit if the page has no markers for it."""
+    """Return `page` with `part` between `<!-- TITLE -->` and `<!-- end -->`. Exit if the markers are missing."""
     before, marker, rest = page.partition(f"<!-- {title} -->\n")
     _, end, after = rest.partition("<!-- end -->")
     if not end:

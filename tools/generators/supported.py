@@ -46,7 +46,10 @@ no field for them.
 
 
 def accepted(values: tuple[str, ...]) -> str:
-    """Say when a setting is refused, given its accepted values. Kafka's classes appear without their packages."""
+    """Return the table cell that says when a setting is refused, such as `unless it is A or B`.
+
+    `values` are the accepted values. Kafka's classes appear without their packages.
+    """
     names = dict.fromkeys(name.rpartition(".")[2] if name.startswith("org.") else name for name in values)
     return f"unless it is {' or '.join(names)}" if names else "with TLS or SASL"
 
@@ -59,7 +62,7 @@ REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
 
 
 def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
-    """Describe the version range of each run of releases that have the same one."""
+    """Format the version range of each Kafka release, merging consecutive releases with the same range."""
     parts = []
     for found, group in groupby(RELEASES, versions):
         first, *rest = group
@@ -135,7 +138,7 @@ def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
 
 
 def listed(keys: Iterable[str]) -> str:
-    """Return a list of the keys, with one item for each first word."""
+    """Format config keys as a Markdown list, with one item for all keys that agree up to their first dot."""
     groups = groupby(sorted(keys), lambda key: key.partition(".")[0])
     return "\n".join(f"- {' '.join(f'`{key}`' for key in group)}" for _, group in groups)
 
@@ -153,7 +156,7 @@ def broker_settings() -> str:
 
 
 def render(page: str) -> str:
-    """Return the page with current tables. Every known setting is in exactly one of them."""
+    """Return `page` with regenerated lists of APIs, features and settings. Each known setting is in exactly one."""
     obeyed = {*SETTINGS, *COMPOSED, *support.OBEYED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
     always, warned = probe(KNOWN - obeyed)
     refused = {**dict.fromkeys(always, "always"), **REFUSED_FOR_SECURITY}

@@ -21,9 +21,10 @@ def run(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str
 
 
 def install(home: Path, *others: str) -> dict[str, str]:
-    """Install the wheel, its dependencies and `others` in a new virtual environment, and return variables that use it.
+    """Install pykraft's wheel, its dependencies and `others` in a new virtual environment at `home`.
 
-    Nothing is downloaded: the dependencies are links to those of this environment.
+    Returns the environment variables that select it. Nothing is downloaded: the dependencies are links to those of this
+    environment.
     """
     venv.create(home, symlinks=True)
     built = run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home, cwd=ROOT)

@@ -60,7 +60,7 @@ MIGRATION_SETTINGS: Final = {
 
 
 class Column(NamedTuple):
-    """An implementation, and the release that it is or stands in for."""
+    """A column of the conformance matrix: Kafka or pykraft, and the Kafka version that it is or imitates."""
 
     name: str
     version: str
@@ -80,7 +80,7 @@ class Table(NamedTuple):
     about: str
     cases: str
     parts: Sequence[Sequence[str]]
-    """The groups of cases of each run; () is all groups."""
+    """The groups of conformance cases for each separate run of the suite. An empty entry runs all groups."""
     columns: Sequence[Column]
     started: Callable[[Column, Path], AbstractContextManager[list[str]]]
 
@@ -289,7 +289,10 @@ def _write_report(table: Table, column: Column, groups: Sequence[str], report: P
 def _started(
     table: Table, column: Column, without: Option | None = None
 ) -> Iterator[Callable[[Sequence[str], Path], None]]:
-    """Start the target. Yields a function that writes the report of some groups, or exits if it cannot."""
+    """Start a column's implementation, and yield a function that runs groups of cases and writes their report.
+
+    That function exits if the cases cannot be run.
+    """
     if column.is_kafka:
         prepare(column.version, _say)
     with TemporaryDirectory(prefix="pykraft-") as directory, table.started(column, Path(directory)) as (kind, *options):
@@ -335,7 +338,7 @@ def _path(directory: str, column: Column) -> Path:
 
 
 def published() -> dict[str, Report]:
-    """Return the published reports by names such as `brokers/kafka-3.9.1`, Kafka's without titles and sources."""
+    """Load the published reports, by names such as `brokers/kafka-3.9.1`. Kafka's lack case titles and sources."""
     paths = {f"{name}/{each.name}": _path(name, each) for name, table in TABLES.items() for each in table.columns}
     return {name: load(path) for name, path in paths.items() if path.exists()}
 

@@ -202,7 +202,7 @@ def on_page_content(html: str, **rest: Any) -> str:
 
 
 def reference() -> dict[str, str]:
-    """The pages that are made from the code, by their names."""
+    """Generate the Markdown reference of the commands and the Python API, and return it by page name."""
     os.environ["COLUMNS"] = "82"  # as wide as the site shows it
     parser = make_parser(COMMANDS)
     load_all(parser)

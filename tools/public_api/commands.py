@@ -19,7 +19,7 @@ def listing() -> Listing:
 
 
 def parser_of(words: list[str]) -> argparse.ArgumentParser:
-    """Return the parser of `pykraft WORDS`, however late the command line loads it."""
+    """Return the parser of `pykraft WORDS`. It is captured from `--help`, because subcommands load lazily."""
     from pykraft.cli.main import main
 
     def print_help(parser: argparse.ArgumentParser, *_: object) -> None:

@@ -110,7 +110,7 @@ def _narrower_signature(old: list[Parameter], new: list[Parameter]) -> Iterator[
 
 
 def _counterpart(old: Parameter, position: int, new: list[Parameter]) -> Parameter | None:
-    """Return the parameter that receives the argument for `old`, in every way that the argument could be passed."""
+    """Return the parameter in `new` that can be passed in every way that `old` could, or None."""
     if old.kind in (old.VAR_POSITIONAL, old.VAR_KEYWORD):
         same = new[position : position + 1] if old.kind is old.VAR_POSITIONAL else new
         return next((each for each in same if each.kind is old.kind), None)

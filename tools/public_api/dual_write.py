@@ -22,7 +22,7 @@ SPELLINGS: Final = ("/config/users/alice@example.com", "/config/users/alice%40ex
 
 
 def store_unusual_configs() -> None:
-    """Store the znodes of a secret in GCM, and of the quotas of the client ids `.` and `..`."""
+    """Save sample znodes with a GCM-encrypted broker secret, and with quotas for the client ids `.` and `..`."""
     from pykraft.protocol.messages import alter_client_quotas_request as quotas
     from pykraft.testing import kafka_migration
 

@@ -54,7 +54,7 @@ def _default(value: object) -> object:
 
 
 def describe(name: str, value: Any, *, constructor: bool = True) -> Listing:
-    """List a function with its signature, or a class with its members and, if users call it, its constructor."""
+    """Return the API listing of a function's signature, or of a class's members and optionally its constructor."""
     if not inspect.isclass(value):
         return {name: signature(value) if inspect.isroutine(value) else ""}
     if issubclass(value, enum.Enum):

@@ -37,7 +37,7 @@ RETURNED: Final = {
     "PykraftNode.process": "pykraft.lab.process:EventProcess",
     "Workload.finish()": "pykraft.lab.clients:Accounts",
 }
-"""Classes that only a real Kafka hands out: their members are public, their names are not."""
+"""Classes whose instances need a real Kafka, by the call that returns them. Only their members are public."""
 
 NOT_CONSTRUCTED: Final = frozenset({
     "AsyncBroker", "AsyncCluster", "AsyncController", "AsyncHandle", "AsyncMigrationControl", "AsyncQuorum",

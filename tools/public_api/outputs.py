@@ -62,7 +62,7 @@ def printed(*lines: Command) -> Listing:
 
 
 def _values(command: str, documents: list[Any]) -> Iterator[str]:
-    """Yield the values by which programs select lines of the log commands, and plans accept findings."""
+    """Yield the JSON values that users rely on: `kind` and `state` of `log` commands, and preflight finding ids."""
     for document in documents:
         if command.startswith("log "):
             yield from (f"{command} .{key} {document[key]}" for key in ("kind", "state") if key in document)
@@ -117,7 +117,7 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
 
 
 def _damaged_disk(directory: Path) -> Path:
-    """Write a broker's directory with a replica to rename, one to save, and one with a hole."""
+    """Write a damaged broker directory: orders-0 has two future replicas only, and orders-1 a torn batch and a gap."""
     from pykraft.log.batch import encode_batch
 
     disk = broker_disk(DATA / "released" / "a22be249" / "data", directory / "broker")
@@ -170,7 +170,7 @@ def _blank(cls: Any) -> Any:
 
 
 def _seed() -> Listing:
-    """`simulate` prints only seeds that fail, so this lists the fields of what it would print."""
+    """List the JSON keys of `pykraft simulate` from its result class, since the command prints only failing seeds."""
     outcome = find("pykraft.simulator.seeds:Outcome")
     return {} if outcome is None else keys("simulate", [outcome(1)._asdict()])
 

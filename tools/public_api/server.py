@@ -158,7 +158,7 @@ def _links(url: str) -> Listing:
 
 
 def _rules(address: str) -> Listing:
-    """List the samples that the control API accepts. Every option that a rule has in Python needs a sample."""
+    """List the sample fault rules that the HTTP control API accepts. Every Python option of a rule needs a sample."""
     from pykraft.testing import Controller
 
     found: Listing = {}

@@ -187,7 +187,7 @@ def _lab() -> None:
 
 
 def _conformance() -> None:
-    """Run one case that passes and one that fails."""
+    """Store the results of a conformance run with one passing and one failing case."""
     from pykraft.testing import controller
 
     with controller() as c:
@@ -247,7 +247,7 @@ def _logs_of_a_quorum() -> None:
 
 
 def _survey_and_pseudonyms() -> None:
-    """Store the survey of broker 7, and the pseudonyms of an anonymous copy of `data`."""
+    """Store the files of `log survey` for broker 7, and of `log edit --anonymise` for the directory `data`."""
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         _must("log", "survey", broker_disk(Path("data"), Path(name, "broker")), "--to", "broker.survey")
     _must("log", "edit", "--anonymise", "--pseudonyms", "pseudonyms.jsonl", "data", "anonymous")
@@ -304,7 +304,7 @@ def _survey_of_a_short_segment() -> None:
 
 
 def _report_with_a_note() -> None:
-    """Store the report of a case that passes without a part of its set-up."""
+    """Store the report of a conformance case that passes although the CreateTopics of its set-up is rejected."""
     from pykraft.testing import controller
 
     with controller() as c:
@@ -326,7 +326,7 @@ def _voter_with_two_listeners() -> None:
 
 
 def _schedules_and_text() -> None:
-    """Store a schedule as a user writes it, one of a seed and one of a log, and the log of `data` as text."""
+    """Store three fault schedules (handwritten, seeded, and derived from a log), and the `log dump` of `data`."""
     seeded = find("pykraft.chaos.seeded:seeded_schedule")(
         1, 300, brokers=[1, 2, 3], log_dirs=2, controllers=3, session_timeout_s=3, recreate_topics=True
     )
@@ -337,21 +337,21 @@ def _schedules_and_text() -> None:
 
 
 def _endpoint_report() -> None:
-    """Store the report and the known failures of an endpoint with one fault."""
+    """Store the report and the known-failures file of a failing `pykraft conformance endpoint` run."""
     with failing_run() as command:
         assert run(*command, "--report", "endpoint-report.json").code == 1
         _must(*command, "--known-failures", "endpoint-known.txt", "--rewrite-known")
 
 
 def _saved_schedule(name: str, text: str) -> None:
-    """Store a schedule as the release saves it."""
+    """Load the fault schedule in `text`, and store it as this release serializes it."""
     path = Path(f"schedule-{name}.toml")
     path.write_text(text)
     path.write_text(find("pykraft.chaos.schedule:load_schedule")(path).to_toml())
 
 
 def _generated_files(server: Any, zookeeper: str) -> None:
-    """Store a plan with its generated files, and the znodes of a baseline."""
+    """Store the files that `migration plan` generates, and the znodes of a baseline of the cluster's behaviour."""
     brokers = [Path(f"broker-{each}.properties") for each in BROKER_IDS]
     for broker_id, path in zip(BROKER_IDS, brokers, strict=True):
         path.write_text(BROKER_PROPERTIES.format(id=broker_id))

@@ -54,7 +54,7 @@ def _fixed_endpoint_cases() -> Iterable[Any]:
 
 
 def _accept_codes() -> list[str]:
-    """Return the codes with which the ids in `accept` begin."""
+    """Return the finding codes that a migration plan's `accept` list can name in this checkout."""
     if (table := find("pykraft.migration_tools.codes:Code")) is not None:
         return list(table)
     # If the checkout has no table, its codes are those of the current table that occur in its source.
