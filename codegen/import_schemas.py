@@ -157,7 +157,10 @@ def main() -> None:
 
 
 def write(messages: Mapping[str, Message], releases: Mapping[str, Release]) -> None:
-    """Write the schema files, each with the structs that it had before, and remove all other schema files."""
+    """Write the schema files and releases.json, and delete stale schema files.
+
+    Structs that a new schema has dropped are kept from its old file.
+    """
     written = set()
     for message in messages.values():
         path = ROOT / "schemas" / ("records" if message.is_record else "messages") / f"{message.name}.json"

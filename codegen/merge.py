@@ -79,7 +79,7 @@ def merge(first: Message, second: Message, unstable: frozenset[int] = frozenset(
 
 
 class _Span:
-    """The versions of the two schemas and of their union."""
+    """The version ranges of two schemas that are being merged, and the union of both ranges."""
 
     def __init__(self, first: Versions, second: Versions, union: Versions) -> None:
         self.first = first
@@ -156,7 +156,7 @@ def _field(first: Field | None, second: Field | None, span: _Span, name: str) ->
 
 
 def with_structs_of(message: Message, previous: Message) -> Message:
-    """Return the message with the structs that only its previous schema has, so that their classes stay."""
+    """Return `message` plus the structs that only `previous` defines, so that their classes are still generated."""
     present = {struct.name for struct in message.structs()}
     kept = [
         dataclasses.replace(struct, fields=tuple(dataclasses.replace(field, fields=()) for field in struct.fields))

@@ -36,7 +36,10 @@ class ReleasedClasses:
                     self._orders.setdefault(name, []).append(fields)
 
     def order(self, name: str, attributes: Sequence[str]) -> list[str]:
-        """Return the attributes with the released ones first. Raises SchemaError if a released one is missing."""
+        """Order a class's attributes so that those of earlier pykraft releases keep their positions.
+
+        Raises SchemaError if a released attribute is missing.
+        """
         released = self._latest(name)
         if missing := [each for each in released if each not in attributes]:
             raise SchemaError(

@@ -98,7 +98,7 @@ class Field:
 
     @property
     def struct(self) -> str | None:
-        """The name of the struct this field holds, or holds an array of."""
+        """The name of the field's struct type, or of its array's element type; None for a primitive type."""
         return None if self.element in PRIMITIVES else self.element
 
 
@@ -213,7 +213,7 @@ def load(path: Path) -> Message:
 
 
 def parse(raw: Mapping[str, object], file: str) -> Message:
-    """Check one schema and give its model; SchemaError names the file and what is wrong with it."""
+    """Validate a schema's JSON and return it as a Message. Raises SchemaError, which names the file."""
     place = _Place(file, str(raw.get("name", "?")))
     place.known_keys(raw, _MESSAGE_KEYS)
     kind = place.text(raw, "type")
