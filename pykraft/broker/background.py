@@ -61,7 +61,7 @@ class BackgroundLoop:
         return self._thread.wait_for(lambda: trio.from_thread.run_sync(fn, *arguments, trio_token=self._token))
 
     def close(self) -> None:
-        """Cancel all tasks and wait until they have ended. Raises the error that ended the loop before."""
+        """Cancel all tasks and wait until they have ended. If the loop has failed, raise its error."""
         if self._thread.is_of_parent:
             return
         with suppress(trio.RunFinishedError, trio.Cancelled):

@@ -121,7 +121,7 @@ class SimulatedBroker(Explained):
     refusals: Counter[str] = field(default_factory=Counter)
     requests: Counter[str] = field(default_factory=Counter)
     changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
-    """Notified after each change of the state; several brokers may share one."""
+    """The condition variable that is notified when the broker's state changes. Brokers may share one."""
     listener_name: str = "PLAINTEXT"
     """The name under which the broker registers its listener."""
     inter_broker_protocol_level: int | None = None
@@ -423,7 +423,7 @@ def server_of(broker: SimulatedBroker) -> BrokerServer:
 
 
 def clients_of(broker: SimulatedBroker) -> ClientService:
-    """Return the component that `serve_clients` has added to a broker."""
+    """Return the broker's ClientService. `serve_clients` must have been called before."""
     clients = server_of(broker).clients
     assert clients is not None, f"broker {broker.broker_id} serves no clients"
     return clients

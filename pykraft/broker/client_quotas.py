@@ -133,7 +133,10 @@ def _is_exempt(key: ApiKey, request: Any) -> bool:
 
 @types.coroutine
 def _timed(coroutine: Coroutine[Any, Any, T], used_s: list[float]) -> Generator[Any, Any, T]:
-    """Await a coroutine, and add the processor time of its own steps to `used_s[0]`. Trio throws nothing into tasks."""
+    """Await a coroutine, and add the CPU time that it uses to `used_s[0]`.
+
+    Exceptions need not be forwarded to the coroutine, because trio never calls `throw` on a task.
+    """
     sent = None
     while True:
         begun_s = real_time.thread_time()

@@ -35,10 +35,10 @@ PartT = TypeVar("PartT")
 
 
 class BrokerServices:
-    """One incarnation of a broker that serves clients. Tasks in `nursery` end with it.
+    """The components that request handlers use, from one start of a broker until it stops.
 
-    `config` has the broker's id and settings; `log_dirs` are its log directories. `metadata_changed` is
-    notified after each change of the image.
+    Tasks in `nursery` are cancelled when the broker stops. `config` has the broker's id and settings; `log_dirs` are
+    its log directories. `metadata_changed` is notified after each change of the metadata image.
     """
 
     def __init__(
@@ -69,17 +69,20 @@ class BrokerServices:
         return None if value is None else value.strip()
 
     def part(self, cls: type[PartT]) -> PartT:
-        """Return this incarnation's instance of a class that is registered with `registry.part`."""
+        """Return the running broker's instance of a component class (see `registry.part`), created on first use."""
         if cls not in self._parts:
             self._parts[cls] = cast("Callable[[BrokerServices], PartT]", cls)(self)
         return cast("PartT", self._parts[cls])
 
     def subscribe(self, subscriber: Subscriber) -> None:
-        """Call `subscriber` after each change of the image, once the replicas have followed it."""
+        """Register a callback for metadata changes. It runs after the broker's replicas have applied each change."""
         self._subscribers.append(subscriber)
 
     def publish(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
-        """Apply a change of the metadata. As in Kafka, nothing is applied before the broker's own registration."""
+        """Pass a metadata change to the authorizer, the replicas and the subscribers.
+
+        As in Kafka, nothing is published until the broker has replayed its own registration.
+        """
         if not self._has_caught_up:
             if not 0 <= self.broker.epoch <= image.offset:
                 return
@@ -97,7 +100,7 @@ class BrokerServices:
 
 
 class InjectedError(NamedTuple):
-    """The error that a fault rule gives a request: everywhere, at a topic, or at one partition of it."""
+    """An error code that a fault rule injects into a whole request, or only into one topic or partition."""
 
     code: ErrorCode
     topic: str | None
@@ -142,7 +145,7 @@ class ClientContext:
         return injected.code
 
     def check_injected(self, topic: str | None, partition: int | None = None) -> None:
-        """Raise the ApiError that a fault rule gives a partition or a whole topic, if any."""
+        """Raise ApiError if a fault rule has injected an error for this topic or partition."""
         if self.injected is not None and self.injected_error(topic, partition):
             raise self.injected.as_error()
 

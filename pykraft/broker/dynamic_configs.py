@@ -47,7 +47,10 @@ def change_problem(
     *,
     per_broker: bool,
 ) -> str | None:
-    """Return why a broker rejects new `values`, or None. `before` and `after` are all configs that apply to it."""
+    """Return why a broker rejects the dynamic config `values`, or None if it accepts them.
+
+    `before` and `after` are the broker's effective configs before and after the change.
+    """
     definitions = broker_definitions(release)
     try:
         return (

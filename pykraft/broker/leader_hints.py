@@ -18,7 +18,7 @@ class LeaderHints:
         self._services, self._listener = context.services, context.requester.listener
 
     def leader(self, topic: str, index: int, error: int) -> tuple[int, int]:
-        """Return the id and epoch of a partition's leader if the error calls for them, and otherwise (-1, -1)."""
+        """Return a partition's leader id and leader epoch if `error` is a leadership error, else (-1, -1)."""
         services = self._services
         state = services.replicas.state_of(topic, index) if error in _LEADER_ERRORS else None
         if state is None:

@@ -1,7 +1,7 @@
-"""Holds back the response to a change until all brokers of the cluster have the change.
+"""Delays the response to a metadata change until all brokers of the cluster have applied the change.
 
-Kafka does not, and tests that describe a topic right after they create it fail now and then. Waiting is one of the
-orders that Kafka allows, so clients see nothing that they could not see there.
+Kafka does not wait, so tests that describe a topic right after creating it fail now and then. Kafka's response can also
+come after all brokers have the change, so clients see nothing here that they could not see there.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ TICK_S: Final = 0.02
 """How long a wait uses the shared timer. After that it gets its own timer and can be interrupted."""
 
 _PARKED: Final = trio.lowlevel.RunVar[dict["Delayed", Task] | None]("purgatory", None)
-"""The waits that share the timer, oldest first, while the timer runs."""
+"""The delayed operations that share one timer, oldest first; None while that timer is not running."""
 
 
 class Delayed:

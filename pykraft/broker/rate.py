@@ -21,7 +21,7 @@ class Rate:
         self._samples: deque[_Sample] = deque(maxlen=windows + 1)
 
     def record(self, value: float, now_s: float) -> None:
-        """Add a value; a negative one takes an earlier one back."""
+        """Add a value to the current time window. A negative value undoes an earlier call."""
         if not self._samples or now_s - self._samples[-1].start_s >= self.window_s:
             self._samples.append(_Sample(now_s, now_s, 0))
         self._samples[-1].last_s = now_s

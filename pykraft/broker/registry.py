@@ -58,7 +58,7 @@ _PART_MODULES: Final = (
 
 
 class ClientHandler(NamedTuple):
-    """How a broker handles an API; `handles` describes the fields."""
+    """The handler of one client API, with the options that were given to the `handles` decorator."""
 
     handle: Handle
     place_error: PlaceError | None

@@ -50,7 +50,7 @@ class _Identity(NamedTuple):
 
 
 class _ReadOnlyServices(NamedTuple):
-    """The members of `BrokerServices` that the handlers of _BY_BROKERS use."""
+    """A minimal stand-in for `BrokerServices`, with which the read-only broker handlers can serve a replayed log."""
 
     image: MetadataImage
     config: ControllerConfig

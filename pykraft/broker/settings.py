@@ -120,7 +120,7 @@ log = logging.getLogger(__name__)
 
 
 def reason_without_effect(key: str) -> str | None:
-    """Return why a setting of Kafka's has no effect on the brokers, if it is accepted all the same."""
+    """For a Kafka setting that the brokers accept but ignore, return the reason. Return None for any other."""
     found = (reason for reason, patterns in WITHOUT_EFFECT.items() if any(fnmatchcase(key, each) for each in patterns))
     reason = next(found, None) if key in BROKER_CONFIGS else None
     return None if reason is None or is_registered(key) else reason
@@ -211,7 +211,10 @@ def with_layout(config: ControllerConfig, broker: BrokerState, log_dirs: int, vo
 
 
 def _log_directories(properties: KafkaConfig, count: int) -> Sequence[str]:
-    """Return the names of `count` directories. Unless the settings have as many, they are numbered from 0."""
+    """Return `count` log directory paths.
+
+    If several are needed and the settings list another number, the first path gets the suffixes -0, -1 and so on.
+    """
     named = properties.names("log.dirs") or properties.names("log.dir") or (str(BROKER_CONFIGS["log.dir"].default),)
     if count == 1:
         return named[:1]

@@ -104,8 +104,10 @@ class BrokerState:
     read_controller: Callable[[Callable[[MetadataImage], Any]], Any] | None = field(
         init=False, default=None, repr=False
     )
-    """Reads the controller's image without a request, which would meet a test's rules. Returns None while no controller
-    serves. A broker that was constructed with an address has no such function."""
+    """A function that reads the controller's image directly, because a request could trigger a test's fault rules.
+
+    It returns None while no controller serves. A broker that was constructed with an address has no such function.
+    """
 
     @property
     def is_zk_broker(self) -> bool:

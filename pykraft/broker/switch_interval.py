@@ -9,8 +9,11 @@ from contextlib import contextmanager
 from typing import Final
 
 SWITCH_INTERVAL_S: Final = 0.0001
-"""After each system call a thread waits this long for the GIL if another thread computes. With Python's 5 ms, a request
-would take tens of milliseconds while the test or the controller is busy."""
+"""The GIL switch interval while brokers run.
+
+A thread waits this long after each system call if another thread is computing. With Python's default of 5 ms, a request
+would take tens of milliseconds while the test or the controller is busy.
+"""
 
 
 class _SwitchInterval:

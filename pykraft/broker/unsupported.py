@@ -42,7 +42,7 @@ def missing_feature(key: ApiKey, version: int) -> str | None:
 
 
 def served_versions(key: ApiKey, listed: Iterable[int]) -> list[int]:
-    """Return those of the listed versions of an API that the brokers serve."""
+    """Filter the advertised versions of an API down to those that the in-memory brokers implement."""
     return [version for version in listed if missing_feature(key, version) is None]
 
 

@@ -1,7 +1,7 @@
 """AddPartitionsToTxn (24): adds all of the partitions to a transaction, or none.
 
-- Up to v3 it is a client's, which needs WRITE on the transactional id and on the topics.
-- From v4 on it is a broker's, which needs CLUSTER_ACTION, may have several transactions, and may only verify them.
+- Up to v3 clients send it. They need WRITE on the transactional id and on the topics.
+- From v4 on brokers send it. It needs CLUSTER_ACTION, can have several transactions, and can be verify-only.
 Source: KafkaApis.handleAddPartitionsToTxnRequest.
 """
 

@@ -104,7 +104,10 @@ def _faults(request: ConsumerGroupHeartbeatRequestData, version: int) -> Iterato
 async def _match(
     context: ClientContext, environment: BrokerEnvironment, shard: Shard, group: ConsumerGroup, patterns: set[str]
 ) -> None:
-    """Find the topics of a group's patterns, while the broker goes on serving. The next heartbeat assigns them."""
+    """Resolve a group's regex subscriptions to topic names, without blocking the broker.
+
+    The next heartbeat assigns the matching topics.
+    """
     names, offset, now_ms = list(context.image.topics_by_name), context.image.offset, environment.wall_time_ms()
     matches = {}
     group.is_matching = True

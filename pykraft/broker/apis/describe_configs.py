@@ -44,7 +44,7 @@ async def handle(context: ClientContext, request: DescribeConfigsRequestData) ->
 
 
 def _documentation(resource_type: int, name: str, release: Release) -> str:
-    """Return where Kafka's manual explains a config, and what the config does here."""
+    """Return a config's documentation text: a link to Kafka's manual, and whether pykraft obeys the config."""
     if resource_type == ResourceType.CLIENT_METRICS:
         return f"KIP-714 explains {name}. It has no effect on pykraft's brokers: they collect no telemetry."
     link = (

@@ -1,4 +1,6 @@
-"""DescribeTransactions (65). Needs DESCRIBE on the transactional id, and shows the topics with DESCRIBE.
+"""DescribeTransactions (65): the transaction state of each requested transactional id.
+
+Needs DESCRIBE on the transactional id. Topics on which the client lacks DESCRIBE are omitted.
 
 Source: KafkaApis.handleDescribeTransactionsRequest.
 """

@@ -103,7 +103,7 @@ def _place_error(context: ClientContext, request: FetchRequestData, error: Reque
 
 
 def _unsupported_version(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
-    """Return what Kafka sends in place of a response that the request's version cannot express."""
+    """Build the UNSUPPORTED_VERSION response that Kafka sends if a result cannot be encoded in the Fetch's version."""
     response = _place_error(context, request, RequestError(ErrorCode.UNSUPPORTED_VERSION, None))
     response.error_code, response.session_id = ErrorCode.UNSUPPORTED_VERSION, request.session_id
     if context.services.config.release.fails_fetch_with_null_records:
@@ -161,7 +161,7 @@ async def _read(
 
 
 def _throttle_ms(context: ClientContext, quotas: ClientQuotas, session: FetchSession, results: list[Result]) -> int:
-    """Count the response that the results would make against the client's quota, and return the throttle time."""
+    """Charge the size of a Fetch response to the client's quota, and return the throttle time."""
     response = fetch_response(session.id, ((read, result) for read, result in results if read.has_news(result)))
     return quotas.throttle_fetch_ms(context.requester, len(response.encode(context.api_version)))
 
@@ -188,7 +188,7 @@ def _fetcher(context: ClientContext, request: FetchRequestData, fetches: Fetches
 
 
 def _check(context: ClientContext, fetcher: Fetcher) -> Callable[[str | None, int], None]:
-    """Return the function that rejects a partition by a fault rule or for lack of permission."""
+    """Return a function of (topic, partition) that raises ApiError for an injected error or a missing permission."""
     allowed: dict[str, bool] = {}
 
     def check(topic: str | None, index: int) -> None:

@@ -1,4 +1,4 @@
-"""JoinGroup (11): the response comes when the rebalance has all members. Needs READ on the group."""
+"""JoinGroup (11): adds a member to a group, and responds once all members have joined. Needs READ on the group."""
 
 from __future__ import annotations
 

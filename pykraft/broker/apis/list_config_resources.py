@@ -1,4 +1,7 @@
-"""ListConfigResources (74), in version 0 ListClientMetricsResources. Needs DESCRIBE_CONFIGS on the cluster."""
+"""ListConfigResources (74): lists the resources that can have configs.
+
+Version 0 is called ListClientMetricsResources. Needs DESCRIBE_CONFIGS on the cluster.
+"""
 
 from __future__ import annotations
 

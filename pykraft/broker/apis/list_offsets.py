@@ -112,7 +112,10 @@ def _find(replica: SimulatedPartition, timestamp: int, request: ListOffsetsReque
 def _segment_offsets(
     replica: SimulatedPartition, wanted: ListOffsetsPartition, now_ms: int, *, is_consumer: bool
 ) -> list[int]:
-    """Return the log's end and the starts of its segments up to a time, latest first. Raises ApiError."""
+    """Return the offsets for ListOffsets v0, latest first: the log end and the segments' base offsets.
+
+    Those that are newer than the requested timestamp are left out. Raises ApiError.
+    """
     if wanted.max_num_offsets < 0:
         raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "The number of offsets is negative.")
     records = replica.log

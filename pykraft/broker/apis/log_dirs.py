@@ -26,7 +26,7 @@ _MOVED_NAME_CHARACTERS_MAX: Final = 215
 
 
 def directory_paths(context: ClientContext) -> dict[str, Uuid]:
-    """Return the id of each directory by its name."""
+    """Return a mapping from each path in log.dirs to its directory id."""
     services = context.services
     return dict(zip(services.config.properties.names("log.dirs"), services.log_dirs.ids, strict=True))
 

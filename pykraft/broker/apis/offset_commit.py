@@ -1,6 +1,6 @@
-"""OffsetCommit (8): the response comes when the ISR of `__consumer_offsets` has the offsets.
+"""OffsetCommit (8): stores a group's offsets in `__consumer_offsets`, and responds once the ISR has them.
 
-Version 0 stored them in ZooKeeper. Needs READ on the group and on the topic.
+In Kafka, version 0 stored them in ZooKeeper. Needs READ on the group and on the topic.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from pykraft.server.services import RequestError
 
 
 def _place_error(context: ClientContext, request: Any, error: RequestError) -> Any:
-    """Place an error at the top of the response, or else at each of its groups."""
+    """Build an error response: with a top-level error code if the API has one, else with an error for each group."""
     response: Any = response_class(context.api_key)
     structs: dict[str, Any] = {field.attr: field.struct for field in layout(response)}
     rejection = {"error_code": error.code, "error_message": error.message}

@@ -1,4 +1,7 @@
-"""SyncGroup (14): the response comes when the leader's assignment is replicated. Needs READ on the group."""
+"""SyncGroup (14): returns a member's assignment, once the group leader's assignment is replicated.
+
+Needs READ on the group.
+"""
 
 from __future__ import annotations
 

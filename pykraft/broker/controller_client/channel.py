@@ -43,7 +43,7 @@ CONNECTION_ERRORS: Final = (
 
 
 def is_from_standby(response: Any) -> bool:
-    """Return whether a response has NOT_CONTROLLER, at the top or in the entries of a list."""
+    """Return whether a response has NOT_CONTROLLER as its top-level error or as the error of a list entry."""
     lists = (each for name in response.__struct_fields__ if isinstance(each := getattr(response, name), list))
     places = [response, *(entry for entries in lists for entry in entries)]
     return any(getattr(each, "error_code", None) == ErrorCode.NOT_CONTROLLER for each in places)
@@ -55,7 +55,7 @@ class ControllerChannel:
     def __init__(self, broker: BrokerState) -> None:
         self.request_timeout_s = REQUEST_TIMEOUT_S
         self.was_redirected = False
-        """Whether a Fetch response has moved the broker to another controller, which its other connections follow."""
+        """Whether a Fetch response has redirected the broker, and thus all its connections, to another controller."""
         self._broker = broker
         self._versions = NodeApiVersions()
         self._connections: set[trio.CancelScope] = set()
@@ -73,7 +73,7 @@ class ControllerChannel:
         self._reconnected.notify()
 
     async def keep_connected(self, use: Callable[[Connection], Awaitable[None]], client_id: str | None = None) -> None:
-        """Call `use` with a new connection after each of CONNECTION_ERRORS, until it returns."""
+        """Connect to the controller and call `use`; on a connection error, back off, reconnect and call it again."""
         broker, backoff_s = self._broker, BACKOFF_S_MIN
         while True:
             started_s, tried = trio.current_time(), broker.controller

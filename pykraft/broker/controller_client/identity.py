@@ -13,8 +13,11 @@ from pykraft.protocol.messages.broker_registration_request import BrokerRegistra
 from pykraft.protocol.uuids import Uuid
 
 CAUGHT_UP_OFFSET: Final = 2**63 - 1
-"""The metadata offset in the heartbeats of a broker that does not read the log. Its broker epoch would not do: a
-broker that registers again keeps its epoch, but has to have read the later registration."""
+"""The metadata offset with which a broker that does not read the log reports that it has caught up.
+
+Reporting the broker epoch is not enough: a broker that registers again keeps its epoch, but must have read the newer
+registration record.
+"""
 
 
 @dataclass(slots=True)

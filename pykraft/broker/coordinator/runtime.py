@@ -37,7 +37,10 @@ class CoordinatorRuntime(Generic[ShardT]):
         return iter([shard for _, shard in self._shards.values()])
 
     def shard(self, key: str) -> ShardT:
-        """Return the shard of a group id or a transactional id, known or not. Raises ApiError NOT_COORDINATOR."""
+        """Return the shard that owns a group id or a transactional id, even if the id is new.
+
+        Raises ApiError NOT_COORDINATOR.
+        """
         topic = self._services.image.topics_by_name.get(self._topic)
         loaded = None if topic is None else self._shards.get(partition_for(key, len(topic.partitions)))
         if loaded is None:

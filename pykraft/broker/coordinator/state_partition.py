@@ -87,7 +87,7 @@ class StatePartition:
             self._nursery.start_soon(run_until_unloaded)
 
     async def sleep(self, duration_s: float) -> None:
-        """Pause a task."""
+        """Sleep on the event loop's clock."""
         await trio.sleep(duration_s)
 
     def set_timer(self, key: Hashable, deadline_s: float, on_deadline: Callable[[], object]) -> None:

@@ -45,7 +45,7 @@ class GroupCoordinator:
         return self._shards.shard(group_id)
 
     def groups(self) -> list[AnyGroup]:
-        """Return the groups that this broker coordinates, as ListGroups has them."""
+        """Return the groups that this broker coordinates and that are visible to ListGroups."""
         return [group for shard in self._shards for group in shard.visible_groups()]
 
     def expire_offsets(self, now_ms: int) -> None:

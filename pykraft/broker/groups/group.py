@@ -189,7 +189,7 @@ class Group:
         return group
 
     def to_record(self, assignments: Mapping[str, bytes] | None = None) -> GroupMetadataValue:
-        """Return the group as `__consumer_offsets` has it, with the members' assignments or with new ones."""
+        """Build the group's record value for `__consumer_offsets`. `assignments` replaces the current assignments."""
         members = [
             each.to_record(self.protocol or "", each.assignment if assignments is None else assignments.get(key, b""))
             for key, each in self.members.items()
@@ -221,7 +221,7 @@ class Group:
         return effects
 
     def error_of(self, operation: Operation) -> ErrorCode:
-        """Return the error of an operation in the current state."""
+        """Return the error code with which the group's current state rejects an operation, or NONE."""
         return ERRORS.get((self.state, operation), ErrorCode.NONE)
 
     # -- events --------------------------------------------------------------------------------------------------

@@ -9,7 +9,10 @@ GroupT = TypeVar("GroupT")
 
 
 class History(Generic[GroupT]):
-    """Lets the coordinator of Kafka 4 read at the high watermark. None stands for a group that did not exist."""
+    """Keeps the previous states of groups until their changes are replicated.
+
+    Kafka 4's coordinator serves reads as of the high watermark. A state of None means that the group did not exist.
+    """
 
     def __init__(self) -> None:
         self._changes: deque[tuple[int, str, GroupT | None]] = deque()

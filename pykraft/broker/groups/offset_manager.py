@@ -17,9 +17,10 @@ from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
 
 class OffsetManager:
-    """A committed offset becomes visible when the high watermark has passed it.
+    """Stores and reads the committed offsets in one partition of `__consumer_offsets`.
 
-    Later writes see a deletion at once. So do readers in Kafka 3; in Kafka 4 they see it once it is replicated.
+    A commit becomes visible when the high watermark has passed it. A deletion is visible at once to later writes, and
+    in Kafka 3 also to readers; in Kafka 4 readers see it once it is replicated.
     """
 
     def __init__(self, writer: Writer) -> None:

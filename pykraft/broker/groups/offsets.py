@@ -18,7 +18,7 @@ NO_PRODUCER: Final = -1
 
 
 class Commit(NamedTuple):
-    """A group's offset for a partition, at a `position` in the log; in a transaction if it has a producer."""
+    """An offset commit, stored at `position` of `__consumer_offsets`. It is transactional if `producer_id` is set."""
 
     position: int
     group_id: str
@@ -36,7 +36,7 @@ class Marker(NamedTuple):
 
 
 class Deletion(NamedTuple):
-    """The tombstones of some offsets of a group, of which the last is at a `position` in the log."""
+    """A deletion of a group's committed offsets. `position` is the log offset of its last tombstone."""
 
     position: int
     group_id: str
@@ -61,7 +61,7 @@ class Offsets:
         self._unreplicated.append(entry)
 
     def advance(self, high_watermark: int) -> None:
-        """Apply the entries before the high watermark."""
+        """Apply the pending commits, deletions and transaction markers that are below the high watermark."""
         while self._unreplicated and self._unreplicated[0].position < high_watermark:
             entry = self._unreplicated.popleft()
             if isinstance(entry, Marker):

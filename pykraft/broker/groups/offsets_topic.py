@@ -56,7 +56,7 @@ def _encode(message: Message | None) -> bytes | None:
 
 
 def is_of_consumer_group(key: bytes) -> bool:
-    """Return whether a record is one of KIP-848, which `consumer.records` decodes."""
+    """Return whether a record key belongs to a KIP-848 consumer group; `consumer.records` decodes such records."""
     return version_of(key) > _VERSIONS[GroupMetadataKey]
 
 

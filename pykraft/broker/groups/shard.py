@@ -161,9 +161,9 @@ class Shard:
 
     @contextmanager
     def changing(self, group_id: str) -> Iterator[tuple[AnyGroup, float]]:
-        """Yield a group and the time for an event, and carry out the event's effects at the end of the block.
+        """Yield a group and the current time, so that the block can change the group; then carry out the effects.
 
-        For a consumer group, raises ApiError as `storing` does.
+        Raises ApiError if the change of a consumer group cannot be stored.
         """
         group = self.group(group_id)
         if not isinstance(group, Group):
@@ -207,9 +207,10 @@ class Shard:
             self._set_timer(former, math.inf)
 
     async def respond(self, group_id: str, event: Callable[[AnyGroup, object, float], None]) -> Any:
-        """Call `event` with the group, a waiter and the time, and return the waiter's response. Raises ApiError.
+        """Apply a request that may have to wait, such as JoinGroup, to a group, and return its response.
 
-        In Kafka 4, a member of a classic group stops waiting if the partition's last write times out.
+        `event` is called with the group, a waiter that receives the response, and the time. In Kafka 4, a member of a
+        classic group stops waiting if the partition's last write times out. Raises ApiError.
         """
         waiter = _Waiter()
         with self.changing(group_id) as (group, now_s):
@@ -245,7 +246,7 @@ class Shard:
         self._set_timer(group, group.deadline_s)
 
     def is_current(self, group: AnyGroup) -> bool:
-        """Return whether this broker still coordinates a group, and no other has taken its place."""
+        """Return whether this shard is still loaded, and `group` has been neither removed nor replaced."""
         return self.partition.is_loaded and self._groups.get(group.id) is group
 
     def _set_timer(self, group: AnyGroup, deadline_s: float) -> None:

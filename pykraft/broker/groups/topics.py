@@ -17,7 +17,7 @@ def topic_name(context: ClientContext, name: str, topic_id: Uuid) -> str | None:
 
 
 def topic_error(context: ClientContext, operation: AclOperation, name: str | None) -> ErrorCode:
-    """Return the error for an unknown id, or for a topic on which the client may not do `operation`."""
+    """Return UNKNOWN_TOPIC_ID if `name` is None, TOPIC_AUTHORIZATION_FAILED without permission, and else NONE."""
     if name is None:
         return ErrorCode.UNKNOWN_TOPIC_ID
     is_allowed = context.authorize(operation, AclResourceType.TOPIC, name)
@@ -25,7 +25,7 @@ def topic_error(context: ClientContext, operation: AclOperation, name: str | Non
 
 
 def partition_error(context: ClientContext, name: str | None, index: int) -> ErrorCode:
-    """Return the error for a partition whose offset the client may not change, or that does not exist."""
+    """Return the error code for changing a partition's committed offset: injected, unauthorized, unknown or NONE."""
     topic = context.image.topics_by_name.get(name or "")
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if topic is None or index not in topic.partitions else ErrorCode.NONE
     return context.injected_error(name, index) or topic_error(context, AclOperation.READ, name) or missing

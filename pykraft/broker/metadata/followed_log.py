@@ -112,7 +112,10 @@ class FollowedLog:
             return fn(self.image)
 
     def publish(self) -> None:
-        """Replay the committed records for the subscriber, if there is one. Raises as `read` does."""
+        """Replay the newly committed records, and pass the image and the delta to the subscriber, if there is one.
+
+        Raises ReplayError, ProtocolError.
+        """
         if self.subscriber is not None:
             with self._lock:
                 delta = self._replay()

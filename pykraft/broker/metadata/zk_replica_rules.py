@@ -43,7 +43,10 @@ class ReplicaRules:
         held: LeaderAndIsrPartitionState | None,
         log: Uuid | None,
     ) -> ErrorCode:
-        """Return the error of a partition in LeaderAndIsr. `log` is the topic id of the replica on the disk."""
+        """Validate one partition of a LeaderAndIsr request, and return its error code.
+
+        `held` is the broker's current state of the partition, and `log` the topic id of the replica on disk.
+        """
         if log not in (None, topic_id):
             return ErrorCode.INCONSISTENT_TOPIC_ID
         if held is not None and state.leader_epoch < held.leader_epoch:

@@ -50,8 +50,9 @@ def follower_of(client_id: str | None) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """A listener's faults. `unreachable` are brokers; `loading` are partitions of `__consumer_offsets`.
+    """The faults that are currently injected into a broker's listener.
 
+    `unreachable` has broker ids, and `loading` the partitions of `__consumer_offsets` that appear to be still loading.
     `session_s` limits new SASL sessions, as connections.max.reauth.ms does.
     """
 
@@ -125,7 +126,7 @@ class ListenerFaults:
         return is_held_fetch
 
     def error(self, key: ApiKey, request: Any) -> ErrorCode:
-        """Return the error for a request about a group whose partition this broker leads and still loads."""
+        """Return the error for a group request while a fault keeps the group's coordinator loading, else NONE."""
         if not self.current.loading or key not in _WHILE_LOADING:
             return ErrorCode.NONE
         topic = self._broker.metadata_log.image.topics_by_name.get(OFFSETS_TOPIC)
@@ -140,7 +141,7 @@ class ListenerFaults:
         return ErrorCode.NONE
 
     def response(self, key: ApiKey, request: Any) -> Message | None:
-        """Return the response of a broker with empty metadata, or None if the request's handler responds."""
+        """Return an empty response to a Metadata request if the fault `empty_metadata` is active, else None."""
         if key is not ApiKey.METADATA or not self.current.has_empty_metadata:
             return None
         self.has_sent_empty_metadata = True

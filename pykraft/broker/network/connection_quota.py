@@ -31,7 +31,7 @@ class ConnectionQuota:
         self._rates: dict[str, Rate] = {}
 
     async def admit(self, connection: Connection) -> bool:
-        """Count a new connection and return True, or return False after its throttle time."""
+        """Return whether a new connection is within the quota. If it is not, sleep for the throttle time first."""
         if (bound := self._bound(connection.host)) is None:
             return True
         with trio.move_on_after(FIRST_BYTE_WAIT_S):

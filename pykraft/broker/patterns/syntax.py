@@ -26,8 +26,10 @@ from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 PATTERN_INSTRUCTIONS_MAX: Final = 10_000
-"""The instructions that a compiled pattern may have beyond one for each character of its text. Only repetitions add
-these. The time of a match is proportional to the number of instructions."""
+"""The limit on the size of a compiled pattern, in instructions beyond one for each character of the pattern.
+
+Only repetitions add such instructions. The time of a match is proportional to the number of instructions.
+"""
 REPETITIONS_MAX: Final = 1000
 _SHOWN_MAX: Final = 1000
 _COMPILED_MAX: Final = 32

@@ -73,9 +73,10 @@ def _without_zstd(result: m.PartitionData) -> m.PartitionData:
 
 
 class FetchSession:
-    """The partitions of one fetcher, and its current request: `begin`, `wait` unless it `is_ready`, then `finish`.
+    """A fetch session (KIP-227): the partitions that one consumer or follower fetches.
 
-    `id` is 0 outside the cache, and `epoch` is the one that the next request must have.
+    For each request, call `begin`, then `wait` unless `is_ready` is set, then `finish`. `id` is 0 for a session that is
+    not cached, and `epoch` is the session epoch that the next request must have.
     """
 
     def __init__(self, replicas: ReplicaManager, fetcher: Fetcher) -> None:
@@ -158,7 +159,10 @@ class FetchSession:
         self.is_ready |= unread == len(self._reads) or min_bytes <= 0
 
     def wait(self, on_ready: Callable[[], object]) -> None:
-        """Call `on_ready` once the request has enough to return. Until then a follower counts as fetching."""
+        """Park the current Fetch, and call `on_ready` once it can be completed.
+
+        A follower counts as fetching for as long as its request is parked.
+        """
         self._on_ready, self.presence.is_waiting = on_ready, True
 
     def stop_waiting(self) -> None:
@@ -168,7 +172,7 @@ class FetchSession:
             on_ready()
 
     def finish(self, bytes_max: int) -> list[Result]:
-        """Read the partitions for the response, in their order. `note_sent` follows if the response is sent."""
+        """Read the partitions for the Fetch response, in session order. Call `note_sent` if the response is sent."""
         self.stop_waiting()
         fetcher, room = self.fetcher, max(0, bytes_max)
         results, unread, is_first = list[Result](), list[Result](), True

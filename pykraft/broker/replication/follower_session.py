@@ -25,7 +25,10 @@ It can be long, because pykraft's leaders count a waiting follower as caught up 
 records.
 """
 BACKOFF_S_MIN: Final = 0.01
-"""The first backoff is short: usually the leader is only a moment behind in the metadata log."""
+"""A follower's first backoff after a Fetch error.
+
+It is short, because usually the leader is only a moment behind in the metadata log.
+"""
 THROTTLED_BACKOFF_S: Final = 0.1
 _WAIT: Final = "replica.fetch.wait.max.ms"
 _EPOCH_MAX: Final = 2**31 - 1
@@ -75,7 +78,7 @@ class FollowerSession:
         self._ids: dict[str, Uuid] = {}
         """The ids of the session's topics by name. Fetch versions before 13 have only the names."""
         self._listed: set[TopicPartition] = set()
-        """The partitions that the leader has in the session."""
+        """The partitions that have already been added to the fetch session at the leader."""
         self._changed: dict[TopicPartition, None] = {}
         """The partitions that the next request must list or forget. Their results in a pending response are ignored."""
         self._busy: set[TopicPartition] = set()

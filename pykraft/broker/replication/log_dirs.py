@@ -24,7 +24,7 @@ RETRY_BACKOFF_S: Final = 0.05
 
 
 class LogDirs:
-    """Places each new replica in the online directory that has the fewest, and tells the controller."""
+    """Places each new replica in the online log directory with the fewest replicas, and informs the controller."""
 
     def __init__(
         self, broker: BrokerState, channel: ControllerChannel, lifecycle: BrokerLifecycle, replicas: ReplicaManager

@@ -91,7 +91,7 @@ class Follower(msgspec.Struct, gc=False):
     broker_epoch: int = -1
     fetched_s: float = -math.inf
     leader_end_offset: int = -1
-    """The leader's end offset at `fetched_s`."""
+    """The leader's log end offset at the time of this follower's last Fetch."""
     presence: Presence | None = None
 
 
@@ -165,7 +165,7 @@ class SimulatedPartition:
         self._notify()
 
     def stop(self) -> None:
-        """Neither lead nor follow until the next `update`; the log stays."""
+        """Stop acting as leader or follower until the next `update`. The log is kept."""
         self.state = replace(self.state, leader=NO_LEADER, leader_epoch=-1, partition_epoch=-1)
         self.followers, self.proposed, self.is_leader = {}, None, False
         self._notify()
@@ -178,7 +178,7 @@ class SimulatedPartition:
             raise ApiError(ErrorCode.UNKNOWN_LEADER_EPOCH, f"{self} has not reached leader epoch {leader_epoch}.")
 
     def check_leader(self, leader_epoch: int = -1) -> None:
-        """Raise ApiError unless this replica leads, in `leader_epoch` if that is not -1."""
+        """Raise ApiError unless this replica is the leader and `leader_epoch` is its current epoch or -1."""
         self.check_epoch(leader_epoch)
         if not self.is_leader:
             raise ApiError(
@@ -242,7 +242,7 @@ class SimulatedPartition:
         return end_offset
 
     def commit_result(self, end_offset: int) -> ErrorCode | None:
-        """Return the result of an append with acks=all, or None while it is not replicated."""
+        """Return the error code for an acks=all write that ends at `end_offset`, or None while it is unreplicated."""
         if not self.is_leader:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.log.high_watermark < end_offset:
@@ -318,14 +318,14 @@ class SimulatedPartition:
             self._notify()
 
     def on_follower_left(self, broker_id: int, presence: Presence) -> None:
-        """Note that a session of a follower no longer has this partition."""
+        """Record that this partition was removed from a follower's fetch session."""
         follower = self.followers.get(broker_id)
         if follower is not None and follower.presence is presence:
             self._note_caught_up(follower, self._host.now_s())
             follower.presence = None
 
     def _note_caught_up(self, follower: Follower, now_s: float) -> None:
-        """Count a follower that has the whole log as caught up at the last use of its session."""
+        """If a follower is at the log end, advance its last caught-up time to the last use of its fetch session."""
         if follower.end_offset == self.log.end_offset and (presence := follower.presence) is not None:
             seen_s = now_s if presence.is_waiting else presence.seen_s
             follower.caught_up_s = max(follower.caught_up_s, seen_s)
@@ -369,7 +369,7 @@ class SimulatedPartition:
                 self._expand_isr(broker_id)
 
     def complete_isr_change(self, sent: PartitionRegistration, result: alter_partition_response.PartitionData) -> None:
-        """Apply the controller's response to the proposal that was made in the state `sent`."""
+        """Apply an AlterPartition result. It is ignored if the partition's state is no longer `sent`."""
         if sent is not self.state:
             return
         if result.error_code in _NOT_ATTEMPTED:

@@ -91,19 +91,19 @@ class PartitionRead:
         self.replica: SimulatedPartition | None = None
         self.error, self.position = _NO_ERROR, 0
         self.is_refused = False
-        """Whether the response has UNSUPPORTED_COMPRESSION_TYPE in place of any result."""
+        """Whether the partition gets UNSUPPORTED_COMPRESSION_TYPE, because the Fetch version is too old for zstd."""
         self._presence, self._on_change = presence, on_change
         self._preferred = -1
         self._sent: tuple[int, int] | None = None
         """The high watermark and the log start offset that the fetcher knows."""
 
     def __call__(self) -> None:
-        """Report a change of the replica, which this object watches."""
+        """Notify the fetch session that the watched replica has changed."""
         self._on_change(self)
 
     @property
     def is_unread(self) -> bool:
-        """Whether the partition has an error that Kafka finds before it reads."""
+        """Whether the partition has an error that Kafka detects before it reads the log."""
         return self.error in _BEFORE_READING
 
     def begin(self, replicas: ReplicaManager, fetcher: Fetcher, check: Callable[[str | None, int], None]) -> None:
@@ -164,7 +164,10 @@ class PartitionRead:
             self.replica = None
 
     def _divergence(self, replica: SimulatedPartition, fetcher: Fetcher) -> m.EpochEndOffset | None:
-        """Return the divergence of the fetcher's log, if any. Raises ApiError."""
+        """Validate the leader epoch and the replica id of a Fetch, and return the diverging epoch, if any.
+
+        Raises ApiError.
+        """
         epoch, follower_id = max(-1, self.wanted.current_leader_epoch), fetcher.follower_id
         if follower_id >= 0 or fetcher.version < FOLLOWER_READS_SINCE or replica.state.leader_epoch < 0:
             replica.check_leader(epoch)

@@ -25,7 +25,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 INTERRUPTED_WAIT_S: Final = 1.0
 """How long a follower still waits for a Fetch that it interrupted to add a partition; a fault rule may hold it."""
 METADATA_WAIT_S: Final = 0.5
-"""While more of the metadata log is on its way, new partitions wait up to this long, to be fetched together."""
+"""The longest wait for pending metadata before new partitions are fetched, so that they can start together."""
 _EARLIEST_TIMESTAMP: Final = -2
 
 
@@ -80,7 +80,7 @@ class ReplicaFetcher:
 
 
 class _Link:
-    """Runs a session with the leader at one address, until `end`."""
+    """A follower's fetch loop for one leader at one address. It runs until `end` is called."""
 
     def __init__(self, broker: BrokerState, session: FollowerSession, leader: int, address: tuple[str, int]) -> None:
         self.address, self._scope, self._has_ended = address, trio.CancelScope(), False

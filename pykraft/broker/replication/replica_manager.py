@@ -34,7 +34,7 @@ from pykraft.protocol.uuids import Uuid
 RESERVED_BYTES: Final = 64 * 1024 * 1024
 """How far internal topics may exceed the broker's storage limit, so that consumers can still commit offsets."""
 AFTER_APPEND: Final = (ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, ErrorCode.REQUEST_TIMED_OUT)
-"""The errors that Kafka returns for a batch that the leader has stored."""
+"""The Produce errors that Kafka returns even though the leader has already appended the batch."""
 
 LeadershipWatcher: TypeAlias = Callable[[str, int, int | None], None]
 """Called with a topic, a partition, and the epoch in which the broker now leads it, or None if it no longer does."""
@@ -96,7 +96,10 @@ class ReplicaManager:
         raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"Broker {self.broker_id} has no replica of {topic}-{index}.")
 
     def leader(self, topic: str, index: int, leader_epoch: int = -1) -> SimulatedPartition:
-        """Return a replica that leads, in `leader_epoch` if that is not -1. Raises ApiError."""
+        """Return this broker's replica of a partition that it leads.
+
+        Raises ApiError if the broker is not the leader, or if `leader_epoch` is neither -1 nor the current epoch.
+        """
         replica = self.find(topic, index)
         replica.check_leader(leader_epoch)
         return replica

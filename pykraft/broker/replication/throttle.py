@@ -37,10 +37,10 @@ class ReplicationThrottle:
         }
 
     def record(self, size: int, now_s: float) -> None:
-        """Count bytes of a throttled replica, also if it is in sync."""
+        """Count a throttled replica's bytes towards the rate, even if the replica is in the ISR."""
         self._rate.record(size, now_s)
 
     def is_exceeded(self, now_s: float) -> bool:
-        """Return whether the bytes so far are above the rate."""
+        """Return whether the measured byte rate of throttled replication exceeds the configured limit."""
         total, elapsed_s = self._rate.measure(now_s)
         return total / max(elapsed_s, self._rate.window_s) > self._bytes_per_s

@@ -129,7 +129,7 @@ class _Round:
 
     def __init__(self, log: SimulatedLog, config: LogConfig, end_offset: int, now_ms: int) -> None:
         self.lone_markers: set[int] = set()
-        """The offsets of the markers whose transactions had no batch left."""
+        """The offsets of the transaction markers whose data batches have all been compacted away."""
         self._dirty_offset, self._end_offset, self._now_ms = _dirty_offset(log), end_offset, now_ms
         self._horizon_ms = now_ms + config.delete_retention_ms
         self._producers = {
@@ -143,7 +143,7 @@ class _Round:
             self._aborted.setdefault(each.producer_id, []).append((each.marker_offset, each.first_offset))
         self._latest_offsets: dict[bytes | None, int] = {}
         self._in_transaction: set[int] = set()
-        """The producers of which `cleaned` has seen a transactional batch since their last marker."""
+        """The ids of the producers for which the second pass has seen a transactional batch, but no marker yet."""
 
     def note_keys(self, batch: bytes) -> None:
         """Remember the keys of a batch that has not been compacted yet."""
@@ -229,7 +229,7 @@ def _emptied(header: BatchHeader, batch: bytes) -> bytes:
 def _rebuilt(
     header: BatchHeader, records: bytes, kept: Sequence[tuple[batch_walk.RawRecord, slice]], horizon_ms: int | None
 ) -> bytes:
-    """Return a batch with the offsets and the sequence numbers of `header`, and only some of its records."""
+    """Re-encode a batch with only the `kept` records, preserving its offsets and sequence numbers."""
     base_ms = kept[0][0].timestamp_ms if horizon_ms is None else horizon_ms
     parts: list[bytes] = []
     for record, place in kept:

@@ -140,7 +140,7 @@ class ProducerStates:
     def begin_verification(
         self, producer_id: int, epoch: int, sequence: int, *, bumps_epoch: bool, begins_at_0: bool = False
     ) -> Verification:
-        """Note that the first batch of a transaction waits for the coordinator."""
+        """Record that a transaction's first batch awaits verification by the coordinator, and return that state."""
         waiting = self._verifications.setdefault(producer_id, Verification(epoch, sequence, bumps_epoch, begins_at_0))
         if epoch > waiting.epoch or (epoch == waiting.epoch and sequence < waiting.sequence):
             waiting.epoch, waiting.sequence = epoch, sequence

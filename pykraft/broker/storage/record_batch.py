@@ -116,7 +116,7 @@ def _encode_bytes(data: bytes | None) -> bytes:
 
 
 def with_crc(header: BatchHeader, body: bytes) -> bytes:
-    """Return a batch of a header and the bytes of its records, with the length and the CRC that fit them."""
+    """Encode a batch from its header and encoded records, with a recomputed length and CRC."""
     header = header._replace(batch_length=HEADER_SIZE - LENGTH_OVERHEAD + len(body))
     crc = crc32c(HEADER.pack(*header)[CRC_START:] + body)
     return HEADER.pack(*header._replace(crc=crc)) + body

@@ -62,10 +62,10 @@ class SimulatedLog:
 
     @property
     def last_epoch(self) -> int:
-        """The latest leader epoch, -1 for none. It has no record if this replica has led without a write.
+        """The latest leader epoch, or -1. The epoch may be empty, if this replica was leader and wrote nothing.
 
-        A follower has to send that epoch too, so that its leader has it truncated. Left in place, the entry would move
-        the start of the epoch before it.
+        A follower must report even an empty epoch in its Fetch, so that the leader makes it truncate that epoch. If the
+        entry stayed, it would move the start of the epoch before it.
         """
         return self._epochs[-1].epoch if self._epochs else -1
 
@@ -112,7 +112,7 @@ class SimulatedLog:
         return b"".join(found)
 
     def readable_bytes(self, offset: int, end_offset: int, bytes_max: int) -> int:
-        """Return the size of what `read` returns with at least one batch."""
+        """Return how many bytes a read would return: at most `bytes_max`, but always the whole first batch."""
         first, end = self._index(offset), self._index(end_offset)
         if first >= end:
             return 0
@@ -146,7 +146,7 @@ class SimulatedLog:
         return next((each.epoch for each in reversed(self._epochs) if each.offset <= offset), -1)
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """Return the latest known epoch up to `epoch`, and its end offset; (-1, -1) for an epoch after all known."""
+        """Return the largest known leader epoch <= `epoch` and its end offset, or (-1, -1) if `epoch` is too new."""
         if self._epochs and self._epochs[-1].epoch == epoch:
             return epoch, self.end_offset
         later = bisect_right(self._epochs, epoch, key=lambda each: each.epoch)
@@ -155,7 +155,7 @@ class SimulatedLog:
         return -1, -1
 
     def _index(self, offset: int) -> int:
-        """Return the number of batches that end by `offset`."""
+        """Return the index of the first batch whose last offset is at least `offset`."""
         return bisect_right(self._next_offsets, offset)
 
     # -- writing -------------------------------------------------------------------------------------------------

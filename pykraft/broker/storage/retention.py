@@ -10,7 +10,7 @@ from pykraft.broker.storage.segments import Segment
 
 
 def retained_offset(log: SimulatedLog, config: LogConfig, now_ms: int) -> int:
-    """Return the start offset that retention gives a log now."""
+    """Return the log start offset that results from applying the topic's retention at `now_ms`."""
     return _retained_offset(log, log.segments.all, config, now_ms)
 
 

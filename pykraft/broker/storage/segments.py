@@ -60,7 +60,7 @@ class Segments:
         self._wall_time_ms = wall_time_ms
 
     def index(self, offset: int) -> int:
-        """Return the position of the segment that has an offset; 0 for an offset before all."""
+        """Return the index of the segment that contains `offset`, or 0 if the offset precedes all segments."""
         return max(0, bisect_right(self.all, offset, key=lambda each: each.base_offset) - 1)
 
     def add(self, batch: BatchHeader, size_bytes: int) -> None:

@@ -34,7 +34,10 @@ class TransactionCoordinator:
         self._shards = CoordinatorRuntime(services, TRANSACTIONS_TOPIC, partial(_load, services))
 
     def shard(self, transactional_id: str) -> Shard:
-        """Return the shard of an id, known or not. Raises ApiError INVALID_REQUEST, NOT_COORDINATOR."""
+        """Return the shard that owns a transactional id, even if the id is new.
+
+        Raises ApiError INVALID_REQUEST, NOT_COORDINATOR.
+        """
         if not transactional_id:
             raise ApiError(ErrorCode.INVALID_REQUEST, "The transactional id is empty.")
         return self._shards.shard(transactional_id)
@@ -45,7 +48,7 @@ class TransactionCoordinator:
             yield from shard.table.by_id.items()
 
     def expire_ids(self, now_ms: int) -> None:
-        """Delete the ids that are past transactional.id.expiration.ms at that time."""
+        """Delete the transactional ids that have been idle for transactional.id.expiration.ms at `now_ms`."""
         for shard in self._shards:
             shard.expire_ids(now_ms)
 

@@ -23,7 +23,7 @@ from pykraft.image.metadata_version import TRANSACTION_VERSION
 from pykraft.protocol.errors import ErrorCode
 
 RETRY_S: Final = 0.1
-"""The pause before the coordinator repeats a write of its own."""
+"""The backoff before the coordinator retries a failed write that no client request waits for."""
 WRITE_TIMEOUT_S_MIN: Final = 1.0
 """The minimum time that a write waits for the ISR.
 
@@ -51,7 +51,7 @@ class Shard:
         self._now_ms, self._now_s = services.replicas.wall_time_ms, services.replicas.now_s
         self._setting = partial(number, services.config)
         self._deadlines_s: dict[str, float] = {}
-        """When each ongoing transaction times out, on the clock that stands still while the cluster cannot run."""
+        """The timeout deadline of each ongoing transaction, on a clock that stops while the cluster is stalled."""
         self._checks_timeouts = self._checks_expiry = False
         self.table = TransactionTable(partition.log.records(), partition.log.high_watermark)
         for transactional_id in sorted(self.table.by_id.keys() - self.table.loading):
@@ -216,7 +216,7 @@ class Shard:
         self._checks_expiry = False
 
     def expire_ids(self, now_ms: int) -> None:
-        """Delete the ids that are past transactional.id.expiration.ms at that time."""
+        """Start deleting the transactional ids that have been idle for transactional.id.expiration.ms at `now_ms`."""
 
         async def delete(transactional_id: str, idle: Transaction) -> None:
             with suppress(ApiError):  # The next check tries again.

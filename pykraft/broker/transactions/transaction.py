@@ -44,7 +44,7 @@ class State(IntEnum):
     CompleteAbort = 5
     Dead = 6
     PrepareEpochFence = 7
-    """Never reached here: fencing leads to PrepareAbort in one step."""
+    """A state that pykraft never enters: fencing a producer leads directly to PrepareAbort."""
 
 
 class Event(Enum):
@@ -118,7 +118,7 @@ class Transaction(msgspec.Struct, frozen=True):
 
     @property
     def next_producer(self) -> Producer:
-        """The id and epoch with which the client goes on."""
+        """The producer id and epoch that the client must use for its next transaction."""
         has_new_id = self.next_producer_id >= 0
         return Producer(self.next_producer_id, 0) if has_new_id else Producer(self.producer_id, self.epoch)
 
@@ -147,9 +147,10 @@ class Transaction(msgspec.Struct, frozen=True):
     def init(
         self, expected: Producer | None, timeout_ms: int, version: int, now_ms: int, next_id: NextProducerId
     ) -> Transaction:
-        """Give a producer its next epoch; one that recovers from an error names its `expected` id and epoch.
+        """Handle InitProducerId: return the state with the producer's next epoch.
 
-        An ongoing transaction is aborted instead, and the producer has to try again.
+        `expected` has the current id and epoch of a producer that recovers from an error. An ongoing transaction is
+        aborted instead, and the producer has to try again.
         """
         self._check_not_prepared()
         if expected is not None and self.epoch >= 0:
@@ -187,7 +188,7 @@ class Transaction(msgspec.Struct, frozen=True):
     def end(
         self, producer: Producer, version: int, now_ms: int, next_id: NextProducerId, *, commits: bool
     ) -> Transaction:
-        """Prepare to commit or abort. Returns itself for the retry of a request that has had its effect."""
+        """Handle EndTxn: return the state PrepareCommit or PrepareAbort, or `self` if the request is a retry."""
         self._check_not_prepared()
         if version < VERSION_2:
             self._check_producer(producer)

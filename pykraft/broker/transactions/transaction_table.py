@@ -30,7 +30,10 @@ class TransactionTable:
         self.by_id: dict[str, Transaction] = {}
         self.loading: set[str] = set()
         self.overdue: set[str] = set()
-        """The ids whose write goes on although its request has timed out. In Kafka, a retry times out as well."""
+        """The transactional ids whose log write is still pending after its request has timed out.
+
+        In Kafka, a retry of such a request times out as well.
+        """
         self._pending: dict[str, Transaction] = {}
         for offset, _, key, value in {each.key: each for each in records}.values():
             transactional_id, transaction = decode_record(key or b"", value)
@@ -40,7 +43,7 @@ class TransactionTable:
                 self.loading.add(transactional_id)
 
     def end_loading(self) -> set[str]:
-        """Note that all loaded records are replicated, and return the ids that have waited for that."""
+        """Mark the loaded records as replicated, and return the transactional ids that were blocked until now."""
         loaded, self.loading = self.loading, set()
         return loaded
 
@@ -57,7 +60,10 @@ class TransactionTable:
         return self.by_id.get(transactional_id)
 
     def current(self, transactional_id: str) -> Transaction:
-        """Return the state of a known id, as `find` does. Raises ApiError."""
+        """Return the state of a transactional id.
+
+        Raises ApiError, such as INVALID_PRODUCER_ID_MAPPING for an unknown id.
+        """
         if (transaction := self.find(transactional_id)) is None:
             raise default_error(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
         return transaction

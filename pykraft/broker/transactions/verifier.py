@@ -29,7 +29,7 @@ OF_BROKERS_SINCE: Final = 4
 """The first AddPartitionsToTxn version that is sent by brokers instead of clients."""
 CONCURRENT_BACKOFF_S: Final = 0.02
 CONCURRENT_WAIT_S: Final = 0.1
-"""How long a leader tries to add a partition while the previous transaction ends: Kafka's defaults."""
+"""How long a leader retries adding a partition while the previous transaction is ending (Kafka's default)."""
 _ERRORS: Final = {
     ErrorCode.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: ErrorCode.INVALID_TXN_STATE,

@@ -169,7 +169,7 @@ class ConsumerGroup:
 
     @classmethod
     def succeeding(cls, former: Group, environment: Environment, now_s: float) -> ConsumerGroup:
-        """Return the group that takes the place, and the members, of a classic one. Raises ApiError."""
+        """Convert the classic group `former`, with its members, to a consumer group. Raises ApiError."""
         group, settings = cls(former.id, environment), environment.settings(former.id)
         if not former.members:
             return group
@@ -239,7 +239,7 @@ class ConsumerGroup:
         return set() if current == patterns else patterns
 
     def error_of(self, operation: Operation) -> ErrorCode:
-        """Return the error of an operation in the current state."""
+        """Return NON_EMPTY_GROUP for the deletion of a group that has members, and NONE otherwise."""
         return ErrorCode.NON_EMPTY_GROUP if operation is Operation.DELETE and self.members else ErrorCode.NONE
 
     def records(self, *, deletes: bool = False) -> list[KeyAndValue]:
@@ -614,7 +614,7 @@ class ConsumerGroup:
         return int.from_bytes(blake2b(repr(facts).encode(), digest_size=8).digest(), signed=True) if facts else 0
 
     def _update_epoch(self, is_needed: bool) -> None:
-        """Begin a new epoch if it `is_needed`, or if the subscribed topics have changed."""
+        """Bump the group epoch if `is_needed` is set, or if the metadata of the subscribed topics has changed."""
         state = self.state
         if is_needed or self._have_topics_changed:
             self.last_subscribed = self.subscribed or self.last_subscribed
@@ -623,7 +623,7 @@ class ConsumerGroup:
                 state.epoch, state.topics_hash = state.epoch + 1, topics_hash
 
     def _update_targets(self) -> None:
-        """Compute the target assignment of a new epoch, unless the last one is too recent (KIP-1263)."""
+        """Recompute the target assignment after a group epoch bump, once the assignment interval is over (KIP-1263)."""
         state, environment = self.state, self._environment
         if state.assignment_epoch >= state.epoch:
             return

@@ -193,7 +193,10 @@ def _record(record_type: int, key: Message, value: Message | None) -> KeyAndValu
 
 
 def changes(group_id: str, old: State | None, new: State | None) -> Iterator[KeyAndValue]:
-    """Yield the records that turn one state of a group into another; None is no group. Raises EncodeError."""
+    """Yield the records that change a group's stored state from `old` to `new`.
+
+    A state of None means that the group does not exist. Raises EncodeError.
+    """
     for record_type, kind in reversed(list(_TYPES.items())):
         for name in sorted(kind.of(old).keys() - kind.of(new).keys()):
             yield kind.record(record_type, group_id, name, None)

@@ -50,7 +50,7 @@ class Subscription(Struct, frozen=True):
 
 
 class Ownership(Struct, frozen=True):
-    """A member's epoch and its partitions, each with the epoch in which the member got it (KIP-1251)."""
+    """A group member's epoch and current partitions. Each partition maps to its assignment epoch (KIP-1251)."""
 
     epoch: int = JOIN_EPOCH
     previous_epoch: int = -1
