@@ -40,7 +40,7 @@ class Phase(Enum):
     """The phases of waiting for clients after all faults have ended, in the order in which they occur."""
 
     PRODUCERS = auto()
-    """Producers have to succeed again and end their transactions."""
+    """The run waits for producers to write successfully again and to end their transactions."""
     CONSUMERS = auto()
     """Consumers have to fetch and commit all records that the partitions held when this phase began."""
     DECIDED = auto()
@@ -82,7 +82,7 @@ class CatchUp:
         self._never_fetched: list[Evidence] = []
         self._left_open: list[Evidence] = []
         self._tested_groups: set[str] = set()
-        """The groups that are behind, and that further input may cause to commit."""
+        """The lagging consumer groups that may still commit if the run writes more input records."""
         self._awaits_output = False
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
@@ -128,8 +128,11 @@ class CatchUp:
         stored: Mapping[str, Mapping[tuple[str, int], int]],
         count_from: Callable[[TopicPartition, int], int],
     ) -> Phase:
-        """Look at the clients, and return the phase that they have reached. `stored` has the offsets that the
-        coordinators hold, by group. `count_from` counts a partition's committed records from an offset on."""
+        """Check how far the clients have caught up after the faults, and return the current phase.
+
+        `stored` has each group's committed offsets. `count_from` counts a partition's committed records from an offset
+        on.
+        """
         self._follow_failures(now_s, topic_ids)
         if self.phase is Phase.PRODUCERS and not self._waits_for_producers(now_s):
             self.phase = Phase.CONSUMERS
@@ -197,7 +200,7 @@ class CatchUp:
 
     @property
     def _has_one_consumer(self) -> bool:
-        """Whether the output can only be the work of one group, or of one reader without a group."""
+        """Whether the application has exactly one consumer group, or exactly one consumer without a group."""
         return len(self._ledger.consumers.commits) + len(self._ledger.consumers.without_commits()) == 1
 
     def _owed(self, group: GroupCommits, lags: list[Lag]) -> list[Lag]:
@@ -261,7 +264,7 @@ class CatchUp:
         return (self._habits(group) or stalls) if stalls else stalls
 
     def _habits(self, group: GroupCommits | None) -> list[Doubt]:
-        """Return the reason, if there is one, for which the service would be silent for so long without any fault."""
+        """Return a Doubt if the application stores results or commits so rarely that its silence proves no stall."""
         service = self._service
         if service is None:
             return []
@@ -290,8 +293,10 @@ class CatchUp:
         return self._conclusion
 
     def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
-        """Yield the stalls, the open transactions and the doubts. With one group and a complete output, missing
-        commits count as a stall only if a commit has failed."""
+        """Yield Evidence for stalled clients and open transactions, and a Doubt for each inconclusive case.
+
+        With one group and a complete output, missing commits count as a stall only if a commit has failed.
+        """
         commits, uncommitting = self._ledger.consumers.commits, self._ledger.consumers.without_commits()
         if is_output_complete and self._has_one_consumer:
             has_failed = any(each.failed_s for each in commits.values())

@@ -36,7 +36,7 @@ _AFTERMATH_S: Final = 10.0
 
 @dataclass(frozen=True, eq=False)
 class Cause:
-    """A fault that was injected, with the members of `InjectedFault`."""
+    """A snapshot of an `InjectedFault`, as a possible cause of a finding."""
 
     number: int
     name: str
@@ -50,7 +50,7 @@ class Cause:
 
     @classmethod
     def of(cls, injected: object) -> Self:
-        """Return the present state of an `InjectedFault`."""
+        """Copy the current attributes of an `InjectedFault` into a Cause."""
         return cls(*(getattr(injected, field.name) for field in fields(cls)))
 
     @property
@@ -94,7 +94,7 @@ def faults_before(time_s: float, faults: Sequence[Cause]) -> list[Cause]:
 
 
 def _only_fault_at(time_s: float, faults: Sequence[Cause]) -> Cause | None:
-    """Return the fault that was in effect at a time, or else shortly before it, unless there were several."""
+    """Return the only fault that was active at `time_s` or, failing that, shortly before; else None."""
     candidates = _in_effect(time_s, faults, 0) or _in_effect(time_s, faults, _AFTERMATH_S)
     return candidates[0] if len(candidates) == 1 else None
 

@@ -60,7 +60,7 @@ class GroupCommits:
 
     @property
     def advances(self) -> int:
-        """How often the group has advanced in its busiest partition, up to STEPS_KEPT_MAX."""
+        """The largest number of times that one partition's committed offset has advanced, up to STEPS_KEPT_MAX."""
         return max((len(each.steps) for each in self._partitions.values()), default=0)
 
     @property
@@ -74,7 +74,7 @@ class GroupCommits:
         return {each.topic for each in self._partitions.values()}
 
     def expect(self, topic: str, key: TopicPartition, start: int) -> None:
-        """Note a partition that the group reads from `start` on, unless the partition is known."""
+        """Start tracking a partition that the group reads from offset `start`, unless it is already tracked."""
         self._partitions.setdefault(key, _Committed(topic, start))
 
     def begin_again(self, key: TopicPartition, offset: int) -> None:

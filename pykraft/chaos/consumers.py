@@ -144,9 +144,10 @@ class Consumers:
 
     @property
     def changelogs(self) -> set[str]:
-        """The topics that the application writes, reads and never commits, if it consumes another topic as well.
+        """The topics that look like changelogs: the application writes and reads them, but commits no offsets.
 
-        A service reads such a topic until it has restored its state, and owes no further progress there.
+        The set is empty unless the application consumes another topic too. A changelog is read only to restore state,
+        so no further progress is expected there.
         """
         read = {topic for topic, _ in self._positions}
         committed = {topic for group in self.commits.values() for topic in group.topics}
@@ -159,7 +160,7 @@ class Consumers:
         return None if known is None else known.offset
 
     def assume_sent(self, topic_id: bytes, partition: int, end: int) -> None:
-        """Count the records from before the run as sent."""
+        """Treat the offsets before `end`, which predate the chaos run, as already delivered to consumers."""
         self._sent[topic_id, partition].add(0, end)
 
     def on_group(self, client: str, group: str) -> None:
@@ -172,7 +173,7 @@ class Consumers:
         self._joined.setdefault(group, _Joined(client, set(), broker, now_s)).topics.update(topics)
 
     def never_fetched(self, filled: Container[str]) -> Iterator[Evidence]:
-        """Yield the groups that have subscribed to one of the `filled` topics, and of which no member has fetched."""
+        """Yield evidence of a stall for each group that subscribes to a topic with records, but has never fetched."""
         fetching = {group for client in self.clients for group in self._groups.get(client, ())}
         for group, (client, topics, broker, time_s) in self._joined.items():
             if group not in fetching and (topic := next((each for each in sorted(topics) if each in filled), None)):
@@ -180,7 +181,7 @@ class Consumers:
                 yield Evidence("stalled", what, _KEEP_POLLING, time_s, time_s + 1, client, group, topic, broker=broker)
 
     def left_out(self, topic: str, partitions: int) -> Iterator[Evidence]:
-        """Yield the partitions that nobody has fetched, although a group subscribes to their topic and reads others."""
+        """Yield evidence of a stall for each never-fetched partition of a subscribed topic that is partly consumed."""
         unread = [partition for partition in range(partitions) if (topic, partition) not in self._positions]
         if len(unread) == partitions:
             return
@@ -213,7 +214,7 @@ class Consumers:
         return [each for name, each in self.commits.items() if name in joined or each.advances > 1]
 
     def without_commits(self) -> list[str]:
-        """Name the groups, and the readers without one, that have been sent records and have committed none."""
+        """Return labels for the groups and standalone consumers that received records but committed no offset."""
         found, committing = set[str](), {each.name: each.client for each in self.committing()}
         changelogs = self.changelogs
         for (topic, _), positions in self._positions.items():
@@ -305,8 +306,10 @@ class Consumers:
         self._sent[topic_id, name[1]].add(start, fetched.sent[-1].next_offset)
 
     def sent_aborted(self, aborted: Callable[[bytes, int], Ranges]) -> Counter[str]:
-        """Count by client the records of aborted transactions that it was sent with read_uncommitted. `aborted`
-        returns their offsets for a topic id and a partition."""
+        """Return how many records of aborted transactions each read_uncommitted client has received.
+
+        `aborted` returns the aborted offsets for a topic id and a partition.
+        """
         counts = Counter[str]()
         for (client, name, topic_id), sent in self._sent_uncommitted.items():
             counts[client] += sum(b - a for each in sent for a, b in aborted(topic_id, name[1]).within(*each))
@@ -412,7 +415,7 @@ class Consumers:
 
 
 def stalled(behind: Behind, start_offset: int) -> Evidence:
-    """Return the evidence for a consumer that has stayed behind."""
+    """Build the evidence that a consumer never fetched its remaining records after the cluster had healed."""
     first = max(behind.offset, start_offset)
     return Evidence(
         "stalled",

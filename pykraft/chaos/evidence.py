@@ -61,4 +61,4 @@ class Evidence(NamedTuple):
     token: str | None = None
     """The unique id in the affected input record, in the form that the application received."""
     context: tuple[tuple[float, str], ...] = ()
-    """The time and the description of events nearby, of which none is known to be the cause."""
+    """The (time, description) of events that happened at about the same time, but are not known to be the cause."""

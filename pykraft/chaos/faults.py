@@ -126,7 +126,7 @@ class Condition(OfBroker, frozen=True, kw_only=True):
         raise TypeError(f"{self.name} impairs nothing: give its class the method `impairment`")
 
     def impaired(self, aimed: Sequence[int], brokers: Sequence[int]) -> Impaired:
-        """Return what the fault does to a cluster's `brokers`, if it is aimed at some of them."""
+        """Return (broker id, impairment) for each broker that is affected when the fault targets the ids `aimed`."""
         return [(broker, self.impairment()) for broker in aimed]
 
 
@@ -166,7 +166,7 @@ class OfPartitions(Fault, frozen=True, kw_only=True):
 
 
 def _changes(fault: Comeback | RollingRestart, *more: str) -> str:
-    """Say how brokers differ when they come back."""
+    """Return a clause such as `, and comes back with another port` for a fault's description, or an empty string."""
     release = f"Kafka {fault.release}" if fault.release else ""
     versions = "older API versions" if fault.api_versions else ""
     port = "" if fault.port is None else "another port"

@@ -21,7 +21,7 @@ class Impairment:
 
 
 Impaired: TypeAlias = Sequence[tuple[int, Impairment]]
-"""Broker ids, each with an impairment."""
+"""Pairs of a broker id and the effect that a fault has on that broker."""
 
 
 class Harm(Flag):

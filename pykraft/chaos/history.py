@@ -33,12 +33,12 @@ class History:
     """The numbers of the faults that the schedule injected; None if the schedule was empty on purpose."""
     is_complete: bool = False
     exited_s: float | None = None
-    """The time at which the application ended by itself. `crash` says how it failed."""
+    """The time at which the application exited by itself, if it did. If it failed, `crash` says how."""
     crash: str | None = None
     unhealed: str | None = None
     has_survived_kill: bool = False
     lacks_instance: bool = False
-    """Whether a restarted instance did not join its group again."""
+    """Whether an instance of the application failed to rejoin its consumer group after a restart."""
     expired_sessions: Counter[str] = field(default_factory=Counter)
     """By client id, the number of connections that brokers closed because their SASL session had expired."""
     notes: list[str] = field(default_factory=list)

@@ -11,7 +11,10 @@ from pykraft.chaos.tokens import Input, Tally, Tokens
 
 @dataclass
 class WrittenInput:
-    """The input of a run. `failure` is the latest reason for a failed write."""
+    """The records that a chaos run has written to the application's input topic.
+
+    `failure` is the reason for the latest failed write.
+    """
 
     topic: str
     tokens: Tokens
@@ -44,7 +47,7 @@ class ReadOutput:
 
     @property
     def inputs_by_topic(self) -> dict[str, int]:
-        """How many of the acknowledged inputs each output topic has."""
+        """For each output topic, the number of acknowledged input records whose results were found there."""
         return {
             topic: sum(record.number in numbers for record in self.input.acknowledged)
             for topic, numbers in zip(self.topics, self.tally.by_source, strict=False)

@@ -20,7 +20,7 @@ from pykraft.image.model import TopicPartition
 
 
 class Occasion(Enum):
-    """Why a consumer lets go of its partitions."""
+    """The reason why a consumer gives up its partitions."""
 
     RESTART = auto()
     REBALANCE = auto()
@@ -67,7 +67,7 @@ class Ledger:
         """The number of failed batches in each second. `acknowledged` and `delivered` count records in the same way."""
         self.reauthenticated: set[str] = set()
         self._input_commits = defaultdict[TopicPartition, list[tuple[int, float]]](list)
-        """The offset and the time of each commit that was the highest so far."""
+        """For each input partition, the (offset, time) of each commit that raised the highest committed offset."""
         self.handovers: list[Handover] = []
         self.restarts: list[Handover] = []
         self.absences: list[tuple[float, float]] = []
@@ -85,7 +85,7 @@ class Ledger:
             commits.append((offset, now_s))
 
     def committed_s(self, key: TopicPartition, offset: int) -> float:
-        """Return the time of the first commit beyond a record of the input; infinity if none was acknowledged."""
+        """Return when a consumer first committed past `offset` of an input partition, or infinity if none did."""
         commits = self._input_commits.get(key, [])
         index = bisect_right(commits, (offset, math.inf))
         return commits[index][1] if index < len(commits) else math.inf
@@ -129,7 +129,7 @@ class Ledger:
         }
 
     def filled_topics(self, topic_ids: dict[str, bytes]) -> set[str]:
-        """Return the topics that exist and have got records in the run."""
+        """Return the existing, non-empty topics that were written to during the chaos run."""
         return {
             writes.topic
             for key, writes in self.writes.items()
@@ -181,5 +181,5 @@ class Ledger:
         return narrowed
 
     def sent_aborted(self) -> Counter[str]:
-        """Count by client the records of aborted transactions that it was sent with read_uncommitted."""
+        """Return how many records of aborted transactions each read_uncommitted client has received."""
         return self.consumers.sent_aborted(lambda *key: self.contents[TopicPartition(*key)].aborted)

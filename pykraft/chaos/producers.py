@@ -113,7 +113,7 @@ class Producers:
 
     @property
     def transactional_ids(self) -> set[str]:
-        """The ids of the transactional producers that have not been ended."""
+        """The transactional ids of the producers, except those whose process the chaos run has ended."""
         return {key for key in self._producers if isinstance(key, str)}
 
     def on_restart(self, open_peers: Container[str]) -> None:
@@ -180,10 +180,10 @@ class Producers:
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
 
     def possible_drops(self) -> Iterator[Doubt]:
-        """Yield a doubt for each producer that may have dropped records which no broker has read.
+        """Yield a Doubt for each producer that may have dropped records before any broker received them.
 
-        A steady writer may have paused for longer than any of its records waited. Or a request may have gone into a
-        connection that the broker had closed.
+        There are two signs: a producer that writes steadily has paused for longer than any of its records was queued,
+        or a request may have been sent on a connection that the broker had closed.
         """
         for producer in self._producers.values():
             if producer.has_reconnected and not producer.has_failed:
@@ -197,9 +197,9 @@ class Producers:
                     yield Doubt(("abandoned",), reason)
 
     def stalled(self, healed_s: float, topics: Container[str], *, may_lack_work: bool = False) -> Iterator[Evidence]:
-        """Yield the producers that keep failing at an existing topic, or have had no success since a failure.
+        """Yield evidence for each producer that keeps failing on an existing topic, or has not recovered.
 
-        If the application `may_lack_work`, it is enough that it has started a new producer after the failure.
+        With `may_lack_work`, a client counts as recovered if it has initialized a new producer after the failure.
         """
         for producer in self._producers.values():
             if may_lack_work and self._initialized_s.get(producer.client, -math.inf) > producer.failed_s:

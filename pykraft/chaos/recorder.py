@@ -70,7 +70,7 @@ class Recorder:
         self._redeliveries = Redeliveries()
         self._authenticated: set[tuple[int, str]] = set()
         self._incarnations: dict[tuple[int, str], int] = {}
-        """By broker and peer, the number of restarts before a connection was opened."""
+        """For each connection (broker id, peer address), how often the application had restarted before it opened."""
         self._owned: dict[str, object] = {}
         """By member id, the partitions that a member of KIP-848 has last reported."""
         self._leader_of = leader_of
@@ -100,19 +100,19 @@ class Recorder:
         return self._epoch_s + real_time.monotonic()
 
     def begin_at(self, key: TopicPartition, end_offset: int, *, may_be_read: bool) -> None:
-        """Leave out the records that a partition had before the run."""
+        """Ignore a partition's records before `end_offset`, because they were written before the chaos run."""
         self._begin_offsets[key] = end_offset
         if may_be_read:
             self.ledger.consumers.assume_sent(*key, end_offset)
 
     def follow_if_grown(self, topic: str, key: TopicPartition) -> None:
-        """Follow a partition that has got records in the run, even if no request has written them."""
+        """Start tracking a partition whose log has grown during the run, even if no Produce request was seen."""
         leader, begin_offset = self._leader_of(key), self._begin_offsets.get(key, 0)
         if key not in self.ledger.writes and leader is not None and leader.log.end_offset > begin_offset:
             self.ledger.writes[key] = PartitionWrites(topic, key.partition, begin_offset)
 
     def on_handover(self, occasion: Occasion, killed_after_s: float | None = None) -> None:
-        """Note that a consumer lets go of its partitions now."""
+        """Record that a consumer is giving up its partitions now, in a rebalance or because its process ends."""
         inputs = () if self._input is None else self._input.acknowledged
         self.ledger.on_handover(occasion, self.now_s(), inputs[-1].key.topic_id if inputs else b"", killed_after_s)
 
@@ -304,7 +304,10 @@ class Recorder:
                 self._step(exchange, client, each, codes)
 
     def _step(self, exchange: Exchange, client: str, transactional_id: str | None, codes: list[int] | None) -> bool:
-        """Note a producer's request with the error codes in its response, and return whether it has succeeded."""
+        """Record a producer's request other than Produce, and return whether it succeeded.
+
+        `codes` are the response's error codes, or None without a response.
+        """
         error = NO_RESPONSE if codes is None else next(map(error_name, filter(None, codes)), None)
         if self._is_current(exchange) and not exchange.was_abandoned:
             api, times = (

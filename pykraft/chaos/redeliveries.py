@@ -23,14 +23,17 @@ class Redeliveries:
         self._latest_s: dict[str, float] = {}
 
     def on_fetch(self, topic: str, tokens: Collection[int], now_s: float, *, has_repeats: bool) -> None:
-        """Note a partition of a Fetch response. With `has_repeats`, its group had some of the records before."""
+        """Record the input tokens that a Fetch response has delivered from one partition.
+
+        `has_repeats` means that the consumer group had received some of these records before.
+        """
         if has_repeats:
             self._latest_s[topic] = now_s
             self._tokens.update(token for token in tokens if (topic, token) in self._delivered)
         self._delivered.update((topic, token) for token in tokens)
 
     def may_explain(self, topic: str, tokens: Collection[int], now_s: float) -> bool:
-        """Return whether a batch for a topic may have the result of an input that was delivered again."""
+        """Return whether a batch that is produced to `topic` may result from an input record that was redelivered."""
         if tokens:
             return not self._tokens.isdisjoint(tokens)
         return any(now_s - time_s < AFTERMATH_S for read, time_s in self._latest_s.items() if read != topic)

@@ -24,7 +24,7 @@ USUAL_WAITS: Final = 3
 """An application's own send timeout is assumed to be at least this multiple of its usual acknowledgement latency."""
 QUEUE_GAP_S_MAX: Final = 0.1
 BACKOFF_S_MAX: Final = 1.0
-"""An application that has stopped waiting may send a record again this long after its acknowledgement."""
+"""The longest time after a record's acknowledgement in which an application that timed out may still resend it."""
 
 
 class Send(NamedTuple):
@@ -65,7 +65,7 @@ class Habits(NamedTuple):
         return cls(max(TIMEOUT_S_MIN, USUAL_WAITS * waits_s[len(waits_s) // 10]), may_reprocess)
 
     def was_delayed(self, send: Send) -> bool:
-        """Return whether a send gave its application a reason to retry."""
+        """Return whether a send failed or outlasted the timeout, so that the application had a reason to retry."""
         return send.attempt.error is not None or send.attempt.ended_s - send.made_s >= self.timeout_s
 
 

@@ -39,7 +39,7 @@ class Step(NamedTuple):
 
     @property
     def end_s(self) -> float:
-        """The time of the fault's end if the schedule has one, else of its beginning."""
+        """The time at which the step's fault ends, or its start time if the fault has no duration."""
         return self.at_s + max(getattr(each, "for_s", None) or 0.0 for each in self.faults)
 
 

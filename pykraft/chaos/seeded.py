@@ -34,7 +34,7 @@ _RARE_REQUEST_S: Final = 6.0
 """How long a fault rule waits for an infrequent request; longer than the default auto-commit interval."""
 
 _Draw: TypeAlias = Callable[[float], f.Fault]
-"""Makes a fault that lasts for the given seconds."""
+"""A function that creates a fault, given its duration in seconds."""
 
 
 def seeded_schedule(

@@ -1,4 +1,4 @@
-"""Tells from a service's input and output what work it has done, and what work it was given; no IO."""
+"""Measures the progress of the application under test by comparing its input and its output; no IO."""
 
 from __future__ import annotations
 
@@ -38,13 +38,16 @@ class Service:
         return topic == self._input.topic or topic in self._ledger.consumers.written
 
     def is_in_output(self, lag: Lag) -> bool:
-        """Return whether the output has the results of a partition's uncommitted records."""
+        """Return whether the application has output results for all records after a partition's committed offset."""
         if self._output is None or lag.topic != self._input.topic:
             return self.is_output_complete
         return not any(record.key == lag.key and record.offset >= lag.offset for record in self._output.absent)
 
     def awaited_in_output(self) -> list[Input]:
-        """Return the fetched inputs that the output lacks, of the partitions for which no group commits."""
+        """Return the input records that were fetched but are not in the output yet.
+
+        Only partitions without a committed offset are considered.
+        """
         if self._output is None or self._output.failure:
             return []
         consumers = self._ledger.consumers
@@ -83,9 +86,9 @@ class Service:
 
     @property
     def works_only_at_its_end(self) -> bool:
-        """Whether the service has committed or written, but only while a restart was ending it with SIGTERM.
+        """Whether the application has committed offsets or written results only while shutting down on SIGTERM.
 
-        No request shows when a result outside Kafka was stored: any such restart after its input may have done it.
+        It is unknown when a result outside Kafka was stored, so any SIGTERM restart after its input record counts.
         """
         restarts = [
             fault
@@ -101,7 +104,7 @@ class Service:
         return bool(periods) and all(_overlaps(restarts, *period) for period in periods)
 
     def left_out_by_groups(self) -> Iterator[Evidence]:
-        """Yield the input's partitions that a subscribing group has never fetched."""
+        """Yield evidence of a stall for each input partition that a subscribed group has never fetched."""
         return self._ledger.consumers.left_out(self._input.topic, self._input.initial_partitions)
 
     def unread_partitions(self, *, may_stall: bool) -> Iterator[Doubt]:

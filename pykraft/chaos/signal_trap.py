@@ -41,7 +41,7 @@ class Aim(NamedTuple):
 
     @property
     def needs_coordinator(self) -> bool:
-        """Whether the signal shows a flaw only if the commit just before it takes effect."""
+        """Whether the signal can expose a bug in the application only if the preceding offset commit succeeds."""
         return self.held is Moment.WRITING or self.moments == (Moment.COMMITTING,)
 
 
@@ -50,7 +50,7 @@ class Behaviour:
     """The application's observed behaviour and the run's options, which together decide when to signal it."""
 
     is_alone: bool
-    """Whether there is one instance. Otherwise a request may be that of an instance which gets no signal."""
+    """Whether the application has a single instance, so that every request is from the process that is signalled."""
     is_exactly_once: bool
     turn: int
     """A number that varies the moment of the signal between runs."""
@@ -101,7 +101,7 @@ class Trap:
 
     @property
     def needs_commit(self) -> bool:
-        """Whether a commit that has just arrived has to take effect."""
+        """Whether the offset commit that has just arrived must be applied for the signal to expose a bug."""
         return self.fired_at is Moment.COMMITTING or self._held_since_s < math.inf
 
     def on_moment(self, moment: Moment, now_s: float) -> bool:

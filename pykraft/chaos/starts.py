@@ -46,7 +46,10 @@ class Starts:
         response: OffsetFetchResponseData,
         name_of: Callable[[bytes], str],
     ) -> None:
-        """Note the partitions without a commit. `name_of` returns the name of a topic id."""
+        """Record the partitions for which an OffsetFetch found no committed offset.
+
+        `name_of` maps a topic id to its name.
+        """
         for topic in response.topics:
             for old in topic.partitions:
                 if not (response.error_code or old.error_code):

@@ -20,7 +20,7 @@ TOKENS_MAX: Final = 10_000_000
 
 
 class Input(NamedTuple):
-    """An input record that the cluster has acknowledged, with the number of its token."""
+    """An acknowledged input record of a chaos run. `number` identifies the unique token in the record."""
 
     number: int
     key: TopicPartition
@@ -38,7 +38,7 @@ class Tally(NamedTuple):
     copies: Counter[int]
     may_hide_repeats: bool
     by_source: Sequence[Collection[int]] = ()
-    """The numbers of the tokens that each source has."""
+    """For each source of the application's output, the numbers of the input tokens that were found there."""
 
 
 class Tokens:
@@ -53,7 +53,7 @@ class Tokens:
         self._pattern = re.compile(rb"%d(?:-?0000-?4000-?8000-?00000)?(\d{7})" % prefix)
 
     def fill(self, template: bytes, number: int) -> bytes:
-        """Return a template with a token in place of each placeholder."""
+        """Return a record template with its placeholders replaced by the unique token of input record `number`."""
         filled = template.replace(AS_NUMBER, b"%d%07d" % (self._prefix, number))
         return filled.replace(AS_UUID, b"%d-0000-4000-8000-%012d" % (self._prefix, number))
 
@@ -62,7 +62,7 @@ class Tokens:
         return self.fill(self._shown, number).decode()
 
     def numbers_in(self, data: bytes) -> list[int]:
-        """Return the number of each token in some bytes, in either form, and with or without a UUID's dashes."""
+        """Return the input record numbers of all tokens in `data`: numeric ones, and UUIDs with or without dashes."""
         return [int(digits) for digits in self._pattern.findall(data)]
 
     def count(self, *sources: Iterable[bytes]) -> Tally:

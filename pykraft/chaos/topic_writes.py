@@ -196,7 +196,7 @@ def _interrupted(failed: Attempt) -> Iterator[Doubt]:
 
 
 def _is_resent(first: Send, second: Send) -> bool:
-    """Return whether a failed record is sent again with its timestamp."""
+    """Return whether `second` is a retry of the failed send `first`, judging by equal record timestamps."""
     a, b = first.attempt, second.attempt
     is_equal = a.records.timestamps[first.position] == b.records.timestamps[second.position]
     return is_equal and a.error is not None and a is not b

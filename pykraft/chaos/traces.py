@@ -71,7 +71,7 @@ class Tracer:
             yield next(filter(None, (rule(record) for rule in rules)), None) or self._passed_over(record)
 
     def other_topics(self, record: Input) -> set[str]:
-        """Return the topics outside the output in which the application has stored a record's token."""
+        """Return the topics, other than the output topics, to which the application wrote data from an input record."""
         stored = {writes.topic for writes, attempt in self._attempts[record.number] if writes.may_be_delivered(attempt)}
         return stored.difference(self._output.topics)
 
@@ -147,7 +147,10 @@ class Tracer:
         return "no Produce request with a result was seen"
 
     def _context(self, record: Input) -> tuple[tuple[float, str], ...]:
-        """Return the first rebalance and the first end of a process after a record's fetch, if they were nearby."""
+        """Return the first rebalance and the first process exit after an input record was fetched.
+
+        Events more than NEARBY_S after the record's offset was committed are ignored.
+        """
         until_s = self._ledger.committed_s(record.key, record.offset) + NEARBY_S
         nearby = [
             handover
@@ -206,7 +209,7 @@ class Tracer:
         return self._following(Evidence(kind, what, remedy, time_s, time_s, harm=harm), kind, record, what)
 
     def _following(self, earlier: Evidence, kind: Kind, record: Input, what: str) -> Evidence:
-        """Return evidence about an input, with the cause and the remedy of `earlier`."""
+        """Derive evidence about an input record from the `earlier` evidence, whose cause and advice it keeps."""
         return earlier._replace(
             kind=kind,
             what=what,

@@ -50,7 +50,7 @@ class Transactions:
                 self._orphans.append(first)
 
     def on_pause(self) -> None:
-        """Accept that the coordinator ends the transactions of a paused instance."""
+        """Excuse all open transactions when the application is paused, because the coordinator may abort them."""
         for transaction in self._open.values():
             transaction.was_told_to_end = True
 
@@ -78,7 +78,7 @@ class Transactions:
     def on_offset(
         self, transactional_id: str, client: str, arrived_s: float, place: tuple[str, str, TopicPartition], offset: int
     ) -> None:
-        """Note an offset of a group, topic and partition that the group's coordinator has accepted."""
+        """Add an offset from a successful TxnOffsetCommit to the producer's open transaction."""
         if (found := self._use(transactional_id, client, arrived_s)) is not None:
             found.offsets[place] = offset
 

@@ -79,7 +79,7 @@ class Attempt:
     """Whether a record in this batch may stem from input that was delivered twice."""
 
     def made_s(self, position: int) -> float:
-        """Return the time at which the application gave a record to its producer, as far as that is known."""
+        """Estimate when the application sent a record: its timestamp if plausible, else the batch's arrival time."""
         stamp_s = self.records.timestamps[position] / 1000
         return stamp_s if 0 <= self.arrived_s - stamp_s <= QUEUED_S_MAX else self.arrived_s
 
@@ -117,7 +117,7 @@ class PartitionWrites:
         """The offsets that were deleted or compacted before `follow` saw them, and the times when they were written."""
         self.has_append_time = False
         self._decoded: dict[int, Fingerprints] = {}
-        """By CRC, the batches that producers have sent since the last `follow`."""
+        """A cache, by batch CRC, of the record hashes of produced batches. `follow` clears it."""
 
     def fingerprints(self, batch: bytes) -> Fingerprints:
         """Return the fingerprints of a batch. Raises ApiError for one that cannot be read."""
@@ -186,7 +186,7 @@ class PartitionWrites:
         return self.has_append_time or found.records.timestamps == sent.timestamps or self.has_sequence_of(attempt)
 
     def counts(self, attempt: Attempt) -> bool:
-        """Return whether an attempt is outside a transaction, or in one that has committed."""
+        """Return whether a produced batch is non-transactional, or belongs to a committed transaction."""
         if attempt.producer_id is None:
             return True
         if self.is_in_place(attempt):
@@ -215,7 +215,10 @@ class PartitionWrites:
         return unseen + sum(len(each.contents) for base_offset, each in self.committed() if base_offset < offset)
 
     def is_seen(self, attempt: Attempt, offset: int) -> bool:
-        """Return whether `follow` would have seen a record if the log had kept it. `offset` is -1 if unknown."""
+        """Return whether the part of the log that would hold a produced record has been read.
+
+        Only then does the record's absence mean anything. `offset` is -1 if unknown.
+        """
         if attempt.ended_s > self._followed_s or offset in self._unseen:
             return False
         return offset >= 0 or not any(start <= attempt.ended_s <= end for start, end in self._unseen_times)
