@@ -159,7 +159,7 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
 
 
 async def _run_application(run: ChaosDriver, application: Application) -> ChaosReport:
-    """Run the application until it or the run ends."""
+    """Run the application until it exits or the chaos run is over, and return the run's report."""
     crash = exited_s = None
     await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:

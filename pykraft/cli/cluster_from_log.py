@@ -35,7 +35,10 @@ def from_log_options(parser: argparse.ArgumentParser) -> None:
 
 
 def shape_of(options: argparse.Namespace) -> Shape | None:
-    """Read the recorded cluster that the options name, if any. Raises PykraftError, OSError."""
+    """Read the cluster layout from --from-log or --bootstrap-controller; return None without these options.
+
+    Raises PykraftError, OSError.
+    """
     if options.from_log is None and options.bootstrap_controller is None:
         for name in ("until", "command_config", "skip_unknown"):
             if getattr(options, name):

@@ -132,7 +132,7 @@ class Parser(argparse.ArgumentParser):
         """The parsed values as they were typed, each with its argparse action."""
 
     def load(self) -> None:
-        """Import the module of `source` and add the arguments, unless that was done."""
+        """Add this subcommand's arguments on first use, by importing and calling the function that `source` names."""
         if self.source is not None:
             (module, function), self.source = self.source.split(":"), None
             getattr(import_module(f"pykraft.cli.{module}"), function)(self)

@@ -250,7 +250,7 @@ async def _main(options: argparse.Namespace, configure: Configure, emit: Emit) -
 
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:
-    """Run the node, importing only the features that the options name."""
+    """Run the controller. Modules for faults, the journal and the UI are imported only if the options need them."""
     if not (options.faults or options.journal or options.control or options.ui or options.controllers is not None):
         from pykraft.server.node import run_node
 

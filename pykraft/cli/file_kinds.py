@@ -16,7 +16,7 @@ HEAD_BYTES: Final = 1 << 16
 
 
 class FileKind(NamedTuple):
-    """A kind of file. `mark` is a pattern that its beginning has, and `origin` says how a user gets such a file."""
+    """A type of input file. `mark` is a regex for its first bytes, and `origin` says how to obtain such a file."""
 
     name: str
     mark: bytes
@@ -82,7 +82,7 @@ _EXPECTED: Final = {
 
 
 def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> FileKind | None:
-    """Return the kind of file that an argument of a command is read as, if it is one of these kinds."""
+    """Return the FileKind that a command-line argument expects, or None if it expects no known kind."""
     command = parser.prog.split()[1:]
     if not action.option_strings:
         if command == ["migration", "plan"]:  # It writes its PLAN.

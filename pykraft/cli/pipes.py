@@ -50,7 +50,7 @@ def while_read(wait: Callable[..., None], *arguments: object) -> None:
 
 @contextmanager
 def children_never_lose_their_reader() -> Iterator[None]:
-    """Pass stdout and stderr through pipes of this process if they are pipes, so that no child gets SIGPIPE."""
+    """Relay piped stdout and stderr through this process, so that children get no SIGPIPE if the reader exits."""
     pipes: dict[int, list[int]] = {}
     for descriptor in _OUTPUT_DESCRIPTORS:
         if stat.S_ISFIFO((found := os.fstat(descriptor)).st_mode):
@@ -82,7 +82,10 @@ def _relayed(descriptors: list[int]) -> Iterator[None]:
 
 
 def _copy(source: int, target: int, is_over: threading.Event) -> None:
-    """Copy until the pipe ends, or is empty once `is_over` is set: a child that was left behind may hold it open."""
+    """Copy from the pipe `source` to `target` until EOF, or until `is_over` is set and the pipe is empty.
+
+    EOF may never come, because a leftover child process can hold the pipe open.
+    """
     while True:
         may_end = is_over.is_set()
         if not select.select([source], [], [], 0 if may_end else _END_CHECK_INTERVAL_S)[0]:

@@ -81,7 +81,10 @@ def run(args: argparse.Namespace) -> int:
 
 
 def answered(answer: Callable[[Object, bool], Object], line: bytes | None, records: bool) -> Object:
-    """Return the result for one line, or its error. None stands for a line that is too long."""
+    """Apply `answer` to one JSON input line, and return its result or an error object.
+
+    `line` is None if the input line was too long.
+    """
     try:
         if line is None:
             raise LineError(f"the line has more than {size_text(LINE_BYTES_MAX)}")

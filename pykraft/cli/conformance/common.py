@@ -97,7 +97,10 @@ def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Select
 
 
 def output(options: argparse.Namespace) -> Output:
-    """Return where the results go. Raises for a bad file of known failures, before the target is contacted."""
+    """Build the output settings from the options.
+
+    The known-failures file is read now, so that a bad file raises before the target is contacted.
+    """
     if options.rewrite_known and options.known_failures is None:
         raise UsageError("--rewrite-known needs --known-failures FILE")
     if options.known_failures is not None:

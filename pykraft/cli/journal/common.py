@@ -77,7 +77,7 @@ def requests(path: Path, options: argparse.Namespace, *, follow: bool = False) -
 
 
 def opened(found: Iterator[Request]) -> Iterator[Request]:
-    """Read the first request now, so that a file that is no journal ends a command before it does anything else."""
+    """Return the same requests, but read the first one eagerly, so that an invalid journal fails the command early."""
     return chain([*islice(found, 1)], found)
 
 

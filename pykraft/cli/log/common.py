@@ -74,7 +74,7 @@ def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) ->
 
 
 def paths(options: argparse.Namespace, given: Sequence[Path] | None, *, has_history: bool = True) -> Sequence[Path]:
-    """Return the `given` paths, or that of a private copy of the log at --bootstrap-controller.
+    """Return the `given` log paths or, with --bootstrap-controller, download the log and return the copy's path.
 
     Without `has_history` the copy begins at the newest snapshot. Raises PykraftError, OSError.
     """
@@ -95,7 +95,10 @@ def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
 
 
 def opened(options: argparse.Namespace, path: Path | None = None, *, has_history: bool = True) -> StoredLog:
-    """Open `path`, or else LOG or the log of the quorum, as `paths` does. Raises PykraftError, OSError."""
+    """Open the metadata log at `path`; by default the LOG argument, or a download from --bootstrap-controller.
+
+    Raises PykraftError, OSError.
+    """
     if path is None:
         [path] = paths(options, options.log and [options.log], has_history=has_history)
     return StoredLog.at(path, skip_unknown=getattr(options, "skip_unknown", False))

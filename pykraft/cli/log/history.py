@@ -69,7 +69,7 @@ def run_history(options: argparse.Namespace) -> int:
 
 
 def print_entry(entry: Change | list[PartitionStep], *, as_json: bool) -> None:
-    """Print a line for each change of an entry."""
+    """Print one line, as text or JSON, for each metadata change in an entry of the log's history."""
     if as_json:
         sys.stdout.write(_ENCODER.encode_lines(changes_of(entry)).decode())
     elif sys.stdout.isatty():

@@ -17,7 +17,7 @@ from pykraft.log_tools.archives import private_directory
 
 
 def fetched(options: argparse.Namespace, directory: Path | None = None, *, has_history: bool = True) -> LiveLog:
-    """Copy what is committed now to `directory`, or to a private one that is removed at exit.
+    """Download the quorum's committed metadata log to `directory`, by default a temporary one removed at exit.
 
     Raises NodeRequestError, CopyError, LogError, OSError.
     """

@@ -10,7 +10,7 @@ from pykraft.log_tools.reader import StoredLog
 
 
 def points_in(parser: argparse.ArgumentParser) -> None:
-    """Let a parser take `-10m` as a value, as it takes a negative number."""
+    """Make a parser accept a relative time such as `-10m` as a value, instead of treating it as an option."""
     parser._negative_number_matcher = re.compile(rf"(-[0-9]+|{BEFORE_END.pattern})$")  # noqa: SLF001 - argparse has no public way
 
 

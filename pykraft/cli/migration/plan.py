@@ -24,7 +24,7 @@ _VOTER: Final = re.compile(r"(\d{1,10})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\
 
 
 class _Voter(NamedTuple):
-    """A controller's host for the plan's commands, which may have a user for ssh, and its listener's address."""
+    """A planned controller: the `[user@]host` for the plan's ssh commands, and the address of its listener."""
 
     host: str
     address: HostPort

@@ -85,6 +85,9 @@ async def _preflight(options: argparse.Namespace) -> int:
 
 
 def _controller(files: Iterable[Properties]) -> KafkaConfig | None:
-    """Return the settings of a controller; without one, those of a broker, whose secret the controllers will get."""
+    """Return the config of the first controller file or, if there is none, of the first broker file.
+
+    A broker's file will do because the controllers will get the same secret.
+    """
     configs = [KafkaConfig.of_other_machine(file) for file in files]
     return max(configs, key=lambda config: "controller" in config.known.get("process.roles", ""), default=None)

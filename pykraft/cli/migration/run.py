@@ -36,7 +36,7 @@ ROLLED_BACK: Final = "rolled back: a ZooKeeper-mode broker is the controller aga
 
 
 def add_run_options(parser: argparse.ArgumentParser, timeout_s: float, until: str | None = None) -> None:
-    """Add the plan, --timeout, --json, and --until if that has a default."""
+    """Add the arguments PLAN.toml, --timeout and --json. If `until` is given, add --until with that default."""
     parser.add_argument("plan", type=Path, metavar="PLAN.toml", help="a plan from `pykraft migration plan`")
     if until is not None:
         parser.add_argument(
