@@ -24,9 +24,10 @@ TIMEOUT_S: Final = 5.0
 
 
 async def proven_leader(addresses: Sequence[str], security: ClientSecurity | None) -> str:
-    """Return the address of a leader from which a majority fetches after this call began. Raises NodeRequestError.
+    """Return the quorum leader's address, once a majority of voters has fetched from it during this call.
 
-    No other node can have been elected before that. All controllers are asked at once: one that is off costs no time.
+    That proves that it had not been deposed. All controllers are queried concurrently, so one that is down costs no
+    time. Raises NodeRequestError.
     """
     proven: list[str] = []
     contacted = set(addresses)
@@ -67,7 +68,7 @@ async def _has_majority(address: str, security: ClientSecurity | None) -> bool:
 
 
 def _is_decided(first: QuorumFacts, now: QuorumFacts | None) -> bool:
-    """Whether the leader has resigned since `first`, or a majority has fetched from it."""
+    """Return whether the leader check is over: the node has resigned, or a majority has fetched since `first`."""
     if now is None:
         return True
     fetched = {voter for voter, time_ms in now.last_fetch_ms.items() if time_ms > first.last_fetch_ms.get(voter, -1)}

@@ -30,7 +30,10 @@ PAUSE_S: Final = 0.1
 """The pause between fetches at the end of the log, since a leader with uncommitted records responds at once."""
 SEARCH_PAUSE_S: Final = 0.5
 SILENCE_S: Final = 10.0
-"""After this time without a commit the other controllers are tried: before Kafka 3.7 an isolated leader stays one."""
+"""How long the leader may commit nothing before the other controllers are tried.
+
+Before Kafka 3.7, a leader that is cut off from the quorum does not resign.
+"""
 DESCRIBE_INTERVAL_S: Final = 30.0
 """How often the controllers' addresses are read again: one that is added later may become the leader."""
 ADDRESSES_MAX: Final = 64
@@ -73,7 +76,7 @@ class LiveLog:
         self._changed = threading.Event()
 
     async def catch_up(self, progress: Callable[[int, int], None] = lambda done, total: None) -> None:
-        """Copy all that is committed now. Raises NodeRequestError, CopyError, LogError."""
+        """Fetch until the local copy has all committed records. Raises NodeRequestError, CopyError, LogError."""
 
         def is_done() -> bool:
             start = self.copy.start_offset
@@ -143,7 +146,10 @@ class LiveLog:
         await trio.sleep(SEARCH_PAUSE_S)
 
     async def _try_each(self, is_done: Callable[[], bool]) -> list[NodeRequestError]:
-        """Read from one controller after another until `is_done`; return why each failed if none leads."""
+        """Fetch the log from one controller after another until `is_done()` is true.
+
+        Returns an empty list on success, or each controller's error if none is the leader.
+        """
         failures: dict[str, NodeRequestError] = {}
         while untried := [address for address in self._addresses if address not in failures]:
             search = connected_to_first(untried, lambda _: RESPONSE_TIMEOUT_S, self._security, self._describe, failures)

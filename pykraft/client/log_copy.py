@@ -68,10 +68,11 @@ class LogCopy:
 
     @property
     def last_fetched_epoch(self) -> int:
-        """The epoch that the next Fetch names for the previous record.
+        """The LastFetchedEpoch of the next Fetch.
 
-        A leader responds with its snapshot to an epoch that is older than its oldest snapshot, even if it has the
-        records. Everything before a snapshot is committed and cannot diverge, so the snapshot's epoch is named there.
+        If that epoch is older than the leader's oldest snapshot, the leader responds with a snapshot even if it has the
+        records. Offsets that a snapshot covers are committed and cannot diverge, so the snapshot's epoch is sent for
+        them.
         """
         is_covered = self._leaders_start < self.end.offset <= self._newest.offset
         return self._newest.epoch if is_covered else self.end.epoch
@@ -101,7 +102,7 @@ class LogCopy:
             self._has_history, self._beginnings = True, 0  # After a gap, as little as possible is to be missed.
 
     def discard_before(self, segment: Path) -> None:
-        """Remove the segments before this one. Any thread may call this. Raises OSError."""
+        """Delete the segment files that precede `segment`. Any thread may call this. Raises OSError."""
         for path in self.directory.glob("*.log"):
             if path.name < segment.name:
                 path.unlink(missing_ok=True)

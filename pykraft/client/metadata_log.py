@@ -40,7 +40,7 @@ FETCH_WAIT_MS: Final = 500
 SNAPSHOT_BYTES_MAX: Final = 1 << 30
 """The size limit of a snapshot. Downloading a larger one fails."""
 SNAPSHOT_RESTARTS_MAX: Final = 5
-"""Attempts to read the log, if the leader deletes the snapshot while it is being read."""
+"""The maximum number of attempts to read the log when the leader keeps deleting the snapshot that is being read."""
 REPLICA_STATE_SINCE: Final = 15
 """The version of Fetch that moves the replica id into ReplicaState. Source: FetchRequest.json."""
 
@@ -212,13 +212,16 @@ class LogReader:
         self.epoch_start_offset = 0
         """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
         self.first_batches: list[BatchHeader] = []
-        """The header of the first batch that was read of each leader epoch, since the last snapshot that was read."""
+        """The header of the first fetched batch of each leader epoch. Loading a snapshot clears the list."""
         self.batch: BatchHeader | None = None
         """The header of the batch whose records `on_record` gets, and None for those of a snapshot."""
         self.snapshot_end_offset = 0
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
-        """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
+        """Fetch the log up to `facts.high_watermark`, and return the metadata image.
+
+        A later call may modify the same image. Raises NodeRequestError.
+        """
         if facts.high_watermark < 0:  # The log would seem empty.
             raise NodeRequestError(
                 f"{node.address} was just elected and does not know what is committed yet: try again"
@@ -276,5 +279,5 @@ class LogReader:
 
 
 async def read_image(node: NodeClient, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:
-    """Read the image at the high watermark of `facts` from the leader. Raises NodeRequestError."""
+    """Fetch the leader's log up to `facts.high_watermark`, and return the metadata image. Raises NodeRequestError."""
     return await LogReader(on_record).read(node, facts)

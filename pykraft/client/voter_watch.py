@@ -1,4 +1,4 @@
-"""Sends DescribeQuorum to the leader until each voter has shown that it follows, or has been silent for too long."""
+"""Polls the leader with DescribeQuorum until each voter has either caught up or been silent for too long."""
 
 from __future__ import annotations
 

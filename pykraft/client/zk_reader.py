@@ -40,7 +40,7 @@ ZNODES_PER_TURN: Final = 1_000
 
 K = TypeVar("K")
 _Unreadable: TypeAlias = dict[str, ZnodeError] | None
-"""Collects the errors of znodes by path. With None they are raised."""
+"""A dict that collects the errors of unreadable znodes by path, or None if such errors are to be raised."""
 
 
 class Assigned(NamedTuple):
@@ -131,7 +131,10 @@ async def _read_states(port: ZooKeeperPort, topics: dict[str, ZkTopic], *, stric
 
 
 async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict: bool) -> ZkContents:
-    """Read everything but topics. An unreadable znode raises ZnodeError with `strict`, and is left out without."""
+    """Read all migrated metadata except topics from ZooKeeper.
+
+    An unreadable znode raises ZnodeError if `strict` is set, and is skipped otherwise.
+    """
     contents = ZkContents()
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
     unreadable = None if strict else contents.unreadable
@@ -272,7 +275,7 @@ async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, D
 
 
 async def _acl_resources(port: ZooKeeperPort) -> dict[str, AclResource]:
-    """List the resources that have a znode of ACLs, by its path."""
+    """Return a mapping from the path of each ACL znode to the resource that it protects."""
     resources: dict[str, AclResource] = {}
     for pattern in PatternType:
         for type_ in await children(port, paths.acl_store(pattern)):
