@@ -1,4 +1,4 @@
-"""Runs asynchronous code for a blocking caller, which may be a trio task itself or have frozen the time."""
+"""Runs async code from synchronous code, even inside a trio task or in a test that has frozen the clock."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ _frozen_blocks = 0
 
 
 def own_process() -> None:
-    """Declare that this process runs a command of pykraft, and no user's program."""
+    """Declare that this process is the `pykraft` command, rather than a user's program that imports pykraft."""
     global _owns_process
     _owns_process = True
 

@@ -45,13 +45,13 @@ def require_descriptors(count: int, needed_by: str) -> None:
 
 
 def allow_descriptors(count: int) -> None:
-    """Raise the soft limit, as far as the system allows, so that `count` more descriptors fit below the reserve."""
+    """Try to raise the soft limit of open files, so that `count` more fit in addition to DESCRIPTORS_RESERVED."""
     wanted = _open_descriptors() + count + DESCRIPTORS_RESERVED
     _raise_limit(wanted, min(wanted, _OPEN_MAX_OF_MACOS))
 
 
 def _raise_limit(*choices: int) -> int:
-    """Raise the soft limit to the highest of some values that the system takes, and return the limit."""
+    """Raise the soft limit of open files to the highest of `choices` that the system accepts; return the limit."""
     soft, hard = _limits()
     for wanted in (min(each, hard) for each in choices):
         if soft < wanted:

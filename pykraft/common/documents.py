@@ -127,7 +127,7 @@ def _check_value(value: object, depth: int) -> None:
 
 
 def _reason(error: Exception) -> str:
-    """Return a parser's message without its middle, which can quote a value of any length."""
+    """Return a parser's error message, shortened in the middle if it is long: it can quote a value of any length."""
     text, half = str(error), _REASON_CHARACTERS // 2
     return text if len(text) <= _REASON_CHARACTERS else f"{text[:half]}…{text[-half:]}"
 

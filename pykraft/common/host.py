@@ -41,7 +41,7 @@ def require_host() -> None:
 
 
 def host_error() -> UnsupportedHostError | None:
-    """Return the error for a library that keeps nodes from running in this process now, if there is one."""
+    """Return an error if a loaded library prevents pykraft's nodes from running in this process, else None."""
     if (cause := _obstacle()) is None:
         return None
     return UnsupportedHostError(

@@ -9,9 +9,9 @@ from pykraft.common.forks import not_inherited
 
 
 class HeldPort:
-    """A port that is bound without listening, until `close`; 0 takes a free one. Raises OSError.
+    """Reserves a TCP port until `close`, by binding it without listening. Port 0 picks a free one. Raises OSError.
 
-    macOS lets a connection to such a port time out, so the port stays free there.
+    On macOS the port is released at once, because connections to it would time out instead of being refused.
     """
 
     def __init__(self, host: str, port: int) -> None:

@@ -39,7 +39,7 @@ def nearest(word: str, known: Iterable[str], *, completes: bool = True) -> str |
 
 
 def unit_note(word: str, meant: str) -> str:
-    """Return words such as ` (in seconds)` if two names end with different units, and else nothing."""
+    """Return a hint such as ` (in seconds)` if `meant` has another unit suffix than `word`, else an empty string."""
     given, right = (_UNITS.get(re.split(r"[-_.]", name.lower())[-1]) for name in (word, meant))
     return f" (in {right})" if given and right and given != right else ""
 

@@ -43,7 +43,7 @@ class Encoding(NamedTuple):
 
 
 def size_text(size_bytes: int) -> str:
-    """Return a limit for a message: in MiB or KiB if it is a whole number of them."""
+    """Format a size in MiB or KiB if it is a whole multiple of that unit, and otherwise in bytes."""
     for unit, name in ((MIB, "MiB"), (1024, "KiB")):
         if size_bytes % unit == 0:
             return f"{size_bytes // unit} {name}"
@@ -70,7 +70,10 @@ def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX, *, gunzip: bool = Fa
 
 
 def _limited(file: io.BufferedIOBase, bytes_max: int, can_seek: bool) -> bytes | None:
-    """Return the content, or None if it is above the limit. A high limit is checked before anything is kept."""
+    """Read a file, or return None if it exceeds `bytes_max`.
+
+    A large limit is checked first by seeking, if possible, to save memory.
+    """
     if can_seek and bytes_max > TEXT_BYTES_MAX:
         start = file.tell()  # Where /dev/stdin shares the position of an open file, the start is not 0.
         file.seek(start + bytes_max)

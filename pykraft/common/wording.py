@@ -26,7 +26,7 @@ def listed(items: Iterable[object]) -> str:
 
 
 def and_more(left_out: int) -> str:
-    """Return `and 1,200 more`."""
+    """Return the ending of a shortened list, such as `and 1,200 more`."""
     return f"and {left_out:,} more"
 
 
