@@ -231,7 +231,7 @@ class _Translator:
         return f"[{_literal(first)}-{_literal(last)}]"
 
     def _named_class(self) -> str | None:
-        r"""Translate \d, \p{Alnum} and their like, if one is next."""
+        r"""Translate a predefined character class such as \d or \p{Alnum} at the current position, else return None."""
         if found := self.take(r"\\([dswhvDSWHV])"):
             ranges = _CLASSES[found[1].lower()]
         elif found := self.take(r"\\([pP])(?:\{([^}]*)\}|([A-Z]))"):

@@ -96,7 +96,7 @@ class KafkaConfig(Mapping[str, str]):
 
     @classmethod
     def of_other_machine(cls, properties: Mapping[str, str]) -> KafkaConfig:
-        """Read the settings of a node that runs elsewhere: every value from a provider is unknown."""
+        """Build the config of a node on another machine. Values that need a config provider stay unknown."""
         if isinstance(properties, KafkaConfig):
             return properties
         return cls._resolved(properties, Providers(properties, None))
@@ -209,7 +209,7 @@ class KafkaConfig(Mapping[str, str]):
 
     @property
     def node_id(self) -> int | None:
-        """node.id, else broker.id."""
+        """The value of node.id, else of broker.id; None if neither is set."""
         key = self.first_key("node.id", "broker.id")
         return self.parsed(key, parse_long) if key in self else None
 
@@ -220,12 +220,12 @@ class KafkaConfig(Mapping[str, str]):
 
     @property
     def log_directories(self) -> tuple[str, ...]:
-        """log.dirs, else log.dir. Empty where Kafka would use its default."""
+        """The paths in log.dirs, else in log.dir; empty if neither is set and Kafka would use its default."""
         return self.names("log.dirs") or self.names("log.dir")
 
     @property
     def metadata_log_directory(self) -> str | None:
-        """metadata.log.dir, else the first log directory."""
+        """The value of metadata.log.dir, else the first log directory, else None."""
         return self.get("metadata.log.dir") or next(iter(self.log_directories), None)
 
     # -- listeners and the quorum ----------------------------------------------------------------------------------

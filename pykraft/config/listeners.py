@@ -19,7 +19,7 @@ from pykraft.config.values import split_list
 HOST_PATTERN: Final = re.compile(r"[0-9a-zA-Z%._:-]*")
 _ADDRESS: Final = re.compile(rf"\[?{HOST_PATTERN.pattern}\]?:[0-9]+")
 _ADDRESS_BACKWARDS: Final = re.compile(rf"[0-9]+:\]?{HOST_PATTERN.pattern}\[?")
-"""Finds the longest address at the end of a text in linear time."""
+"""Matches HOST:PORT in a reversed string, which finds the longest address at the string's end in linear time."""
 
 
 class SecurityProtocol(IntEnum):

@@ -157,7 +157,7 @@ def _setting(lines: str, joined: str) -> _Entry:
 
 
 def _with_value(entry: _Entry, value: str) -> _Entry:
-    """Return a setting with another value, and with its indentation, separator and line end."""
+    """Return a copy of `entry` with a new value, keeping its indentation, separator and line ending."""
     lines, head = entry.lines, entry.head
     found = _KEY_AND_SEPARATOR.match(head)
     assert found is not None

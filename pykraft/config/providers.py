@@ -75,7 +75,10 @@ class Providers:
         self._characters = 0
 
     def resolve(self, value: str) -> str:
-        """Replace the placeholders of the named providers, once. Raises ConfigError with the reason, but no key."""
+        """Replace the placeholders of configured providers in `value`, not recursively.
+
+        Raises ConfigError, whose message does not name the config key.
+        """
         parts, done = [], 0
         for found in placeholders(value):
             if found.provider in self.names:

@@ -15,7 +15,7 @@ from pykraft.common.java.text import equals_ignore_case, is_true, trim
 from pykraft.errors import PykraftError
 
 ConfigValue: TypeAlias = bool | int | float | str | tuple[str, ...]
-"""A config's value after reading: BOOLEAN, SHORT/INT/LONG, DOUBLE, STRING/CLASS/PASSWORD, LIST."""
+"""A parsed config value. The types stand for BOOLEAN, SHORT/INT/LONG, DOUBLE, STRING/CLASS/PASSWORD and LIST."""
 
 Check: TypeAlias = Callable[[str, ConfigValue], None]
 """Takes a config's name and value, and raises ConfigValueError for one that is not allowed (ConfigDef.Validator)."""
