@@ -91,7 +91,7 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
 
 
 def heading_of(ability: Ability) -> str:
-    """Return the heading under which a terminal or a page lists an ability."""
+    """Return the report heading for an ability of the target, such as `Can` or `Cannot yet`."""
     if ability.works is None:
         return "Not tested"
     if ability.works:
@@ -100,12 +100,12 @@ def heading_of(ability: Ability) -> str:
 
 
 def without_combined(found: Sequence[Ability]) -> list[Ability]:
-    """Return the abilities for a terminal or a page, without those that only combine others."""
+    """Return the abilities to display in a report, omitting those that merely summarize other abilities."""
     return [each for each in found if each.name not in COMBINED]
 
 
 def _combined(name: str, parts: Sequence[Ability]) -> Ability:
-    """Return an ability that works if all its parts for this kind of target do."""
+    """Build a summary ability, which works only if all of its component abilities for this kind of target work."""
     cases = [id_ for each in parts for id_ in each.cases]
     if lacking := [each for works in (False, None) for each in parts if each.works is works]:
         return Ability(name, lacking[0].works, lacking[0].reason, cases)

@@ -26,7 +26,7 @@ Mutant: TypeAlias = Mapping[str, object]
 """A small fault that must make a case fail: the options of a fault rule (`pykraft.faults.kinds.ON`), or KEEPS_OPEN."""
 
 KEEPS_OPEN: Final[Mutant] = {"keeps_open": True}
-"""The mutant that keeps a connection open when the target closes it."""
+"""A deliberate fault that tests the suite itself: a connection stays open although the target has closed it."""
 
 
 class Level(StrEnum):
@@ -139,9 +139,9 @@ def collected_departures() -> Iterator[list[FailedError]]:
 
 @contextmanager
 def recommended(*, is_harmless: bool = True) -> Iterator[None]:
-    """Check a part of a rule on which no real node depends: a difference is a warning, and the case goes on.
+    """Turn a failed check in the block into a warning, for behaviour on which no real node depends.
 
-    The block only compares values. Unless `is_harmless`, a difference fails the case as usual.
+    The block should only compare values. With `is_harmless=False`, the check fails the case as usual.
     """
     try:
         yield
@@ -198,11 +198,11 @@ class Case(Generic[T]):
     rule: str = ""
     apis: Sequence[Need] = ()
     tests_listener: bool = False
-    """Whether the target itself must list `apis`, so that no broker can take the admin requests."""
+    """Whether the target's own listener must support `apis`; the requests cannot be sent through a broker instead."""
     symptom: str = ""
     """Text that the failure of a broker case must contain when the case runs with its mutant (an injected fault)."""
     deposes: bool = False
-    """Whether the case needs --disruptive besides the flag in `needs`."""
+    """Whether the case deposes the active controller, and so needs --disruptive besides the flag in `needs`."""
 
     @property
     def options(self) -> list[Option]:
@@ -236,7 +236,7 @@ class Group(Generic[T]):
     require_target: Callable[[T], Awaitable[None]] | None = None
     """Raises an error before any case runs, if the group must not be run against this target."""
     rerun_needs: str = ""
-    """What a case needs in order to run again, if the group uses up its target."""
+    """A description of what the user must set up to rerun a case, if the group can run only once against a target."""
 
     def __iter__(self) -> Iterator[Case[T]]:
         return iter(self.cases)
@@ -291,7 +291,7 @@ def on(api: str, **options: object) -> Mutant:
 
 
 def defect(name: str) -> Mutant:
-    """Return a mutant with a defect inside the target, which no change of its traffic can imitate."""
+    """Return a mutant (a fault that must fail the case) that is inside the target, not in its network traffic."""
     return {"defect": name}
 
 
@@ -359,7 +359,7 @@ def expect_rejections(found: Mapping[str, int], error_code: int) -> None:
 
 
 def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:
-    """Call `expect_errors` with the actual and the expected error code of each label."""
+    """Raise FailedError unless the error codes match. `pairs` maps a request's label to (actual, expected)."""
     expect_errors({label: each[1] for label, each in pairs.items()}, {label: each[0] for label, each in pairs.items()})
 
 

@@ -16,7 +16,7 @@ _FAILED: Final = (Verdict.FAIL, Verdict.WARN)
 _WITH_CAUSE: Final = (*_FAILED, Verdict.SKIP)
 """The verdicts that can have a cause, most urgent first. The order breaks ties between causes with as many cases."""
 _STORED_MISSING: Final = re.compile(r"ApiVersions does not list (.+)")
-"""The reason for a skipped case in reports that have no `missing`."""
+"""Extracts the missing APIs from a case's skip reason, for stored reports that lack the field `missing`."""
 _PATH: Final = re.compile(r"[A-Z]\w+\.[\w.\[\]]+")
 _NO_ERROR: Final = "0 NONE"
 
@@ -59,7 +59,7 @@ def advice(cause: Cause, command: str) -> str | None:
 
 
 def missing_apis(results: Sequence[Result]) -> list[str]:
-    """Return the APIs and versions that the cases lacked, in the order of their causes."""
+    """Return the APIs and versions that cases needed and the target lacks, those that affect most cases first."""
     apis = {_missing_title(api): api for result in results for api in _missing(result)}
     return [apis[cause.title] for cause in causes(results) if cause.kind is CauseKind.MISSING]
 
@@ -94,7 +94,7 @@ def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
 
 
 def _symptom(result: Result) -> str | None:
-    """Describe a failure in words that other cases with the same cause share. None if no other case can share it."""
+    """Return a generic description of a failure, by which cases are grouped; None if it is specific to this case."""
     rows = differences(result)
     if not rows:
         return None

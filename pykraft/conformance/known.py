@@ -18,7 +18,10 @@ from pykraft.conformance.report import Result, Target, Verdict, outcome
 KNOWN: Final = Path(__file__).with_name("known")
 FORMAT: Final = 1
 HEADER: Final = "# pykraft known failures, format"
-"""Begins the line with the format version. It is a comment, so that releases that know no version skip it."""
+"""The prefix of the line that states the format version of a known-failures file.
+
+The line is a comment, so that readers which expect no version skip it.
+"""
 
 
 RELAXED: Final = frozenset(

@@ -104,13 +104,13 @@ class Matrix:
         return f"| **{title}** | {' | '.join(shares)} |"
 
     def verdicts(self) -> Iterator[dict[str, object]]:
-        """Yield each case with its verdict by report, which is None where the matrix is blank."""
+        """Yield a dict for each case with its verdict in each report, or None where a report has no result."""
         for case, results in (row for rows in self.groups.values() for row in rows):
             verdicts = {name: each and each.verdict for name, each in zip(self.reports, results, strict=True)}
             yield {"id": case.id, "level": case.level, "title": case.title, "verdicts": verdicts}
 
     def _outcomes(self, row: Row) -> Iterator[str]:
-        """Yield a table of the differing rows. Reports with the same outcome share their rows."""
+        """Yield a Markdown table of one case's expected and actual values. Reports with equal results are merged."""
         names: dict[tuple[tuple[str, str, str], ...], list[str]] = {}
         for name, result in zip(self.reports, row.results, strict=True):
             if result is not None and result.verdict not in (Verdict.PASS, Verdict.SKIP):
@@ -124,7 +124,7 @@ class Matrix:
 
 
 def share(results: Sequence[Result | None]) -> str:
-    """Return `12/13`: the cases that passed, out of those that ran."""
+    """Format how many cases passed out of those that ran, such as `12/13`."""
     tested = [each.verdict for each in results if each is not None and each.verdict is not Verdict.SKIP]
     return f"{tested.count(Verdict.PASS)}/{len(tested)}" if tested else ""
 

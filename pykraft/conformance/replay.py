@@ -80,7 +80,7 @@ def _without_polls(wire: list[Exchange]) -> tuple[list[Exchange], set[Uuid]]:
 
 
 def _is_duplicate(request: Request, frame: bytes) -> bool:
-    """Return whether a request is a registration, and the frame rejects it because of an earlier session."""
+    """Return whether the response `frame` rejects a BrokerRegistration with DUPLICATE_BROKER_REGISTRATION."""
     with suppress(ProtocolError):
         if request.is_readable and isinstance(request.message, BrokerRegistrationRequestData):
             response: Any = decode_response_to(request.header, frame)
@@ -107,7 +107,7 @@ class CaseReplay:
         self._pending: dict[int, list[Request]] = {}
         """The requests without a response so far, by connection."""
         self._waiting: set[Uuid] = set()
-        """The incarnations that register once the session of their predecessor has expired."""
+        """The incarnation ids whose registration is retried until the broker's previous session has expired."""
         self.broker_ids: set[int] = set()
         """The brokers that the replay has registered."""
         self.topics: set[str] = set()
@@ -166,7 +166,10 @@ class CaseReplay:
         self._show(label, self._differences(request, recorded[4:], frame))
 
     async def _after_the_session(self, connection: WireConnection, request: Request, frame: bytes) -> bytes:
-        """Retry a waiting registration until the response timeout, and return the last frame. Raises FailedError."""
+        """Retry a registration that must wait for the previous session to expire, and return the last response.
+
+        Gives up after the response timeout. Raises FailedError.
+        """
         deadline_s = trio.current_time() + self._settings.timeout_s
         while _is_duplicate(request, frame) and request.message.incarnation_id in self._waiting:
             if trio.current_time() > deadline_s:

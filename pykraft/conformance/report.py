@@ -110,7 +110,7 @@ class CauseKind(StrEnum):
     MISSING = "missing"
     """The target does not list an API or a version."""
     FAULT = "fault"
-    """A fault that cases meet on their way, such as an API without a response or a log that cannot be read."""
+    """A defect of the target that blocks cases, such as an API without a response or a log that cannot be read."""
     DIFFERENCE = "difference"
     """A wrong value."""
 
@@ -204,7 +204,10 @@ def load(path: Path) -> Report:
 
 
 def applicable(since: object, until: object) -> str:
-    """Return the stored reason for skipping a case of other releases. Readers of reports compare this text."""
+    """Format the range of releases that a case applies to, as a skip reason.
+
+    Programs that read reports compare this text.
+    """
     return f"since {since}" if until is None else f"of {since} to {until}"
 
 
@@ -254,7 +257,7 @@ def differences(result: Result) -> list[Comparison]:
 
 
 def outcome(result: Result) -> str:
-    """Return the differing rows of a case in one line, or the reason why the case has none."""
+    """Return one line with a case's failed comparisons or, if it has none, with the reason for its verdict."""
     return " ".join(("; ".join(map(str, differences(result))) or reason(result)).split())
 
 

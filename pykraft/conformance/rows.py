@@ -35,7 +35,7 @@ class Comparison(msgspec.Struct, frozen=True):
 
     @property
     def subject(self) -> str:
-        """The part and the field."""
+        """The row's label: the name of the request, if any, followed by the compared field."""
         return ": ".join(filter(None, (self.part, self.field)))
 
     def __str__(self) -> str:
@@ -106,7 +106,7 @@ def text(value: object, field: str = "") -> str:
 
 
 def plain(value: object) -> Any:
-    """Return a value as JSON can hold it. Bytes other than ids may be secret, so only their number is kept."""
+    """Convert a value to JSON types. Bytes other than UUIDs may be secret, so only their length is kept."""
     if (fields := _fields(value)) is not None:
         return {text(key): plain(each) for key, each in fields.items()}
     if isinstance(value, list | tuple | AbstractSet):

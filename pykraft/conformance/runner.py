@@ -167,7 +167,7 @@ class Watcher:
         """Report that the target's process has ended by itself."""
 
     def discarded(self, note: str) -> None:
-        """Report a failure that does not count, because the case was disturbed and then got another verdict."""
+        """Report a failure that is ignored, because the case was disturbed and its rerun gave another verdict."""
 
 
 async def run(
@@ -260,7 +260,7 @@ def _failed_by_exit(found: Result, ended: str, cause: str) -> Result:
 
 
 def _last_cases(results: Sequence[Result]) -> str:
-    """Name the last case and the one that ran before it, which may have ended the target."""
+    """Return a text with the ids of the last two cases that ran, since either may have crashed the target."""
     ran = [each.id for each in results[:-1] if each.verdict is not Verdict.SKIP or each.wire]
     return results[-1].id + (f"; the case before was {ran[-1]}" if ran else "")
 

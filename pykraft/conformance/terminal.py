@@ -37,7 +37,7 @@ _WIDTH: Final = 100
 REASONS_MAX: Final = 4
 """The number of skip reasons in the summary. The rarest reasons are left out."""
 NEXT_MAX: Final = {WRONG: 5, MISSING: 3, WARNINGS: 1}
-"""The number of causes under each heading at the top of a report. The abilities fit on the same screen."""
+"""The most causes to print under each heading of a report, so that the list of abilities fits on the same screen."""
 PROGRESS_INTERVAL_S: Final = 10.0
 """The time between two lines of progress where the output is no terminal."""
 

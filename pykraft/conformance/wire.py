@@ -202,7 +202,7 @@ class WireConnection:
 
 
 def unanswered(key: int) -> str:
-    """Return the cause of the failures in which a request of this API timed out."""
+    """Return the text `API gets no response`, under which a report groups all timeouts of this API."""
     return f"{api_name(key)} gets no response"
 
 

@@ -79,7 +79,10 @@ class BrokerClient:
         self._connection = None
 
     def version(self, request: Message, at_least: int = 0, at_most: int | None = None) -> int:
-        """Return the highest common version of a range, after the first `send`. Raises MissingApiError for none."""
+        """Return the highest version of the request, within the given bounds, that the broker supports.
+
+        Call this only after the first `send`. Raises MissingApiError if there is no such version.
+        """
         need, versions = Need(request.API_KEY, at_least, at_most), self.versions or NodeApiVersions()
         self.needs.add(need)
         if (version := need.version(versions)) is None:

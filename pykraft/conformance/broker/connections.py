@@ -29,7 +29,7 @@ UNKNOWN: Final = 999
 UNKNOWN_TAG: Final = 50
 """An unknown field tag that, unlike UNKNOWN, fits into one byte."""
 OFFLINE_VOTERS: Final = (0, 2, 3)
-"""The ids of voters that do not run: below and above the controller's."""
+"""The ids of configured voters that are never started. They lie on both sides of the real controller's id."""
 KNOWN: Final = 2
 """The highest version of ApiVersions that the controller supports in B-CON-03."""
 OLDER: Final = ApiKey.ALTER_PARTITION
@@ -71,7 +71,10 @@ async def late_controller(broker: Broker) -> None:
 
 
 async def connects_again(broker: Broker) -> list[Request]:
-    """Close the connections for heartbeats and Fetch, and return the retries on the next ones. Raises FailedError."""
+    """Close the broker's heartbeat and Fetch connections, and return the requests that it retries on reconnecting.
+
+    Raises FailedError.
+    """
     return [await broker.retried(api, close=True) for api in ("BrokerHeartbeat", "Fetch")]
 
 

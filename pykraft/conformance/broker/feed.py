@@ -95,7 +95,7 @@ class Feed:
         return max(self._injected)
 
     def withdraw_injected(self) -> None:
-        """Respond with the controller's own records if the broker fetches the offsets of injected ones again."""
+        """Discard the injected records, so that the broker gets the real ones if it fetches those offsets again."""
         self._injected.clear()
 
     def batches_of(self, topic: Topic) -> list[BatchHeader]:

@@ -172,7 +172,10 @@ async def _restart_with_uncommitted(broker: Broker, feed: Feed) -> None:
 
 
 def _end_of_snapshots(broker: Broker) -> int:
-    """Return the offset up to which this incarnation has fetched snapshots, whose records are all committed."""
+    """Return the highest end offset of the snapshots that the broker has requested since its start, or 0.
+
+    All records of a snapshot are committed.
+    """
     requests = broker.requests.sent("FetchSnapshot")
     return max((each.message.topics[0].partitions[0].snapshot_id.end_offset for each in requests), default=0)
 

@@ -18,7 +18,10 @@ def gives_up(api: str, after: str) -> Mutant:
 
 
 def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
-    """Return a mutant that sends an API's requests, but acts on `response` at once instead of the controller's."""
+    """Return a mutant (a deliberately faulty broker) that sends an API's requests but does not await the response.
+
+    It acts on the result of `response` instead.
+    """
     return {"assumes": api, "response": response}
 
 

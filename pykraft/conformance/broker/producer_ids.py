@@ -71,7 +71,10 @@ class Producers:
         ]
 
     async def use_blocks(self, count: int, *tolerated: ErrorCode) -> None:
-        """Request ids until the broker has got `count` more valid blocks, and uses the last. Raises FailedError."""
+        """Send InitProducerId until the broker has obtained `count` more valid id blocks and uses the last one.
+
+        Raises FailedError.
+        """
         broker, wanted = self._broker, len(self._valid) + count
         request = InitProducerIdRequestData(transactional_id=None, transaction_timeout_ms=60_000)
         responses = await broker.client.in_each_version(request)

@@ -40,7 +40,7 @@ def ignores_new_leader(_: Request, response: Any) -> None:
 def naming_leader(
     request: Request, error: ErrorCode, leader: LeaderIdAndEpoch, voters: Mapping[int, OtherVoter]
 ) -> FetchResponseData:
-    """Build a response without records that has a CurrentLeader, and the endpoints of `voters` if its version can."""
+    """Build an empty Fetch response that names `leader`, with the voters' NodeEndpoints if the version has them."""
     partition = FetchedPartition(error_code=error, high_watermark=-1, current_leader=leader, records=b"")
     response = FetchResponseData(responses=[FetchableTopicResponse(topic_id=METADATA_TOPIC_ID, partitions=[partition])])
     if request.version >= ADDRESSES_FROM:

@@ -35,7 +35,7 @@ def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list
 
 
 async def registrations(broker: Broker) -> list[BrokerRegistrationRequestData]:
-    """Return the registrations of an incarnation: the first one, and its retries after two errors."""
+    """Reject the broker's registration with two different errors, and return all registrations since its start."""
     await broker.registering()
     async with broker.if_possible():
         for error in ("NOT_CONTROLLER", "DUPLICATE_BROKER_REGISTRATION"):

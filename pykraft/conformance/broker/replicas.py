@@ -89,7 +89,7 @@ def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseDat
 
 
 async def followed(broker: Broker) -> list[Topic]:
-    """Return new partitions that the broker leads, with one or both peers in the ISR."""
+    """Create and return partitions that the broker leads, with one or both peer brokers as in-sync followers."""
     partitions = await served(broker, [PEER_ID], [SECOND_PEER_ID, PEER_ID])
 
     async def replicated() -> None:
@@ -107,7 +107,10 @@ async def followed(broker: Broker) -> list[Topic]:
 
 
 async def lagging(partitions: Sequence[Topic]) -> Request:
-    """Let the peer lag behind, and return the latest request before that."""
+    """Make the peer broker's replicas fall behind.
+
+    Returns the last request to the controller before that, as a starting point for searches.
+    """
     broker = partitions[0].broker
     latest = broker.requests.latest
     broker.cluster.replicate(is_enabled=False)
@@ -127,7 +130,10 @@ async def remove_peer(partitions: Sequence[Topic]) -> None:
 
 
 async def catch_up(broker: Broker) -> Request:
-    """Let the peer fetch again, and return the latest request before that."""
+    """Unfence the peer broker and resume its replication.
+
+    Returns the last request to the controller before that, as a starting point for searches.
+    """
     latest = broker.requests.latest
     await broker.cluster.unfence_peer()
     broker.cluster.replicate(is_enabled=True)

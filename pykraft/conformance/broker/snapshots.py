@@ -71,7 +71,7 @@ class Snapshots:
         return await broker.until(written, "a snapshot of the controller", broker.settings.start_timeout_s)
 
     async def expect_start(self) -> None:
-        """Start a broker without data, and call `expect_loaded`."""
+        """Restart the broker with an empty log directory, and check that it loads the snapshot. Raises FailedError."""
         await self._broker.restart(log_dirs=self._broker.new_directory())
         with own_check():
             await self._broker.serving()

@@ -218,7 +218,7 @@ class Broker:
         self._failed_starts = 0
 
     async def restart(self, **properties: object) -> Request:
-        """Call `start`, and return the new incarnation's first BrokerRegistration. Raises FailedError."""
+        """Kill and start the broker, and return its first BrokerRegistration. Raises FailedError."""
         with self._counting_failed_starts(), setting_up("starting the broker"):
             await self.start(**properties)
             registration = await self.next("BrokerRegistration", within_s=self.settings.start_timeout_s)
@@ -226,7 +226,7 @@ class Broker:
         return registration
 
     async def restart_with_data(self) -> Request:
-        """Call `restart` with the present log directories, which an earlier case may have chosen."""
+        """Restart the broker with its current log directories, which an earlier case may have chosen."""
         return await self.restart(log_dirs=",".join(map(str, self.log_dirs)))
 
     @contextmanager
@@ -331,7 +331,10 @@ class Broker:
         self._renew_hold()
 
     def _renew_hold(self) -> None:
-        """Release the held requests, so that the broker's retries hit the current rules."""
+        """Replace the fault rule that keeps the broker at its lifecycle stage.
+
+        This releases the held requests, so that the broker's retries hit the current rules.
+        """
         last, self._holding = self._holding, None
         if self._hold is not None:
             api, rule = self._hold
@@ -462,7 +465,10 @@ class Broker:
         return found[-1]
 
     async def retried(self, api: str, times: int = 1, **fault: Any) -> Request:
-        """Apply a fault to the next requests of an API, and return the one that follows them. Raises FailedError."""
+        """Inject a fault into the next `times` requests of an API, and return the broker's retry after the last.
+
+        Raises FailedError.
+        """
         fired = partial(self.fired, self.on(api, times=times, **fault), delay_s=fault.get("delay_s", 0.0))
         following = [await self.next(api, await fired(number)) for number in range(1, times + 1)]
         return following[-1]

@@ -133,7 +133,10 @@ class Topic:
         await self.broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=[moved]))
 
     async def all_metadata(self) -> list[MetadataResponseTopic]:
-        """Return the topic's entries in each version of Metadata, by name and among all topics. Raises FailedError."""
+        """Request Metadata in every version, for this topic and for all topics, and return this topic's entries.
+
+        Raises FailedError.
+        """
         by_name = MetadataRequestData([MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
         responses = await self.broker.client.in_each_version(by_name, _METADATA_WITHOUT_CREATION_SINCE)
         responses += await self.broker.client.in_each_version(MetadataRequestData(topics=None), 1)
@@ -268,9 +271,10 @@ def _fetched(response: Any) -> PartitionData:
 
 
 async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int] = ()) -> list[Topic]:
-    """Create two topics that the broker leads, with these followers. Each has two partitions with one record.
+    """Create two topics that the broker leads, with the followers `first` and `second`; return their partitions.
 
-    Returns only the first partition if the broker does not serve the others, for which a case of its own fails.
+    Each topic has two partitions with one record. If the broker serves only the first partition, only that one is
+    returned; a separate case reports this defect.
     """
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)
@@ -284,7 +288,7 @@ async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int
 
 
 def split(partitions: Sequence[Topic]) -> tuple[Sequence[Topic], Sequence[Topic]]:
-    """Return the first of several partitions, which a case leaves alone, and the others, which it changes."""
+    """Split partitions into (to leave alone, to change). The first is left alone, unless it is the only one."""
     return (partitions[:1], partitions[1:]) if partitions[1:] else ((), partitions)
 
 

@@ -56,7 +56,7 @@ class Broker(BrokerIdentity):
         return super().registration(**(self._varied_fields | fields))
 
     def wrong_epochs(self) -> dict[str, int]:
-        """Return broker epochs that are not the registered one, by a label."""
+        """Return invalid broker epochs for this broker, keyed by a description such as `BrokerEpoch + 1`."""
         epochs = {"BrokerEpoch - 1": self.epoch - 1, "BrokerEpoch + 1": self.epoch + 1}
         if self.previous_epoch >= 0:
             epochs["the previous BrokerEpoch"] = self.previous_epoch

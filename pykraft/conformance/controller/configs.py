@@ -147,7 +147,10 @@ async def _resources(
 
 
 def broker_resource(controller: Controller, broker: Broker) -> ConfigResource:
-    """Return a broker as a resource. Its BROKER_CONFIGS, which would outlast it, are removed when the case ends."""
+    """Return a broker's ConfigResource, and have its BROKER_CONFIGS deleted when the case ends.
+
+    They would otherwise outlast the broker's registration.
+    """
     resource = ConfigResource(ResourceType.BROKER, str(broker.id))
     removals = [AlterableConfig(key, Operation.DELETE, None) for key in BROKER_CONFIGS]
     controller.send_at_end(IncrementalAlterConfigsRequestData([AlterConfigsResource(*resource, removals)]))

@@ -1,4 +1,7 @@
-"""Finds the acknowledged change that the metadata log lacks, so that the cases that fail for it share one cause."""
+"""Detects changes that the controller has acknowledged but not written to its metadata log.
+
+The report groups the cases that fail because of such a change under one cause.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +91,7 @@ class Effects:
 
 
 def effect_of(record: Message) -> Effect | None:
-    """Return the change that a record makes, if it is one that a response acknowledges."""
+    """Return the kind and subject of a record's change, for matching with acknowledged requests; None if untracked."""
     match record:
         case RegisterBrokerRecord():
             return NOT_REGISTERED, record.broker_id
@@ -104,7 +107,10 @@ def effect_of(record: Message) -> Effect | None:
 
 
 def fenced_since(log: MetadataLog, offset: int) -> set[object]:
-    """Return the ids of the brokers that the log fences from this offset on. No heartbeat's response shows that."""
+    """Return the ids of the brokers that are fenced by records from `offset` on.
+
+    Heartbeat responses do not reveal such a fencing.
+    """
     effects = (effect_of(record.message) for record in log.records if record.offset >= offset)
     return {effect[1] for effect in effects if effect is not None and effect[0] == NOT_FENCED}
 

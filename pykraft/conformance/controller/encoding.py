@@ -49,7 +49,7 @@ UNKNOWN_FIELDS: Final = ((20, b""), (99, b"ab"), (1000, b"\xff" * 300))
 
 
 async def heartbeat(controller: Controller) -> tuple[WireConnection, int, bytes]:
-    """Return a new connection, and the version and body of a heartbeat."""
+    """Open a connection, and return it with the version and encoded body of an unregistered broker's heartbeat."""
     version = controller.version(ApiKey.BROKER_HEARTBEAT)
     request = BrokerHeartbeatRequestData(broker_id=controller.random.choice(BROKER_IDS), broker_epoch=1)
     return await controller.connect(), version, request.encode(version)

@@ -301,7 +301,7 @@ async def invalid_fields(controller: Controller) -> None:
 
 
 async def _fetch_without_records(controller: Controller, request: FetchRequestData) -> PartitionData:
-    """Send a Fetch that does not match the leader's log. Raises FailedError for an error, and for records."""
+    """Send a Fetch that does not match the leader's log. Raises FailedError if it gets an error or any records."""
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
     require(not response.records, f"{PARTITION}.records", "none", response.records)

@@ -50,7 +50,7 @@ async def closes(controller: Controller, data: bytes) -> None:
 
 
 async def _mixed_requests(controller: Controller) -> list[tuple[Message, int]]:
-    """Return requests with their versions, for each part of a controller: its listener, its quorum and its metadata."""
+    """Return (request, version) pairs that exercise a controller's network, Raft and metadata layers."""
     keys = ApiKey.CREATE_TOPICS, ApiKey.DESCRIBE_QUORUM, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH_SNAPSHOT
     answered = await answered_samples(controller, [key for key in keys if key in controller.versions])
     newest = {request.API_KEY: (request, version) for request, version, _ in answered}

@@ -56,7 +56,7 @@ GROUP: Final = Group[Controller]("C-HB", "BrokerHeartbeat and fencing", runs=in_
 MANY_PARTITIONS: Final = 1000
 REPEATED: Final = 20
 NOT_FENCED: Final = on("BrokerHeartbeat", wantFence=True, change_request={"want_fence": False})
-"""The mutant that ignores WantFence."""
+"""A deliberate fault that tests the suite itself: the controller appears to ignore WantFence in heartbeats."""
 
 
 @GROUP.case(

@@ -36,7 +36,10 @@ class Observation:
         self._early_outcomes: WeakKeyDictionary[Controller, Failures | BaseException] = WeakKeyDictionary()
 
     def start_early(self, controller: Controller, nursery: trio.Nursery) -> None:
-        """Run the scenario beside other cases. They may disturb it, so only a run without any failure counts."""
+        """Start the shared scenario in the background.
+
+        Other cases may disturb it, so its results are kept only if all of its checks pass.
+        """
         self._early_run_ended[controller] = trio.Event()
         nursery.start_soon(self._run_early, controller, controller.random.getrandbits(64))
 

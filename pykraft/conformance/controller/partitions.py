@@ -120,7 +120,7 @@ class Partition:
         return Partition(self.controller, self.topic, self.topic_id, self.replicas, *epochs, index, first_epochs=epochs)
 
     def missing(self) -> list[Partition]:
-        """Return partitions that the topic does not have: the next one, a distant one, and one below 0."""
+        """Return three nonexistent partitions of this topic: with the next free index, a large index, and -1."""
         count = max(self.indexes[self.topic, self.topic_id]) + 1
         return [self.at(index) for index in (count, 2**16, -1)]
 
@@ -157,7 +157,10 @@ class Partition:
         return result
 
     def altered(self, response: AlterPartitionResponseData) -> PartitionResponse:
-        """Return the partition's part of a response. Raises FailedError, also for a top-level error."""
+        """Return this partition's result in an AlterPartition response.
+
+        Raises FailedError, also for a top-level error.
+        """
         expect(response, error_code=ErrorCode.NONE)
         names = {topic_id: name for name, topic_id in self.indexes}
         results = {
@@ -268,7 +271,7 @@ class Partition:
             raise failure
 
     async def expect_unchanged(self) -> None:
-        """Raises FailedError unless the epochs are the last ones seen, with all replicas in sync."""
+        """Raise FailedError unless the partition's leader and epochs are unchanged and all replicas are in sync."""
         ids = tuple(each.id for each in self.replicas)
         await self.expect_state(
             replicas=ids, isr=ids, leader=ids[0], leader_epoch=self.leader_epoch, partition_epoch=self.partition_epoch
@@ -316,8 +319,9 @@ async def partition_with_twins(controller: Controller, *replicas: Broker) -> Par
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
     """Create a partition. Its unfenced replicas are in sync, and the first of them leads.
 
-    In a varied round it has twins. If all replicas are active, it has also had another leader, so that its epochs
-    differ from each other and from 0, and its ISR has another order than its replicas.
+    If `controller.is_varied`, similar partitions are created beside it. If all replicas are active, its leadership is
+    then also moved once, so that its epochs differ from each other and from 0, and its ISR has another order than its
+    replicas.
     """
     if not controller.is_varied:
         topic = await controller.topic(replicas)

@@ -14,7 +14,7 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 
 def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, object]:
-    """Return the brokers, partitions and configs of this run. Other clients may be changing the rest."""
+    """Return the metadata that this test run has created, by label. Other clients may be changing the rest."""
     found: dict[str, object] = {f"broker {key}": image.brokers.get(key) for key in controller.broker_ids}
     for name, topic in image.topics_by_name.items():
         if name.startswith(controller.prefix):

@@ -21,7 +21,7 @@ _OF_A_BROKER: Final = (BrokerHeartbeatRequestData, BrokerRegistrationRequestData
 
 
 class Renewal(NamedTuple):
-    """A heartbeat to repeat, and when."""
+    """A broker heartbeat that has to be sent again at `due_s`, to keep the session alive."""
 
     request: BrokerHeartbeatRequestData
     version: int
@@ -47,7 +47,7 @@ class Renewals:
         self._expiring.update(broker_ids)
 
     async def watch(self, request: Message, version: int, send: Callable[[], Awaitable[Any]]) -> Any:
-        """Send a request of the case with `send`, note what it does to a session, and return the response."""
+        """Call `send` and return the response; start or stop the broker's background heartbeats accordingly."""
         if not isinstance(request, _OF_A_BROKER):
             return await send()
         broker_id = request.broker_id

@@ -44,7 +44,10 @@ SLACK: Final = 0.25
 SLACK_S: Final = 1.0
 """A session may expire late by the fraction SLACK of its length, plus SLACK_S."""
 EARLY: Final = 0.98
-"""The fraction of a session before which it must not expire. A controller's clock has a coarser resolution."""
+"""The fraction of the session timeout that must pass before a session may expire.
+
+It is below 1 because a controller's clock has a coarser resolution.
+"""
 
 
 async def session_s(controller: Controller) -> float:
@@ -66,7 +69,7 @@ def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) ->
 
 
 def _has_session(response: BrokerHeartbeatResponseData) -> bool:
-    """Return whether a heartbeat has left its broker unfenced. Otherwise there is no expiry to check."""
+    """Return whether a heartbeat response shows the broker as unfenced, so that it has a session that can expire."""
     if response.is_fenced and not response.should_shut_down:
         omit("the expiry of a session", SkippedError("the broker's last heartbeat left it fenced"))
     return not response.is_fenced

@@ -23,7 +23,7 @@ class Silence:
         self.answered: set[int] = set()
         """The APIs that got a response."""
         self.causes: set[str | None] = set()
-        """The causes for which cases have failed."""
+        """The failure causes of the cases so far, such as `Fetch gets no response`."""
         self._unanswered = Counter[int]()
 
     async def send(self, connection: WireConnection, request: Message, version: int) -> Any:

@@ -65,7 +65,7 @@ async def registered_brokers(controller: Controller) -> list[Broker]:
 
 
 async def unregistered_senders(controller: Controller) -> dict[str, tuple[int, int]]:
-    """Return the ids and epochs of brokers that are not registered, by a label."""
+    """Return (broker id, broker epoch) pairs of unregistered brokers, keyed by a description."""
     unknown = await controller.broker()
     senders = {"unregistered broker": (unknown.id, 0), "unregistered broker with epoch -1": (unknown.id, -1)}
     if controller.is_varied:
@@ -102,8 +102,8 @@ async def states_with(controller: Controller, broker: Broker) -> States:
 async def share_partitions(controller: Controller, broker: Broker, other: Broker) -> list[Broker]:
     """Create a partition that `broker` leads and `other` follows. Returns the unfenced brokers besides `broker`.
 
-    A varied round adds partitions that the broker leads without being preferred, follows, or is no replica of. Their
-    next replicas are out of sync or fenced. The broker has got some of them by a reassignment.
+    If `controller.is_varied`, more partitions are created, in which `broker` is a non-preferred leader, a follower, no
+    replica, or was added by a reassignment. Some of their other replicas are out of sync or fenced.
     """
     await (await new_partition(controller, broker, other)).state()
     others = [other]
@@ -130,7 +130,7 @@ async def share_partitions(controller: Controller, broker: Broker, other: Broker
 
 
 async def expect_left_isrs(controller: Controller, broker: Broker, before: States) -> None:
-    """Raises FailedError unless the broker has left each ISR of `before`, and only its partitions have new leaders."""
+    """Raise FailedError unless the broker has left every ISR, and only the partitions that it led have new leaders."""
     after = await states_with(controller, broker)
     for place, old in before.items():
         require(place in after, "metadata log", f"partition {place} with broker {broker.id}", "no such partition")
@@ -151,9 +151,10 @@ def expect_leaderless(state: PartitionRegistration, candidates: Collection[int])
 
 
 async def last_member_partitions(controller: Controller) -> tuple[Broker, list[Partition]]:
-    """Return an unfenced broker, and partitions whose ISR has only that broker.
+    """Create an unfenced broker and partitions whose ISR has only that broker, and return both.
 
-    In a varied round some have further replicas, which are fenced, never were in sync, or have left the ISR.
+    If `controller.is_varied`, some partitions have further replicas, which are fenced, never were in sync, or have left
+    the ISR.
     """
     if not controller.is_varied:
         (broker,) = await controller.live_brokers(1)

@@ -119,7 +119,10 @@ class Settings:
     brokers: Sequence[str] = ()
     """Brokers of the cluster, through one of which topics are created."""
     is_selected: Callable[[Case[Any]], bool] = lambda _: True
-    """Says whether a case is selected and has its flags. A migration deposes the controller only for such a case."""
+    """Returns whether the user has selected a case and given the flags that it needs.
+
+    The migration cases force a controller failover only for such a case.
+    """
 
 
 class Controller:
@@ -161,7 +164,7 @@ class Controller:
         self._effects = Effects()
         self._renewals = Renewals(self._send_renewal)
         self._unfences = True
-        """False once a set-up has waited in vain for the unfencing of a broker. Later ones do not wait again."""
+        """False once the controller has failed to unfence a broker in time, so that later cases do not wait for it."""
         self._connections: dict[str, list[WireConnection]] = {}
         """The idle connections of `send` to each address."""
         self.is_varied = False
@@ -276,7 +279,7 @@ class Controller:
             self._silence.require_response(need.key)
 
     def offers(self, key: int) -> bool:
-        """Return whether an API can be sent: it is listed, and not known to get no response."""
+        """Return whether the target advertises an API, and has not been found to leave its requests unanswered."""
         return self._route(key)[1].latest_usable(key) is not None and not self._silence.is_silent(key)
 
     def _route(self, key: int, *, prefers_broker: bool = False) -> tuple[str, NodeApiVersions]:
@@ -337,7 +340,7 @@ class Controller:
 
     @asynccontextmanager
     async def _idle_connection(self, address: str) -> AsyncIterator[WireConnection]:
-        """Lend a connection, which is used again unless the block fails."""
+        """Yield a pooled connection to `address`, and return it to the pool unless the block raises."""
         idle = self._connections.setdefault(address, [])
         connection = idle.pop() if idle else await self._connect_to_route(address)
         yield connection
@@ -515,9 +518,9 @@ class Controller:
         return await self.brokers(live=number, fenced=0)
 
     async def brokers(self, *, live: int, fenced: int, has_restarted: bool = False) -> list[Broker]:
-        """Return new, registered brokers: first the unfenced ones, then those still fenced. Raises FailedError.
+        """Register `live` unfenced brokers and `fenced` fenced ones, and return them in that order.
 
-        With `has_restarted`, the first broker of a varied round is in its second incarnation.
+        If `has_restarted` and `is_varied` are both set, the first broker is also restarted once. Raises FailedError.
         """
         brokers = await self._registered(live + fenced)
         if has_restarted and self.is_varied:
@@ -655,7 +658,10 @@ def _generation(response: ApiVersionsResponseData) -> Release:
 
 
 def _broker_features(response: ApiVersionsResponseData) -> list[Feature]:
-    """Return the features of the suite's brokers: the controller's, and those that an older ApiVersions leaves out."""
+    """Return the features with which the suite's brokers register.
+
+    They are copied from the controller's ApiVersions response, with defaults if that does not list metadata.version.
+    """
     features = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
     for each in response.finalized_features:
         features.setdefault(each.name, (each.max_version_level, each.max_version_level))

@@ -86,10 +86,10 @@ async def create(
 
 
 async def expect_rejected(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
-    """Expect the error `code` for each topic, with ValidateOnly. The keys describe what is invalid.
+    """Check that CreateTopics with ValidateOnly rejects each topic with `code`. The keys describe what is invalid.
 
-    A varied round sends them together between valid topics in each version, and those with a name of this run also
-    without ValidateOnly. Their names must then differ.
+    If `controller.is_varied`, the topics are sent in one request between valid topics, in each version, so their names
+    must differ. Those with this run's name prefix are then also sent without ValidateOnly.
     """
 
     async def send(checked: Mapping[str, CreatableTopic], *valid: CreatableTopic, **options: Any) -> dict[str, int]:
@@ -120,7 +120,7 @@ async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]
 
 
 def config_entries(configs: Mapping[str, str]) -> list[CreatableTopicConfig]:
-    """Return configs as CreateTopics has them."""
+    """Convert configs to the entries of a CreateTopics request."""
     return [CreatableTopicConfig(key, value) for key, value in configs.items()]
 
 

@@ -26,7 +26,7 @@ RULE: Final = (
 
 
 class Continuation(NamedTuple):
-    """A check for the next leader, and the brokers that must be unfenced for it to mean anything."""
+    """A check to run after a controller failover. It is meaningful only while `brokers` are unfenced."""
 
     check: Callable[[], Awaitable[None]]
     brokers: Sequence[Broker] = ()

@@ -45,7 +45,7 @@ VOTE_ACCEPTED: Final = on("Vote", change={"error_code": "NONE", "topics": {"part
 
 
 async def candidacy(controller: Controller, higher_by: int = 0) -> dict[str, Any]:
-    """Return the Vote fields of a non-voter, at the current epoch plus `higher_by`."""
+    """Return the fields of a Vote request whose candidate is a non-voter, in the current epoch plus `higher_by`."""
     epoch = (await describe(controller)).leader_epoch + higher_by
     non_voter = controller.random.choice(BROKER_IDS)
     return {"candidate_epoch": epoch, "candidate_id": non_voter, "last_offset_epoch": 0, "last_offset": LONG_LOG}
@@ -59,7 +59,7 @@ async def partition_of(controller: Controller, request: Message) -> Any:
 
 
 def leader_of(quorum: Quorum, epochs_ago: int = 0) -> dict[str, Any]:
-    """Return the fields that name the leader, in its current epoch or an earlier one."""
+    """Return the request fields `leader_id` and `leader_epoch`, with the current epoch lowered by `epochs_ago`."""
     return {"leader_id": quorum.leader_id, "leader_epoch": quorum.leader_epoch - epochs_ago}
 
 
@@ -69,7 +69,7 @@ async def expect_same_leader(controller: Controller, before: Quorum) -> None:
 
 
 def _candidates(controller: Controller, quorum: Quorum) -> list[dict[str, Any]]:
-    """Return the fields that name a non-voter, and each voter besides the leader."""
+    """Return the candidate fields of a Vote request for one non-voter and for each follower."""
     voters = [
         {"candidate_id": voter.replica_id, "candidate_directory_id": voter.replica_directory_id}
         for voter in quorum.current_voters
@@ -79,7 +79,7 @@ def _candidates(controller: Controller, quorum: Quorum) -> list[dict[str, Any]]:
 
 
 def _votes(controller: Controller, quorum: Quorum, epoch: int, *, pre_vote: bool = False) -> Iterator[Message]:
-    """Yield the Vote of each candidate for an epoch, with the longest log that it could have, and with shorter ones."""
+    """Yield Vote requests for `epoch` from a non-voter and each follower, with up-to-date and with outdated logs."""
     last_epoch = epoch if pre_vote else epoch - 1
     for candidate, log in product(_candidates(controller, quorum), ((0, LONG_LOG), (last_epoch, LONG_LOG), (0, 0))):
         yield vote(candidate_epoch=epoch, last_offset_epoch=log[0], last_offset=log[1], pre_vote=pre_vote, **candidate)

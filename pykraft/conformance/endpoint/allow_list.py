@@ -32,7 +32,7 @@ from pykraft.protocol.uuids import ZERO_UUID
 K = ApiKey
 REQUEST_BYTES_MAX: Final = 1 << 16
 BATCH_BYTES_MAX: Final = 16 << 20
-"""A Produce may be this much larger than other requests."""
+"""The extra bytes that a Produce request may have, on top of REQUEST_BYTES_MAX."""
 ENTRIES_MAX: Final = 32
 _RANGES: Final = {
     "num_partitions": range(-1, 9),
@@ -100,7 +100,7 @@ class AllowList:
             self._covered = {each for each in self._covered if each[0] != request.transactional_id}
 
     def learn(self, request: ApiMessage, response: ApiMessage) -> None:
-        """Take note of the ids and the transactions that a response confirms."""
+        """Remember the topic, producer and session ids and the transactions in a response, for later checks."""
         key = request.API_KEY
         if key in (K.METADATA, K.CREATE_TOPICS):
             own = (each for each in response.topics if (each.name or "").startswith(self.prefix))

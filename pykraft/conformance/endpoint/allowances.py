@@ -1,6 +1,6 @@
-"""By API, the parts of a response in which a target may differ from Kafka.
+"""Defines for each API the parts of a response in which the tested cluster may differ from Kafka.
 
-A rule gets each struct of the API's responses as a dictionary, inner ones first, and returns what is compared of it.
+A rule is called with each struct of a response as a dictionary, innermost first, and returns the part to compare.
 """
 
 from __future__ import annotations

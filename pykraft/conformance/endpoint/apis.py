@@ -23,7 +23,10 @@ class Route(Enum):
 
 
 class Api(NamedTuple):
-    """An API as the suite uses it. `versions` leaves out those with old record formats, and those for brokers."""
+    """An API that the suite sends: its report group, its routing, and whether it changes the cluster.
+
+    `versions` excludes the versions with old record formats and those that only brokers send.
+    """
 
     group: str
     route: Route

@@ -80,7 +80,7 @@ class Endpoint:
     controller_id: int = -1
     cluster_id: str | None = None
     config_names: Collection[str] = ()
-    """Some common configs that DescribeConfigs gives for a topic."""
+    """The names of some common topic configs that this cluster returns in DescribeConfigs."""
     stop: Event = field(default_factory=Event)
     timed_out: set[str] = field(default_factory=set)
     """The labels of the waits that have timed out. Later waits with the same label are short."""
@@ -159,7 +159,10 @@ class Client:
             self._client_id = CLIENT_ID
 
     def query(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: object) -> ApiMessage | None:
-        """Send a request that is not compared, in its latest version. Return None if there is no response."""
+        """Send an auxiliary request in its latest version, and return the response or None.
+
+        The response is not compared with that of the reference cluster.
+        """
         if (version := max((each for each in self.versions.get(key, ()) if each <= at_most), default=None)) is None:
             return None
         request = message_in(key, version, **fields)
@@ -189,7 +192,7 @@ class Client:
     # -- classic groups ------------------------------------------------------------------------------------------
 
     def describe(self, group_id: str) -> ApiStruct | None:
-        """Return a group as DescribeGroups has it, or None."""
+        """Send DescribeGroups, and return the group's entry, or None if there is no response."""
         return next(iter(getattr(self.query(K.DESCRIBE_GROUPS, 5, groups=[group_id]), "groups", ())), None)
 
     def begin_join(self, request: ApiMessage, version: int) -> Outcome:

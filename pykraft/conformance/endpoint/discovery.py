@@ -59,7 +59,10 @@ class TargetError(PykraftError):
 
 @dataclass
 class Target:
-    """The cluster under test. `listed` has all its APIs, and `switched_off` says why some cannot be used."""
+    """The cluster under test.
+
+    `listed` has the APIs that it advertises, and `switched_off` maps each API that cannot be tested to the reason.
+    """
 
     address: HostPort
     endpoint: Endpoint
@@ -188,7 +191,10 @@ def _settings(client: Client) -> dict[str, str]:
 
 @contextmanager
 def reference(target: Target, release: Release) -> Iterator[Endpoint]:
-    """Run pykraft's cluster with the target's settings. Raises ConfigError for a value that it cannot obey."""
+    """Run a pykraft cluster with the target's settings, as the reference for comparisons, and yield its endpoint.
+
+    Raises ConfigError for a setting that pykraft cannot obey.
+    """
     creates = K.CREATE_TOPICS in target.endpoint.versions
     settings = target.settings | _OF_THE_REFERENCE | {"auto.create.topics.enable": str(not creates).lower()}
     has_consumer_groups = release.has_new_group_coordinator

@@ -205,7 +205,10 @@ def _id(group: str, *facts: str) -> str:
 
 
 def stops_clients(difference: Difference) -> bool:
-    """Return whether a difference of level MUST stops a client. kafka-go reads up to the high watermark."""
+    """Return whether a MUST-level difference from Kafka keeps a real client from working.
+
+    A high watermark that is too low does, because kafka-go reads only up to it.
+    """
     if rejecting_client(difference):  # librdkafka gets its records after several attempts.
         return False
     name = difference.field.rpartition(".")[2]

@@ -119,7 +119,10 @@ class Investigation:
         return None
 
     def _agrees(self, steps: Sequence[Step], release: Release) -> bool:
-        """Return whether a release responds as the target does, in the versions that both have."""
+        """Return whether the reference cluster of `release` responds to `steps` as the target does.
+
+        The requests are sent in API versions that both support.
+        """
         target, offered = self._clusters.target.endpoint, self._clusters.reference(release).versions
 
         def fitted(step: Step) -> Step:

@@ -61,7 +61,7 @@ def message(key: ApiKey, /, **fields: object) -> ApiMessage:
 
 
 def message_in(key: ApiKey, version: int, /, **fields: object) -> ApiMessage:
-    """Return a request without the fields that a version lacks."""
+    """Build a request from `fields`, ignoring the fields that `version` does not have."""
     has = {each.attr for each in fields_of(request_class(key), version)}
     return message(key, **{name: value for name, value in fields.items() if name in has})
 
@@ -92,7 +92,7 @@ def fields_of(cls: type, version: int) -> tuple[Field, ...]:
 
 
 def role(field: Field) -> str:
-    """Return a field's name without the prefix that AddPartitionsToTxn gives it."""
+    """Return a field's name without the prefix `v3_and_below_`, which some fields of AddPartitionsToTxn have."""
     return field.attr.removeprefix("v3_and_below_")
 
 

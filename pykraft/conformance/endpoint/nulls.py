@@ -20,12 +20,15 @@ _REJECTED_BY: Final = {
 
 
 def rejected_nulls(response: ApiMessage, version: int) -> Iterator[Difference]:
-    """Yield the nulls of a response that a client rejects. Beside an error, Kafka 3.9 sends null itself."""
+    """Yield a difference for each null field of a response that a real client rejects.
+
+    Partitions with an error are skipped, because Kafka 3.9 sends null there too.
+    """
     for partition, field, value in walk(response, version):
         if value is None and field.attr in _REJECTED_BY and not partition.error_code:
             yield Difference(field.attr, "empty", None, "")
 
 
 def rejecting_client(difference: Difference) -> str | None:
-    """Return the client that rejects a null, and None for any other difference."""
+    """Return the name of the client library that rejects this null field, or None for any other difference."""
     return _REJECTED_BY.get(difference.field) if difference.actual is None else None

@@ -67,5 +67,5 @@ def response_of(outcome: Outcome | None) -> ApiMessage:
 
 
 def kind_of(outcome: object) -> Kind:
-    """Return the kind of an outcome; anything but `Unanswered` stands for a response."""
+    """Return the reason why a request got no valid response, or Kind.RESPONSE if it got one."""
     return outcome.kind if isinstance(outcome, Unanswered) else Kind.RESPONSE

@@ -36,7 +36,7 @@ class ClusterMetadata(NamedTuple):
 
 
 _Mismatch: TypeAlias = tuple[str, object, object]
-"""A field, what it should be, and what it is."""
+"""A field's name, its expected value and its actual value."""
 _Rule: TypeAlias = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
 """A check of one named field in a struct that has no error. It returns a mismatch or None."""
 

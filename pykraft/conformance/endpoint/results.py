@@ -110,7 +110,7 @@ class Results:
         self._fixed[case] = result
 
     def outage(self, error: Exception) -> Result:
-        """Return the failure of a target that has ended during the run."""
+        """Build the failed result for a target that has become unreachable during the run."""
         last = ", ".join(dict.fromkeys(chain.from_iterable(self._target.endpoint.unanswered.values())))
         reason = f"{error}; the last requests without a response were {last}" if last else str(error)
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)

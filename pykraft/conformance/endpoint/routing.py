@@ -50,5 +50,5 @@ def _first_list(struct: ApiStruct, version: int) -> tuple[str, list[FieldValue]]
 
 
 def _key(entry: ApiStruct | int | str, version: int) -> FieldValue:
-    """Return what names an entry: its first field."""
+    """Return the key of a list entry: the first field of a struct, or the entry itself if it is a scalar."""
     return entry if isinstance(entry, int | str) else getattr(entry, fields_of(entry.__class__, version)[0].attr)

@@ -66,7 +66,7 @@ class Tally:
     """The clients and abilities for which a request was not sent, because an earlier response differed."""
     causes: dict[str, Evidence] = field(default_factory=dict)
     seeds: dict[str, int] = field(default_factory=dict)
-    """The seed that has shown each cause."""
+    """For the id of each difference that was found, the random seed that exposed it."""
     unrepeated: dict[str, str] = field(default_factory=dict)
     """The titles of the differences that did not repeat."""
     unselected: dict[str, Level] = field(default_factory=dict)
@@ -110,7 +110,10 @@ class Search:
         """
 
     def prepare(self, skipped: Collection[str]) -> None:
-        """Try out the target and start the reference. Raises TargetError, UnreachableError, ConfigError."""
+        """Probe the target, start the reference cluster, and determine the API versions that both serve.
+
+        Raises TargetError, UnreachableError, ConfigError.
+        """
         clusters, target = self._clusters, self._clusters.target
         unsent = {key for key, api in APIS.items() if api.group in skipped} - FOR_ALL_GROUPS
         target.switched_off = dict.fromkeys(unsent, "its group is skipped")
@@ -126,7 +129,10 @@ class Search:
                 self.offered[key] = common
 
     def run_round(self, workers: Workers, seed: int, number: int) -> None:
-        """Run one of the ROUNDS of a seed. Raises TargetError, UnreachableError."""
+        """Generate one round of request sequences from `seed`, compare the responses, and shrink new differences.
+
+        Raises TargetError, UnreachableError.
+        """
         plans = list(self._plans(seed, number))
         stage = f"seed {seed}, round {number + 1} of {len(ROUNDS)}"
         replayed = list(workers.map(self._episode, plans, stage + ": episode {number} of {count}"))

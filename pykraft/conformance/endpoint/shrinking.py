@@ -14,7 +14,7 @@ from pykraft.protocol.api import ApiKey
 
 
 def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
-    """Return steps that pass the test `shows`, and from which no step and no entry of a list can be removed."""
+    """Minimize a request sequence: remove requests and list entries for as long as `shows` stays true."""
     changing = [each for each in steps[:-1] if APIS[ApiKey(each.request.API_KEY)].changes and not is_rejected(each)]
     for before in [], steps[:1], changing:
         if len(before) < len(steps) - 1 and shows(shorter := [*before, steps[-1]]):

@@ -1,4 +1,4 @@
-"""Runs the search against a target, prints the results and writes the reports."""
+"""Compares a Kafka-compatible endpoint with the reference cluster, prints the results and writes the reports."""
 
 from __future__ import annotations
 

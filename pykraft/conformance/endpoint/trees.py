@@ -56,7 +56,7 @@ def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: st
 
 
 def _in_any_order(value: FieldValue) -> str:
-    """Return a text that does not depend on the order of the entries in a value's lists."""
+    """Return a canonical string for comparing values, in which all nested lists are sorted."""
     if isinstance(value, dict):
         return repr([_in_any_order(each) for each in value.values()])
     return repr(sorted(map(_in_any_order, value)) if isinstance(value, list) else value)

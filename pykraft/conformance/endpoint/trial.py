@@ -213,7 +213,7 @@ class Trial:
         return [value or b"" for _, value in records]
 
     def authenticate(self, description: str, log_in: Callable[[], None]) -> None:
-        """Log in, and send a request that needs it."""
+        """Call `log_in`, then send Metadata to check that the connection is authenticated. Raises FailedError."""
         self.sequence.append(description)
         try:
             log_in()

@@ -71,7 +71,7 @@ class Wording:
         self._names = {each: f"member-{at}" for at, each in enumerate(members, 1)} | {evidence.prefix: ""}
 
     def row(self) -> Comparison:
-        """Return the difference, expected beside actual."""
+        """Return the difference as a report row with the field, the expected value and the actual value."""
         field, expected, actual, where = self._evidence.difference
         if not field:
             expected, actual = (

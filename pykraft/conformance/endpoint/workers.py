@@ -12,7 +12,7 @@ _REPEAT_S: Final = 1.0
 
 
 class Workers(NamedTuple):
-    """A pool of threads, and a function that shows a status."""
+    """A thread pool, with a callback `show` that displays the progress of its work."""
 
     pool: Executor
     show: Callable[[str], None]

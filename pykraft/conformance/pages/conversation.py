@@ -68,7 +68,7 @@ def _name(line: Line) -> str:
 
 
 def _request_of(lines: list[Line], index: int) -> int:
-    """Return the index of the request to which a frame responds, or else the frame's own."""
+    """Return the index of the request that belongs to the response at `index`, or `index` if there is none."""
     response = lines[index].exchange
     for earlier in reversed(range(0 if response.api else index)):
         request = lines[earlier].exchange

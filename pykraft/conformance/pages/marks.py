@@ -21,9 +21,10 @@ class _Field(NamedTuple):
 
 
 def marks(messages: Sequence[tuple[str, Any]], rows: Sequence[Comparison]) -> dict[Place, Comparison]:
-    """Return the place of each differing row that can be found. A row that is about no single field has none.
+    """Locate the message field of each failed comparison, so that the HTML page can highlight it.
 
-    `messages` has the name and JSON of each message up to the failed check, and `rows` has the equal rows too.
+    Comparisons that concern no single field are omitted. `messages` has the name and JSON of each message up to the
+    failed check, and `rows` includes the comparisons that passed.
     """
     fields = [each for index, (name, message) in enumerate(messages) for each in _fields((index,), name, message)]
     found = _of_parts(fields, [row for row in rows if row.part])

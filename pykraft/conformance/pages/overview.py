@@ -92,7 +92,7 @@ def _cause(column: int, cause: Cause, report: Report) -> Element:
 
 
 def _views(matrix: Matrix, row: Row) -> Iterator[str]:
-    """Yield the tabs that show a row."""
+    """Yield the names of the overview page's tabs in which a case's row appears."""
     if not row.is_same:
         yield "differences" if matrix.is_own(row) else "kafka"
     if row.is_blocked:
@@ -146,7 +146,7 @@ def _group(matrix: Matrix, group: str, rows: list[Row]) -> Iterator[Element]:
 
 
 def _why(row: Row, names: Sequence[str]) -> Element | None:
-    """Return the outcome of the first report in which the case failed, or else was blocked."""
+    """Return an HTML note on why a case did not pass, from the first report where it failed or else was blocked."""
     results = zip(names, row.results, strict=True)
     found = [(name, each) for name, each in results if each is not None and look(each).name not in ("pass", "skip")]
     if not found:

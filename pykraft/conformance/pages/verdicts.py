@@ -42,7 +42,7 @@ def look(result: Result) -> Look:
 
 
 def tally(shown: Look, count: int) -> str:
-    """Return `1 warning` or `2 warnings`."""
+    """Format a count of verdicts with the right plural, such as `1 warning` or `2 warnings`."""
     return f"{count} {shown.word if count == 1 else _PLURALS.get(shown.name, shown.word)}"
 
 

@@ -20,7 +20,7 @@ from pykraft.conformance.report import Report, ReportError, load
 DIRECTORY: Final = Path(__file__).parent
 SUFFIX: Final = ".json.gz"
 ALL: Final = "all"
-"""Stands for every release that has a report for the kind of target."""
+"""The name that selects the reference reports of all Kafka releases."""
 KINDS: Final = {"C": "controllers", "B": "brokers", "Z": "zk-brokers"}
 """The kind of target by the first letter of a case's id."""
 

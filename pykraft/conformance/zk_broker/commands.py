@@ -132,7 +132,7 @@ def _expect_partition_errors(
 
 
 async def led(broker: ZkBroker, *, is_one_enough: bool = False) -> list[Topic]:
-    """Return partitions with one record, which the broker leads in LEADER_EPOCH. Raises FailedError."""
+    """Create partitions with one record each, and make the broker their leader in LEADER_EPOCH. Raises FailedError."""
     await broker.serving()
     await broker.cluster.peer()
     with setting_up("making the broker a leader"):

@@ -35,8 +35,9 @@ PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_
 
 
 class ZkBroker(Broker):
-    """A broker that is its own ZooKeeper-mode controller while it is `registering`, and migrated once it is `serving`.
+    """A ZooKeeper-mode broker under test.
 
+    In the stage `registering` it is the cluster's controller itself; in `serving`, pykraft's controller has taken over.
     A case can then send it controller requests, besides those of pykraft's controller.
     """
 
@@ -85,7 +86,7 @@ class ZkBroker(Broker):
         )
 
     async def start(self, **properties: object) -> None:
-        """Start a new incarnation with the `configured_level`."""
+        """Start a new broker process with `configured_level` as its inter.broker.protocol.version."""
         own = {"inter_broker_protocol_version": self.configured_level.text, **PROPERTIES}
         await super().start(**own | properties)
 

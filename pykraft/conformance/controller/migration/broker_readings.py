@@ -27,14 +27,14 @@ def unreadable(value: object) -> str:
 
 
 def name_of(text: object) -> object:
-    """Return a percent-encoded name as Kafka's tools spell it. Source: Sanitizer.desanitize."""
+    """Normalize the percent-encoding of a name to that of Kafka's tools. Source: Sanitizer.desanitize."""
     if not isinstance(text, str) or text == DEFAULT or re.search("%(?![0-9a-fA-F]{2})", text):
         return text
     return escaped(unquote_plus(text))
 
 
 def entity_of(path: str) -> str:
-    """Return a path below /config as Kafka's tools spell it."""
+    """Normalize the percent-encoding of a path below /config to that of Kafka's tools."""
     return "/".join(str(name_of(part)) for part in path.split("/"))
 
 

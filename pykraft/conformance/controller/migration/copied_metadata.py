@@ -57,7 +57,7 @@ LAST_PRODUCER_ID: Final = 2**32 + 41_499
 PRODUCER_ID_BLOCK_SIZE: Final = 2500
 MARKED: Final = ("__marked", "marked", "marked.too")
 MANY_ACLS: Final = 250
-"""More records than Kafka's zookeeper.metadata.migration.min.batch.size, so that the copy has several batches."""
+"""A number of ACLs above zookeeper.metadata.migration.min.batch.size, so that migrating them takes several batches."""
 
 
 async def _copy(migration: MigrationRun) -> MetadataImage:

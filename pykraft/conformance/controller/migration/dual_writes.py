@@ -84,7 +84,10 @@ from pykraft.zookeeper import paths
 
 TOKEN_OWNER_SINCE_VERSION: Final = 3
 ANONYMOUS: Final = bytes(2) + DefaultPrincipalData(type="User", name="ANONYMOUS").encode(0)
-"""The suite's own principal on a PLAINTEXT listener, which is therefore allowed to act for others."""
+"""The serialized User:ANONYMOUS.
+
+It is the suite's own principal on a PLAINTEXT listener, so it may create delegation tokens for other owners.
+"""
 
 
 def _copied(name: str) -> Seed:
@@ -94,7 +97,7 @@ def _copied(name: str) -> Seed:
 async def _expect_notification(
     migration: MigrationRun, prefix: str, change: Awaitable[object], *wanted: object
 ) -> None:
-    """Make a change, and wait for a new sequential znode that names each of `wanted`. Raises FailedError."""
+    """Await `change`, then wait for a change notification znode for each of `wanted`. Raises FailedError."""
     read = announced_entity if prefix == paths.CONFIG_CHANGE_PREFIX else announced_resource
     earlier = len(await migration.znodes.notifications(prefix))
     await change

@@ -81,7 +81,7 @@ def expect_none(found: Differences, where: str) -> None:
 
 
 def escaped(name: str | None) -> str:
-    """Return a name as a znode has it; None is the default entity. Source: Sanitizer.sanitize."""
+    """Percent-encode an entity name for a znode path; None is the default entity. Source: Sanitizer.sanitize."""
     return DEFAULT if name is None else quote(name, safe="").replace("~", "%7E")
 
 
@@ -111,7 +111,7 @@ def acl_path(acl: Acl) -> str:
 
 
 def acl_entry(acl: Acl) -> dict[str, str]:
-    """Return an ACL as the znode of its resource has it."""
+    """Convert an ACL to the JSON entry that ZooKeeper stores in the znode of its resource."""
     return {
         "principal": acl.principal,
         "permissionType": pascal_case(AclPermission, acl.permission_type),

@@ -36,7 +36,7 @@ class Mirror:
     """
 
     def __init__(self, migration: MigrationRun, *aspects: Aspect, brokers: Sequence[SimulatedBroker] = ()) -> None:
-        """`brokers` are those whose requests are compared, by default all."""
+        """Set up a comparison of `aspects`. It covers the requests to `brokers`, by default to all brokers."""
         self.excused: Differences = {}
         self._migration = migration
         self._aspects = aspects

@@ -82,7 +82,7 @@ class MigrationRun:
         self.has_lost_claim = False
         """Whether a step has acted as another controller in ZooKeeper since the last election."""
         self.has_opened_cluster = False
-        """Whether the suite may have written its ACL for every user, to ZooKeeper or to the controller."""
+        """Whether the suite may have written the ACL that opens the cluster to all users, by any route."""
         self._nursery = nursery
         self._seeds = seeds
 
@@ -162,14 +162,17 @@ class MigrationRun:
         await self.replicas()
 
     async def kraft_broker(self, *, is_fenced: bool = False) -> list[Broker]:
-        """Return a list with a new KRaft broker, which is empty if the controller accepts none."""
+        """Register a KRaft broker and return it in a list. The list is empty if the controller rejects the broker."""
         brokers: list[Broker] = []
         with if_possible("a KRaft broker"):
             brokers += await (self.controller.fenced_brokers(1) if is_fenced else self.controller.live_brokers(1))
         return brokers
 
     async def replicas(self) -> list[Broker]:
-        """Return the ZooKeeper-mode brokers as senders of requests, once they are unfenced. Raises StuckError."""
+        """Wait until the ZooKeeper-mode brokers are unfenced, and return objects that send requests in their name.
+
+        Raises StuckError.
+        """
 
         async def fenced() -> object:
             return [each.broker_id for each in self.brokers if each.fenced]
@@ -222,7 +225,7 @@ class MigrationRun:
     # -- waits ---------------------------------------------------------------------------------------------------
 
     async def pause(self, share: float = 1) -> None:
-        """Wait long enough to see that the controller does not do something, or for a share of that time."""
+        """Sleep long enough to be sure that the controller does not act. `share` scales that time."""
         await trio.sleep(self.controller.settings.quiet_s * QUIET_PERIODS * share)
 
     def meanwhile(self, name: str, task: Probe) -> None:

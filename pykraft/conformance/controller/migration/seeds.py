@@ -17,7 +17,7 @@ from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 
 RESOURCE_TYPES: Final = ("Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
 STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
-"""The versions that the state znodes get in turn. They are the partition epochs."""
+"""The znode versions, and thus the partition epochs, that are assigned in turn to the partitions' state znodes."""
 AMPLE: Final = 1_000_000_000
 """A rate or limit that no run reaches. Those of a default entity also apply to the suite's own requests."""
 OPEN_CLUSTER: Final = Acl(
@@ -29,7 +29,7 @@ Once that resource has any ACL, allow.everyone.if.no.acl.found no longer applies
 """
 
 LONG_MAX: Final = 2**63 - 1
-"""The usual quota of a user who is exempt from the default. As a double in the metadata log, it is one higher."""
+"""Long.MAX_VALUE, the usual quota for an unlimited user. The metadata log stores a double, which is one higher."""
 
 SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
 """The replicas, the leader and the ISR."""
@@ -133,7 +133,7 @@ def cluster_acl(name: str) -> Acl:
 
 
 def acls_of_each_kind(name: str) -> list[Acl]:
-    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards."""
+    """Return test ACLs that cover each resource type, literal and prefixed patterns, wildcards and unusual names."""
     literal, allow = PatternType.LITERAL, AclPermission.ALLOW
     acls = [
         cluster_acl(name),

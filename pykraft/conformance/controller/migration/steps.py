@@ -109,7 +109,7 @@ def step(
 
 
 def again(case_id: str) -> Callable[[Check], Check]:
-    """Add the decorated function as the next step, which checks the rule of an earlier case at this later moment."""
+    """Return a decorator that appends a migration step whose result counts for the existing case `case_id`."""
 
     def add(run_step: Check) -> Check:
         STEPS.append(Step(next(case for case in GROUP if case.id == case_id), run_step, None))

@@ -375,7 +375,7 @@ async def keeps_metadata_version(migration: MigrationRun) -> None:
 
 @again("C-MIG-01")
 async def registers_later(migration: MigrationRun) -> None:
-    """Register further brokers during dual write: in each version, twice, and after a restart."""
+    """Check that ZooKeeper-mode brokers can register during dual write: in each version, twice, and after a restart."""
     controller = migration.controller
     if (image := await controller.image_if_served()) is None:
         return

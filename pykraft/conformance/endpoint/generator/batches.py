@@ -105,7 +105,7 @@ class Content(NamedTuple):
 
 
 def content(rng: Random, now_ms: int, count: int, flaw: str | None, encode: Callable[..., bytes] = record) -> Content:
-    """Return records with timestamps near `now_ms`, and one of the FLAWS or none."""
+    """Generate `count` random records with timestamps near `now_ms`. `flaw` optionally names a defect from FLAWS."""
     deltas_ms = [0, *(rng.choice([0, 1, 7, 300, -20]) for _ in range(count))][:count]
     if flaw in ("far future", "far past"):
         deltas_ms[-1] = 10**9 if flaw == "far future" else -(10**9)

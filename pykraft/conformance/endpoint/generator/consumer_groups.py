@@ -37,7 +37,7 @@ class ConsumerGroups(Recorder):
         self.groups, self.wrong_groups = [self.group], [f"{prefix}absent"]
         self.described: dict[str, ApiStruct | None] = defaultdict(lambda: None)
         self.assignments: dict[str, list[list[FieldValues]]] = defaultdict(list)
-        """The assignments that each member has got."""
+        """The history of assignments that each member has received, by member id."""
 
     def actions(self) -> Mapping[Callable[[], None], int]:
         """Return the possible actions of members and an administrator, each with its weight in the random choice."""
@@ -74,7 +74,7 @@ class ConsumerGroups(Recorder):
         return self.subscribed(self.topics())
 
     def subscribed(self, names: Sequence[str]) -> FieldValues:
-        """Return the fields of a whole subscription to some topics."""
+        """Return the ConsumerGroupHeartbeat fields that subscribe to exactly these topics and clear any regex."""
         return {"subscribed_topic_names": names, "subscribed_topic_regex": ""}
 
     def heartbeat(self, version: int | None = None, **fields: object) -> ApiMessage:

@@ -35,7 +35,7 @@ class Defaults(NamedTuple):
     first_correlation_id: int = 1
 
     def version(self, key: ApiKey, offered: Sequence[int]) -> int:
-        """Return the version that the client would choose, or else the nearest."""
+        """Return the highest offered version of an API that this client supports, or else the lowest one offered."""
         latest = self.versions.get(key, offered[-1])
         return max((version for version in offered if version <= latest), default=offered[0])
 

@@ -138,7 +138,7 @@ class Recorder:
         offsets partition.
         """
         self.seen: dict[str, int] = {}
-        """The position of each member in the order of their appearance; their ids are random."""
+        """The order in which member ids first appeared. Members are sorted by it, because their ids are random."""
 
     def create_topics(self, layout: Mapping[str, object], without_configs: Sequence[str] = ()) -> None:
         """Create the topics with the partitions and replicas in `layout`.
@@ -206,12 +206,14 @@ class Recorder:
             self.send(self.builder.build(key, version), version)
 
     def send_fields(self, key: ApiKey, version: int | None = None, **fields: object) -> Outcome:
-        """Send a request in any version, or the given one, without the fields that this version lacks."""
+        """Build and send a request in `version`, by default a random one. Fields that the version lacks are dropped."""
         version = self.rng.choice(self.versions.get(key) or self.side.versions[key]) if version is None else version
         return self.send(message_in(key, version, **fields), version)
 
     def read_state(self, key: ApiKey, **fields: object) -> Outcome:
-        """Send a request that shows what the last one has changed, so that a difference is found where it begins."""
+        """Send a read request after a change, so that a wrong state is detected right after the
+        request that caused it.
+        """
         self.builder.notes = [STATE]
         return self.send_fields(key, (self.versions.get(key) or self.side.versions[key])[-1], **fields)
 
@@ -275,7 +277,7 @@ class Recorder:
         return self.pick([member_id], "unknown", *no_member), instance_id
 
     def act_as_member(self, key: ApiKey, version: int) -> None:
-        """Send a request that names a member. Only a JoinGroup may wait, and only one in each group."""
+        """Generate and send a group member's request. Only a JoinGroup may block, and at most one for each group."""
         builder, group_id = self.builder, self.builder.group()
         group = self.described_group(group_id)
         is_hidden = self.hides_new_groups and group.group_state == "Dead" and group_id in self.generations
@@ -315,7 +317,7 @@ class Recorder:
                 self.on_response(request, response_of(response))
 
     def before_first_join(self, group_id: str) -> None:
-        """Prepare a group that has no members."""
+        """Do nothing. Subclasses can override this hook to prepare a group before its first member joins."""
 
     def joiner(self, known: Sequence[_Member], version: int) -> _Member:
         """Choose the member id and instance id for a JoinGroup.

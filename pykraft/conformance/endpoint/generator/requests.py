@@ -109,7 +109,7 @@ class RequestBuilder:
         return self.rng.choice(rare if rare and self.rng.random() < rate else usual)
 
     def pick(self, usual: Sequence[T], *wrong: T, rate: float = 0.1) -> T:
-        """Return one of the `usual` values, or at times one of the `wrong` ones if the request may have a mistake."""
+        """Choose a random `usual` value, or occasionally a `wrong` one, up to `mistakes_max` times in a request."""
         value = self.vary(usual, *(wrong if self.mistakes < self.mistakes_max else ()), rate=rate)
         self.mistakes += value not in usual
         return value
@@ -291,5 +291,5 @@ class RequestBuilder:
 
 
 def distinct(entries: Sequence[ApiStruct]) -> list[ApiStruct]:
-    """Return the entries of a list without those that name the same thing as a later one."""
+    """Remove duplicates from a list of structs. Of entries with equal identifying fields (KEYS), the last is kept."""
     return list({tuple(getattr(each, name, None) for name in KEYS): each for each in entries}.values())

@@ -53,7 +53,7 @@ class Activity(Recorder):
         self.compression: str | None = None
 
     def call(self, key: ApiKey, /, version: int | None = None, **values: object) -> Outcome | None:
-        """Send a request as the client does, and return its outcome; None if the API is not offered."""
+        """Send a request with the imitated client library's defaults; return its outcome, or None if unsupported."""
         if key not in self.versions:
             return None
         if version is None or version not in self.versions[key]:
