@@ -109,7 +109,7 @@ class AclMatches:
         return len(self._kinds)
 
     def add(self, acl_filter: AclFilter) -> None:
-        """Add a filter whose matches `compare` collects."""
+        """Register a filter, so that later calls of `compare` collect the ACLs that it matches."""
         if acl_filter in self._found:
             return
         found = self._found[acl_filter] = []

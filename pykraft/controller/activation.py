@@ -124,7 +124,7 @@ def _check_can_migrate(ctx: OperationContext, version: MetadataVersion) -> None:
 
 
 def _check_release(ctx: OperationContext) -> None:
-    """Reject a log that the release could not read."""
+    """Raise ActivationError if the emulated Kafka release lacks the log's metadata.version or migration state."""
     image, release = ctx.image, ctx.config.release
     versions = release.metadata_versions
     version = image.metadata_version if image.features else ctx.config.metadata_version

@@ -169,7 +169,7 @@ def _alter_all(
 
 
 def create_topic_configs(ctx: OperationContext, name: str, configs: Mapping[str, str]) -> list[ApiMessageAndVersion]:
-    """The records of the configs that a new topic starts with. Raises ApiError for a bad name or config."""
+    """Return the records that set a new topic's configs. Raises ApiError for an invalid name or config."""
     if not configs:
         return []
     _check_topic(ctx, name, configs, {})
@@ -339,7 +339,7 @@ def _record(resource: ConfigResource, name: str, value: str | None) -> ApiMessag
 def _check(
     ctx: OperationContext, resource: ConfigResource, configs: Mapping[str, str], existing: Mapping[str, str]
 ) -> None:
-    """Check first the new configs, then whether the resource exists. Raises ApiError."""
+    """Validate a resource's new configs, and then check that the resource exists. Raises ApiError."""
     if resource.type == ResourceType.CLIENT_METRICS:
         # Only changed values are validated, so an invalid value that is already in the log blocks no other change.
         changed = {name: value for name, value in configs.items() if value != existing.get(name)}

@@ -70,7 +70,7 @@ CLUSTER_NAME: Final = "kafka-cluster"
 WILDCARD: Final = "*"
 """Matches every host, or as the name of a literal pattern every resource."""
 EVERYONE: Final = "Everyone:pykraft"
-"""Among super.users, this stands for all principals: ACLs are then stored and described, but not enforced."""
+"""A special entry for super.users that matches all principals, so that ACLs are stored but not enforced."""
 WILDCARD_PRINCIPAL: Final = "User:*"
 CACHED_RANGES_MAX: Final = 1_000
 

@@ -25,7 +25,7 @@ _DEFAULT: Final = "<default>"
 
 
 def repair_records(image: MetadataImage, release: Release) -> list[ApiMessageAndVersion]:
-    """The records that repair a log which a controller of `release` copied from ZooKeeper, mostly none."""
+    """Return the records that repair the quotas and producer ids which `release` migrated wrongly; usually none."""
     return [*_quotas(image), *(_producer_ids(image) if release.migrates_producer_ids_in_use else ())]
 
 

@@ -79,7 +79,7 @@ def cluster_operations(authorize: Authorize) -> int:
 
 
 def endpoint_mismatch(own: EndpointType, endpoint_type: int, api_version: int) -> DescribeClusterResponseData:
-    """Return the response of a listener of type `own` to a request for another type of endpoint."""
+    """Build the error response to a DescribeCluster request whose endpoint type is not the listener's (`own`)."""
     if endpoint_type in set(EndpointType):
         wanted = EndpointType(endpoint_type).name
         code = ErrorCode.MISMATCHED_ENDPOINT_TYPE

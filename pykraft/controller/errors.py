@@ -79,10 +79,7 @@ class TooManyRecordsError(ApiError):
 
 
 def check_record_limit(records: Sized, more: int = 0) -> None:
-    """Refuse a request that would write too many records; `more` are those it is about to add.
-
-    Raises TooManyRecordsError.
-    """
+    """Raise TooManyRecordsError if `records` plus `more` further records exceed the limit for one request."""
     if len(records) + more > RECORDS_PER_USER_OPERATION_MAX:
         raise TooManyRecordsError
 
@@ -99,9 +96,9 @@ def partition_limit_error(topics: Iterable[Sized]) -> ApiError | None:
 
 
 def broker_with_epoch(image: MetadataImage, broker_id: int, epoch: int) -> BrokerRegistration:
-    """The registration that a broker's request belongs to (ClusterControlManager.checkBrokerEpoch).
+    """Return a broker's registration after checking its epoch (ClusterControlManager.checkBrokerEpoch).
 
-    Raises ApiError STALE_BROKER_EPOCH for a broker that is not registered or has registered again since.
+    Raises ApiError STALE_BROKER_EPOCH if the broker is not registered or has another epoch.
     """
     broker = image.brokers.get(broker_id)
     if broker is None:

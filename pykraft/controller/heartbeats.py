@@ -113,7 +113,7 @@ class StateChange(NamedTuple):
 
 
 class SessionStarted(NamedTuple):
-    """A broker registered: a fresh session, with nothing reported and no shutdown under way."""
+    """Starts a fresh session for a newly registered broker, without a reported offset or a pending shutdown."""
 
     broker_id: int
     fenced: bool

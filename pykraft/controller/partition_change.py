@@ -406,7 +406,7 @@ def partitions_with_isr_member(
 def partitions_with_elr_member(
     image: MetadataImage, broker_id: int
 ) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
-    """The partitions that a broker is an eligible leader of, in a fixed order."""
+    """Yield the partitions whose eligible leader replicas (ELR) include the broker, in a fixed order."""
     for topic_id, number in sorted(image.with_elr):
         topic = image.topics_by_id[topic_id]
         if broker_id in topic.partitions[number].elr:

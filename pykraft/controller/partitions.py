@@ -37,7 +37,7 @@ from pykraft.protocol.uuids import Uuid
 
 
 class NewPartitions:
-    """Makes the PartitionRecords of one request; what its partitions have in common is computed once."""
+    """Builds the PartitionRecords for one request's new partitions, caching the values that they share."""
 
     def __init__(self, ctx: OperationContext) -> None:
         version = ctx.image.metadata_version

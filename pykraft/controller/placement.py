@@ -16,7 +16,7 @@ from pykraft.protocol.errors import ErrorCode
 
 
 class UsableBroker(NamedTuple):
-    """A broker that new replicas may be placed on; leaders only on unfenced ones."""
+    """A broker on which new replicas may be placed. A fenced one can get followers, but no leaders."""
 
     id: int
     rack: str | None
@@ -140,7 +140,7 @@ class StripedReplicaPlacer:
         self._offset = rng.randrange(len(self._racks)) if self._racks else 0
 
     def place(self, partitions: int, replication_factor: int) -> list[tuple[int, ...]]:
-        """The replicas of each new partition of a topic, the leader-to-be first.
+        """Return the replicas for each new partition of a topic, with the preferred leader first.
 
         Raises ApiError INVALID_REPLICATION_FACTOR when there are not enough brokers.
         """

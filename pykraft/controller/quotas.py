@@ -93,7 +93,7 @@ def _entity(entry: EntryData) -> QuotaEntity:
 
 
 def _changes(entity: QuotaEntity, entry: EntryData) -> dict[str, float | None]:
-    """The new value of each key, None where it is removed. Raises ApiError for a key that comes twice."""
+    """Return the new value of each quota key, or None for a removal. Raises ApiError for a duplicate key."""
     changes: dict[str, float | None] = {}
     for op in entry.ops:
         if op.key in changes:

@@ -59,7 +59,7 @@ class Release(NamedTuple):
 
     @classmethod
     def of_metadata_version(cls, version: MetadataVersion) -> Release:
-        """The release that introduced a metadata.version, and the first of RELEASES for older ones."""
+        """Return the release that introduced a metadata.version, but at least the oldest supported release."""
         major, minor = version.release.split(".")
         return max(cls(int(major), int(minor)), RELEASES[0])
 
@@ -277,9 +277,9 @@ class Release(NamedTuple):
 
     @property
     def completes_reassignment_with_all_in_sync(self) -> bool:
-        """Whether a reassignment is complete only when all replicas that stay are in sync.
+        """Whether a reassignment is complete only when all of its target replicas are in sync.
 
-        In earlier and later releases those that it adds are enough, see `completes_smaller_set_with_all_in_sync`.
+        In other releases only the added replicas must be in sync, but see `completes_smaller_set_with_all_in_sync`.
         Source: PartitionReassignmentReplicas.java.
         """
         return (3, 8) <= self < (4, 3)
@@ -495,7 +495,10 @@ class Release(NamedTuple):
 
     @property
     def waits_before_deleting_groups(self) -> bool:
-        """Whether DeleteGroups first waits for the coordinator's last write, in a step for share groups (KIP-932)."""
+        """Whether DeleteGroups first waits until the coordinator's last write is replicated.
+
+        That wait comes from an extra step for share groups (KIP-932).
+        """
         return self >= (4, 1)
 
     @property
@@ -587,7 +590,7 @@ class Release(NamedTuple):
 
     @property
     def migrates_producer_ids_in_use(self) -> bool:
-        """Whether the migration takes the last block of producer ids given to a broker for the next free one.
+        """Whether the migration wrongly treats the last allocated block of producer ids as the next free block.
 
         Source: ZkMigrationClient.scala (KAFKA-15552, repaired in 3.5.2).
         """

@@ -43,7 +43,7 @@ class Rejection(msgspec.Struct, frozen=True, gc=False):
 
 
 class TimeSlice:
-    """The current time slice of an operation: `ctx` has the metadata as they are now."""
+    """Tracks the work and the records of a long operation until it next yields. `ctx` has the current metadata."""
 
     def __init__(self, ctx: OperationContext) -> None:
         self.ctx = ctx

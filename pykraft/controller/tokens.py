@@ -212,7 +212,7 @@ def _is_expired(ctx: OperationContext, token: DelegationToken) -> bool:
 
 
 def _shorter(limit_ms: int, asked_ms: int) -> int:
-    """The requested period, up to the limit; zero and less mean the limit."""
+    """Return the requested period, capped at `limit_ms`. A period of zero or less selects the limit."""
     return min(limit_ms, asked_ms) if asked_ms > 0 else limit_ms
 
 

@@ -53,7 +53,7 @@ _WITHOUT_EFFECT: Final = {
     "eligible.leader.replicas.enable": "use the feature eligible.leader.replicas.version of release 4.0 or later",
     "password.encoder.old.secret": "pykraft decrypts only with password.encoder.secret",
 }
-"""Settings that get a warning instead of an error, since Kafka's test harnesses and operators set them on all nodes."""
+"""Unsupported settings that only cause a warning, since Kafka's test harnesses and operators set them on all nodes."""
 
 _NO_PROPERTIES: Final = KafkaConfig.of({})
 

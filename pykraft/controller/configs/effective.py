@@ -62,7 +62,7 @@ def static_configs(config: ControllerConfig) -> Mapping[str, str]:
 
 
 def node_configs(image: MetadataImage, config: ControllerConfig) -> Mapping[str, str]:
-    """The dynamic configs of this controller's own id."""
+    """Return the dynamic broker configs that are set for this controller's node id."""
     return image.configs.get(ConfigResource(ResourceType.BROKER, str(config.node_id)), {})
 
 
@@ -163,7 +163,10 @@ class BrokerConfigs(NamedTuple):
 
 
 def broker_configs(image: MetadataImage, config: ControllerConfig) -> BrokerConfigs:
-    """Return the layers of this node's configs, without the dynamic configs that a node ignores."""
+    """Return this node's per-node dynamic, cluster-wide dynamic and static configs.
+
+    Dynamic configs that a node would ignore are left out.
+    """
     return BrokerConfigs(
         applicable_dynamic_configs(node_configs(image, config), per_broker=True),
         applicable_dynamic_configs(cluster_configs(image), per_broker=False),

@@ -32,7 +32,7 @@ class UpdateMode(Enum):
 
 
 class Synonym(NamedTuple):
-    """A broker config that a topic takes when it has no value of its own; `unit_ms` turns its unit into ms."""
+    """A broker config that supplies a topic config's default. `unit_ms` is the factor that converts it to ms."""
 
     name: str
     unit_ms: int = 0

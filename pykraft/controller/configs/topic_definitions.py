@@ -15,7 +15,7 @@ from pykraft.controller.configs.release_definitions import ConfigDefinition, Def
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 
 DERIVED: Final = -2
-"""The value of local.retention.ms and local.retention.bytes for "as retention.ms and retention.bytes"."""
+"""The value that makes local.retention.ms and local.retention.bytes follow retention.ms and retention.bytes."""
 
 
 def topic_configs(release: Release) -> Definitions:
