@@ -123,9 +123,9 @@ _is_inner: ContextVar[bool] = ContextVar("_is_inner", default=False)
 
 
 class Crashes:
-    """Ends a controller's run when a crash rule fires. It is the interceptor nearest to the network.
+    """The interceptor that crashes the controller when a crash rule fires. It is the one nearest to the network.
 
-    Once it `is_dead` nothing passes: whatever still runs to clean up can neither write nor send.
+    Once `is_dead` is set it lets no message pass, so clean-up code can neither write nor send.
     """
 
     def __init__(self, rules: RulesInForce) -> None:

@@ -36,7 +36,7 @@ class DiskFault:
 
 
 class DiskRule(Rule[DiskOperation]):
-    """A rule for the disk. `met` are the operations that it applied to, oldest first."""
+    """A fault rule for disk operations. `met` lists the operations that the rule fired on, oldest first."""
 
     fault: DiskFault
 

@@ -26,7 +26,7 @@ def editable(message: AnyStruct) -> Iterator[None]:
 
 
 def refreeze(message: AnyStruct) -> None:
-    """Make the structs that `editable` has copied frozen again, so that they compare equal to their defaults."""
+    """Convert a message's mutable struct copies back to frozen structs, so that they can equal their defaults."""
     _convert(message, _frozen)
 
 

@@ -72,7 +72,7 @@ def check_count(value: object, name: str = "count") -> None:
 
 
 def not_a_broker(node_id: object, controller_ids: Collection[int]) -> FaultError:
-    """Return the error for a controller's id in the place of a broker's."""
+    """Build the error for a controller id that was given where a broker id is needed."""
     return FaultError(
         f"{node_id} is the id of a controller, not of a broker: the controllers have {sorted(controller_ids)}, so use"
         f" another id, such as {max(controller_ids) + 1}"

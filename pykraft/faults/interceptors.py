@@ -15,10 +15,10 @@ from pykraft.gate import Gate, Interceptor, KilledError
 
 
 class NodeRules:
-    """The rules in force at a controller of a quorum: its `own`, and those that it `shared` with the others.
+    """Combines one controller's own fault rules with the rules that the whole quorum shares.
 
-    Shared rules for the disk, ZooKeeper and crashes apply only at the active controller; those for requests decide by
-    their scope.
+    Shared disk, ZooKeeper and crash rules apply only at the active controller. Shared request rules apply wherever
+    their scope says.
     """
 
     def __init__(self, own: Rules, shared: Rules, is_standby: Callable[[], bool]) -> None:

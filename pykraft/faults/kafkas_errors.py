@@ -1,4 +1,4 @@
-"""The errors that Apache Kafka 3.4 to 4.4 returns for the APIs that tests aim at most.
+"""The errors that Apache Kafka 3.4 to 4.4 can return, for the APIs into which tests most often inject errors.
 
 Sources: the response classes in clients/.../requests, KafkaApis.scala, ControllerApis.scala and the coordinators. The
 generated requests of tests/wire check that every error of a real broker is listed.

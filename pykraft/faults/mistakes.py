@@ -122,7 +122,7 @@ _OF_CLUSTERS: Final = (
     "chaos",
 )
 _OF_ONE_NODE: Final = ("kill", "stop", "start", "restart")
-"""The calls that both a cluster and each of its brokers have."""
+"""The names of the methods that exist both on a cluster and on a single broker."""
 _OF_CONTROLLERS: Final = (
     "create_topic",
     "delete_topic",
@@ -201,7 +201,7 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
 
 
 def _usage(function: Callable[..., Any]) -> str:
-    """Return a call such as `produce(topic, value, key=…)`."""
+    """Format a function's signature for an error message, such as `produce(topic, value, key=…)`."""
     arguments = [
         name if parameter.default is parameter.empty and parameter.kind is not parameter.KEYWORD_ONLY else f"{name}=…"
         for name, parameter in inspect.signature(function).parameters.items()
@@ -247,7 +247,7 @@ def explained(function: FunctionT) -> FunctionT:
 
 
 def missing_member(handle: object, name: str) -> AttributeError:
-    """Return the error for a member that a handle lacks, with the one that was probably meant."""
+    """Build the AttributeError for an unknown attribute of a test's handle, with a suggestion of what was meant."""
     message = f"{type(handle).__name__!r} object has no attribute {name!r}"
     if not name.startswith("_"):
         members = [member for member in dir(handle) if not member.startswith("_") and member != name]

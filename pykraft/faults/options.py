@@ -31,7 +31,7 @@ class Delay:
         return self.hold or self.delay_s > 0
 
     async def wait(self, rule: Rule[Any]) -> None:
-        """Wait `delay_s`, then until the rule is released."""
+        """Sleep for `delay_s` and then, if `hold` is set, wait until the rule is released."""
         if self.delay_s:
             await trio.sleep(self.delay_s)
         if self.hold:

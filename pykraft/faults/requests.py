@@ -200,7 +200,7 @@ def check_function(name: str, function: object) -> None:
 
 
 def is_true(result: object) -> bool:
-    """Return the truth of a condition's result. Raises FaultError for a result that is true whatever it would yield."""
+    """Return `bool(result)`. Raises FaultError for a coroutine or a lazy iterator, which would always be true."""
     if inspect.iscoroutine(result):
         result.close()
         raise FaultError("the condition returns a coroutine, which is always true: give a plain function")
@@ -230,7 +230,10 @@ def match_requests(
 
 
 def _wanted(request: type[Message], name: str, value: object) -> tuple[str, object]:
-    """Return a field's name in Python, and its value with `Fields` for a dictionary. Raises FaultError."""
+    """Convert a rule's condition on a request field to (attribute name, value); a dict becomes a `Fields` matcher.
+
+    Raises FaultError.
+    """
     found = fields_by_name(request).get(name) or next((each for each in layout(request) if each.attr == name), None)
     if found is None:
         return name, value
@@ -393,7 +396,7 @@ def _matches(rule: RequestRule, request: Request) -> bool:
 
 
 def _can_apply(action: Action, header: RequestHeaderData) -> bool:
-    """Whether the request's version has a schema for the message that the action makes, if it makes one.
+    """Return False if the action has to build a message in an API version for which pykraft has no schema.
 
     Any version of ApiVersions can get a response, in version 0 (KIP-511).
     """

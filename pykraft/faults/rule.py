@@ -102,7 +102,7 @@ class Rule(Generic[T]):
         return True
 
     def take_back(self, thing: T) -> None:
-        """Undo `meets` for a message that the fault could not be injected into. The rule waits for the next match."""
+        """Undo the counting of a message into which the fault could not be injected, and wait for the next match."""
         with self._counting:
             self.matched -= 1
             self.applied -= 1

@@ -1,4 +1,4 @@
-"""Decides which requests count for a whole cluster, so that a rule or a wait treats a quorum as one controller."""
+"""Filters the requests that cluster-wide fault rules and waits see, so that a quorum looks like one controller."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ _GROUP_BATCHES_SINCE: Final = 8
 
 
 def check_selection(api: ApiKey | None, topic: object, partition: object) -> None:
-    """Raise FaultError unless requests of `api` can be selected by this topic and partition, of which one is given."""
+    """Validate a rule's options `topic` and `partition`, and check that `api` supports them. Raises FaultError."""
     if not isinstance(topic, str) or not topic:
         hint = " with the partition" if topic is None else ""
         raise FaultError(f"topic={topic!r}: give the name of a topic{hint}")
@@ -48,9 +48,9 @@ def check_selection(api: ApiKey | None, topic: object, partition: object) -> Non
 
 
 def concerns(request: Request, topic: str, partition: int | None) -> bool:
-    """Return whether a request of one of WITH_TOPICS names a topic or its partition, or stands for all of them.
+    """Return whether a request covers the topic and, if given, the partition.
 
-    Raises ProtocolError.
+    A request for all topics does. The request's API must be in WITH_TOPICS. Raises ProtocolError.
     """
     topic_id = (request.sent.topic_ids or {}).get(topic)
     for entry in _topics(request):
@@ -84,7 +84,7 @@ def _topics(request: Request) -> Iterator[Any]:
 
 
 def _indexes(entry: Any) -> list[int] | None:
-    """Return the partitions in a topic's entry, or None if the API has none there."""
+    """Return the partition indexes in a request's topic entry, or None if the entry lists no partitions."""
     if hasattr(entry, "partition_data"):
         return [each.index for each in entry.partition_data]
     if hasattr(entry, "partitions"):

@@ -108,7 +108,7 @@ class ZooKeeperAction:
 
 
 class ZooKeeperRule(Rule[ZooKeeperRequest]):
-    """A rule for ZooKeeper. `met` are the requests that it applied to, oldest first."""
+    """A fault rule for ZooKeeper requests. `met` lists the requests that the rule fired on, oldest first."""
 
     match: ZooKeeperMatch
     action: ZooKeeperAction
@@ -127,7 +127,7 @@ class ZooKeeperRule(Rule[ZooKeeperRequest]):
         return found[len(found) // 2 if self.match.op == MULTI else 0]
 
     def remember(self, operations: Sequence[Operation], answers: Sequence[Any]) -> None:
-        """Keep the responses to reads that match."""
+        """Store the results of the reads that this rule matches, so that it can return them later as stale reads."""
         for index in self.match.indexes(operations):
             self.earlier.pop(operations[index], None)
             self.earlier[operations[index]] = answers[index]
