@@ -39,7 +39,7 @@ class TopicDelta(msgspec.Struct):
     removed: TopicImage | None = None
 
     def recreate(self, name: str) -> bool:
-        """Record that the deleted topic was created again; False when it is not the same topic."""
+        """Record that the deleted topic was created again. Return False if it was not deleted or the name differs."""
         if self.removed is None or name != self.name:
             return False
         self.partitions = {**self.partitions_before()}
@@ -67,7 +67,7 @@ class TopicDelta(msgspec.Struct):
 
 
 class MetadataDelta(msgspec.Struct):
-    """Changed keys with their values before; None means the key was absent."""
+    """The changes to a metadata image: each changed key with its previous value, or None if the key is new."""
 
     features: dict[str, int | None] = msgspec.field(default_factory=dict)
     zk_migration_state: ZkMigrationState | None = None

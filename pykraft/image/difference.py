@@ -7,7 +7,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 
 _VALUES_BY_NAME = ("configs", "client_quotas")
-"""The collections of an image in which a missing key equals a key without values."""
+"""The image attributes in which a missing key compares equal to a key with an empty dict."""
 
 
 def difference(before: MetadataImage, after: MetadataImage) -> MetadataDelta:

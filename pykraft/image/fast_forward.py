@@ -41,7 +41,7 @@ WITHOUT_PARTITIONS: Final = frozenset(
     bytes((FRAME_VERSION, cls.API_KEY))
     for cls in (NoOpRecord, BrokerRegistrationChangeRecord, RegisterBrokerRecord, ProducerIdsRecord, ConfigRecord)
 )
-"""The frames of frequent records whose replay neither reads nor changes a partition."""
+"""The header bytes of common record types whose replay neither reads nor changes a partition."""
 
 _NO_OP: Final = encode_record(NoOpRecord(), 0)
 _PLACES_MAX: Final = 2 * SHARED_MAX
@@ -55,14 +55,14 @@ _IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
 
 
 class FastForward:
-    """Applies records as `apply_values` does. The counts and the delta of the image are right only after `flush`."""
+    """Replays encoded records quickly, by deferring updates of the image's partition counts and delta to `flush`."""
 
     def __init__(self, image: MetadataImage) -> None:
         self._image = image
         self._before: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
         """By topic id: the topic, and the states that its changed partitions had at the last `flush`."""
         self._places: dict[bytes, _Place] = {}
-        """The partition that a PartitionChangeRecord changes, by the record's CHANGE_HEAD."""
+        """A cache from the leading bytes of a PartitionChangeRecord (CHANGE_HEAD) to the partition that it changes."""
         # Decoded changes, keyed by the bytes after CHANGE_HEAD. The keys of `_records` also include the frame.
         self._isr_and_leader: dict[bytes, _IsrAndLeader] = {}
         self._records: dict[bytes, PartitionChangeRecord] = {}

@@ -483,7 +483,7 @@ class MetadataImage(PartitionTallies):
         self.transaction_start_offset = self.transaction_name = self._delta_before_transaction = None
 
     def _no_op(self, record: NoOpRecord, offset: int) -> None:
-        """A NoOpRecord only moves the offset."""
+        """Replay a NoOpRecord, which changes no metadata."""
 
     def revert(self, delta: MetadataDelta) -> None:
         """Put every changed key back to the value that `delta` holds."""

@@ -176,7 +176,7 @@ _DEFAULT_FEATURES = (
     (STREAMS_VERSION, MetadataVersion.IBP_4_2_IV1, 1),
     (TRANSACTION_VERSION, MetadataVersion.IBP_4_0_IV2, 2),
 )
-"""(feature, the first metadata.version with this default, its level); of several for one feature the last counts."""
+"""Default feature levels, as (feature, minimum metadata.version, level). A feature's last applicable row wins."""
 
 _RELEASE = re.compile(r"(\d+\.\d+)(?:\.\d+)?")
 

@@ -70,7 +70,10 @@ def change_partition(
 
 
 def merge_partition(before: PartitionRegistration, record: PartitionChangeRecord) -> PartitionRegistration:
-    """The partition after the record; a record that names a leader, even the same one, starts a new leader epoch."""
+    """Return a partition's state after a PartitionChangeRecord.
+
+    A record that names a leader, even the same one, bumps the leader epoch.
+    """
     names_leader = record.leader != NO_LEADER_CHANGE
     replicas = before.replicas if record.replicas is None else shared(record.replicas)
     if record.directories is not None:

@@ -29,7 +29,7 @@ SHAPES_MAX: Final = 1024
 """The maximum number of cached bulk readers, one for each byte layout of PartitionRecords."""
 
 TOGETHER_MIN: Final = 8
-"""The smallest number of a topic's partition records for which a bulk update is faster."""
+"""The number of partition records from which applying them in bulk is faster than applying them one by one."""
 
 _BULK_HANDLERS: Final[dict[type, Callable[[MetadataImage, list[Any], int, int], None]]] = {
     PartitionRecord: MetadataImage.add_partitions,

@@ -117,7 +117,7 @@ class SnapshotCursor:
         yield from self._of_tokens()
 
     def _original(self, name: str) -> Iterator[tuple[Any, Any]]:
-        """(key, value) of one part of the image, as it was when the cursor was created."""
+        """Yield the (key, value) pairs that the image's attribute `name` had when the cursor was created."""
         for key in self._keys[name]:
             changed = getattr(self._changed, name)
             value = changed[key] if key in changed else getattr(self.image, name)[key]
