@@ -51,7 +51,7 @@ def comparable(value: object, version: int, ignored: Collection[str] = ()) -> An
 
 
 def _identity(struct: dict[str, Any]) -> bytes:
-    """Return the fields that identify a struct in a list, without those of its outcome."""
+    """Return a key that identifies a list entry: its encoded fields without errorCode and errorMessage."""
     return _encode({name: value for name, value in struct.items() if name not in ("errorCode", "errorMessage")})
 
 

@@ -224,7 +224,7 @@ def _open(path: Path) -> BinaryIO:
 
 
 def _entry(line: bytes | None) -> Line:
-    """Decode a line; None stands for one that is too long. Raises DocumentError."""
+    """Decode one line of a journal. Raises DocumentError, also if `line` is None, which means that it was too long."""
     if line is None:
         raise DocumentError(f"the line is longer than {size_text(LINE_BYTES_MAX)}, the limit")
     return decode_json(line, _decoder.decode)

@@ -29,7 +29,10 @@ class Parties:
         self._brokers: set[int] = set()
 
     def of(self, request: Request) -> str:
-        """Return `broker 2`, `controller 3`, a client's id, or else an address. A client's port is left out."""
+        """Return a label for a request's other side: `broker 2`, `controller 3`, a client id, or else an address.
+
+        A client's port is left out.
+        """
         with suppress(ProtocolError):
             self._learn(request)
         name = _name(request)

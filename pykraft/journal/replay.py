@@ -61,14 +61,17 @@ class Substitutes:
     """Maps the values that the recorded controller generated to those of the controller under test."""
 
     def __init__(self, cluster_id: str | None, recorded_id: str | None = None) -> None:
-        """With `recorded_id`, only that cluster id is replaced: others were wrong on purpose."""
+        """Substitute `cluster_id` for the cluster ids in recorded requests.
+
+        If `recorded_id` is given, only that id is replaced, because any other id was wrong on purpose.
+        """
         self._cluster_id = cluster_id
         self._recorded_id = recorded_id
         self._uuids: dict[Uuid, Uuid] = {}
         self._broker_epochs: dict[int, int] = {}
 
     def learn(self, recorded: Any, answered: Any) -> None:
-        """Learn substitutes from the differences between the recorded and the new response to a request."""
+        """Map the UUIDs and broker epochs in a recorded response to their counterparts in the new response."""
         if isinstance(recorded, list) and isinstance(answered, list):
             for pair in zip(recorded, answered, strict=False):
                 self.learn(*pair)
@@ -138,7 +141,7 @@ class Replay:
     def __init__(
         self, host: str, port: int, ignored: Collection[str] = (), security: ClientSecurity | None = None
     ) -> None:
-        """`ignored` are fields that are not compared."""
+        """Set up a replay against the controller at `host`:`port`. The `ignored` response fields are not compared."""
         self._address = host, port
         self._ignored = ignored
         self._security = security

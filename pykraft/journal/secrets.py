@@ -130,7 +130,7 @@ def _record_may_hold_secrets(key: int) -> bool:
 
 
 def may_hold_secrets(cls: type[AnyStruct]) -> bool:
-    """Whether a message, record or struct has a field for secrets, for configs, for records or for frames."""
+    """Return whether a struct type has, at any depth, a secret field, config values, records or an embedded frame."""
     found = _concerned.get(cls)
     if found is None:
         fields = layout(cls)

@@ -35,7 +35,7 @@ class Tally:
             self.times[float(f"{request.duration_s * 1000:.2g}")] += 1
 
     def quantile(self, share: float) -> float | None:
-        """Return the latency that this share of the requests does not exceed."""
+        """Return a latency quantile in ms, such as the median for `share` 0.5; None if nothing was measured."""
         left = share * self.times.total()
         for time_ms, count in sorted(self.times.items()):
             left -= count

@@ -124,7 +124,10 @@ def _first(struct: object, *names: str) -> Any:
 
 
 def _resource(struct: Any) -> str:
-    """Return the resource of a config or an ACL. The types of ACLs have other numbers, so they show only the name."""
+    """Return a label for the resource of a config or an ACL.
+
+    An ACL's label has no resource type, because ACLs number their types differently.
+    """
     name: str = struct.resource_name
     kind = struct.resource_type
     if hasattr(struct, "principal") or kind == ResourceType.TOPIC or kind not in set(ResourceType):

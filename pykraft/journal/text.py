@@ -29,7 +29,7 @@ def record_offsets(request: Request) -> str:
 
 
 def line_parts(request: Request) -> list[tuple[str, str]]:
-    """Return the parts of `one_line`, each with its tone on a terminal: bad, good, warn, quiet, title or none."""
+    """Return a request's one-line summary as (text, style) pairs. A style is bad, good, warn, quiet, title or empty."""
     arrow = "→" if request.sent.is_incoming else "←"
     parts = [(utc(request.time_ms), "quiet")]
     try:
