@@ -76,7 +76,7 @@ class Lab:
                 stack.callback(_kill_if_running, process)
 
     def own(self, process: Process) -> None:
-        """Make `close` kill this process too."""
+        """Register a process, so that the lab kills it on `close`."""
         self._processes.append(process)
 
     def zookeeper(

@@ -143,7 +143,7 @@ class Dashboard:
             self._svg.write_text(self.to_svg())
 
     def close(self) -> None:
-        """Draw a last time."""
+        """Draw the dashboard a last time, and stop refreshing it."""
         if self._live is not None:
             self._live.stop()
 

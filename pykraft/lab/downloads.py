@@ -64,7 +64,7 @@ def _version(home: Path) -> str:
 
 
 def advice() -> str:
-    """Return a sentence that says how to do without Maven."""
+    """Return a hint for error messages on how to use an unpacked Kafka download instead of Maven."""
     if found := downloads():
         return f"Or select a release that {VARIABLE} has: {', '.join(found)}"
     return f"Maven is not needed if {VARIABLE} names the directory of an unpacked Kafka download"

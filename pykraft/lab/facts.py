@@ -348,7 +348,7 @@ _RECORDS: dict[str, Callable[[LogImage, Data], None]] = {
 
 
 def differences(left: Facts, right: Facts, left_name: str, right_name: str) -> list[str]:
-    """Return a sentence for each fact that differs between the two sides."""
+    """Compare two flat views of a cluster's metadata, and return a line for each path whose values differ."""
     found = []
     for path in sorted(left.keys() | right.keys()):
         if left.get(path) != right.get(path):

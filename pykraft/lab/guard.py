@@ -60,7 +60,7 @@ class Guard:
                 log.warning("Process %d will keep running if this process is killed: %s", pid, error)
 
     def forget(self, pid: int) -> None:
-        """Undo `watch`. Never raises."""
+        """Remove a process from those that are killed when the lab dies. Never raises."""
         with self._lock, suppress(OSError):
             if self._watched.pop(pid, None) is not None:
                 self._send(f"{pid}\n")

@@ -77,7 +77,10 @@ def java() -> str:
 
 
 def require_programs(versions: Collection[str], *, compiled: Collection[str] = ()) -> None:
-    """Raise one LabError that names all that is missing to run `versions`, and the lab's clients for `compiled`."""
+    """Check for java, javac and mvn as far as they are needed, and raise one LabError that lists all problems.
+
+    `versions` are the Kafka releases to run, and `compiled` those for which the lab's Java clients are needed.
+    """
     needs_jdk_version = compiled or any(map(has_no_zookeeper, versions))
     needed = {"java": programs.JDK_VERSION if needs_jdk_version else KAFKA_3_JAVA_VERSION}
     if not all(classes_directory(version).exists() for version in compiled):

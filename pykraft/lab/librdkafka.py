@@ -1,7 +1,7 @@
-"""A producer and a consumer of librdkafka, through confluent-kafka, with the same accounts as `java/Workload.java`.
+"""A producer and a consumer on librdkafka (confluent-kafka) that count messages as `java/Workload.java` does.
 
-Run as `python -m pykraft.lab.librdkafka SETTINGS`; settings, input and output are those of the Java program. A line of
-progress also names the partitions whose acknowledged messages wait to be received, with librdkafka's own statistics.
+Run as `python -m pykraft.lab.librdkafka SETTINGS`; settings, input and output are those of the Java program. A progress
+line also lists the partitions with acknowledged but unreceived messages, with librdkafka's statistics.
 """
 
 from __future__ import annotations
@@ -260,7 +260,7 @@ class _Workload:
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Run with the settings of `arguments[0]`."""
+    """Run the producer and the consumer with the JSON settings in `arguments[0]`."""
     sys.stderr.write(f"confluent-kafka {confluent_kafka.__version__}, librdkafka {confluent_kafka.libversion()[0]}\n")
     _Workload(json.loads(arguments[0])).run()
 

@@ -32,7 +32,10 @@ log = logging.getLogger(__name__)
 
 
 def wait_started(brokers: Collection[Node], timeout_s: float) -> bool:
-    """Wait until each running broker has completed its start, which a fault may prevent. Return whether all have."""
+    """Wait until each running broker has logged that it has started.
+
+    Returns False on a timeout, which an injected fault can cause.
+    """
 
     def have_started() -> bool:
         return all(node.process.has_logged(STARTED) or not node.is_running for node in brokers)

@@ -266,7 +266,7 @@ class Scenario:
         self.expected[f"topic/{topic}/{partition}/replicas"] = replicas
 
     def missed(self, facts: dict[str, object], source: str) -> list[str]:
-        """Return a sentence for each expectation that `facts` do not meet."""
+        """Compare the cluster's metadata (`facts`) with the expected values, and return a line for each mismatch."""
         found = [
             f"{path}: {source} has {facts.get(path)!r}, expected {value!r}"
             for path, value in self.expected.items()

@@ -133,7 +133,7 @@ class Security:
 
     @cached_property
     def _certificate(self) -> tuple[Path, Path]:
-        """A keystore for all nodes, and its certificate, which they trust."""
+        """The paths of the keystore that all nodes share and of its self-signed certificate, created on first use."""
         store, certificate = self._folder / "nodes.p12", self._folder / "nodes.pem"
         if not certificate.exists():
             own = ("-alias", "node", "-keystore", str(store), "-storepass", PASSWORD)

@@ -18,7 +18,11 @@ def start_zookeeper_cluster(lab: Lab, brokers: int) -> None:
 
 
 def start_kraft_cluster(lab: Lab, brokers: int, controllers: Sequence[str], arguments: tuple[str, ...] = ()) -> None:
-    """Start a `Quorum` of these implementations, with `arguments` for pykraft, and KRaft brokers. Raises LabError."""
+    """Start a controller quorum and KRaft brokers.
+
+    Each entry of `controllers` is `pykraft` or a Kafka version, and `arguments` go to pykraft's command line. Raises
+    LabError.
+    """
     cluster_id, kinds = new_cluster_id(), {lab.version, *controllers}
     # If all nodes run one Apache Kafka release, its own default metadata.version applies.
     release = None if len(kinds) == 1 else jars.release(releases.oldest([*kinds - {PYKRAFT}]))

@@ -169,7 +169,7 @@ class Watch:
         self._listener(self.status)
 
     def _migration_znode(self) -> tuple[int, int]:
-        """How often /migration was written (once in each multi of the dual writes) and the offset it holds."""
+        """Return the version of /migration, which counts the dual-write transactions, and its metadata offset."""
         before = (self.status.zookeeper_writes, self.status.written_offset)
         if not self._zookeeper.connected:
             return before
