@@ -171,9 +171,9 @@ def _frame(
 
 
 def encode_batch(values: Sequence[bytes], *, base_offset: int, leader_epoch: int, timestamp_ms: int) -> bytes:
-    """One data batch with the given record values, each already framed as a metadata record.
+    """Encode serialized metadata records as one data batch.
 
-    Raises `BatchTooLargeError` over `BATCH_BYTES_MAX` bytes, ValueError for no or empty values.
+    Raises `BatchTooLargeError` above `BATCH_BYTES_MAX` bytes, and ValueError if there are no values or one is empty.
     """
     return _frame(_encode_records(values), len(values), 0, base_offset, leader_epoch, timestamp_ms)
 
@@ -181,7 +181,7 @@ def encode_batch(values: Sequence[bytes], *, base_offset: int, leader_epoch: int
 def encode_control_batch(
     records: Sequence[tuple[int, bytes]], *, base_offset: int, leader_epoch: int, timestamp_ms: int
 ) -> bytes:
-    """One control batch with the given (type, value) pairs; raises as `encode_batch` does."""
+    """Encode (control record type, value) pairs as one control batch. Raises as `encode_batch` does."""
     body = _encode_control_records(records)
     return _frame(body, len(records), CONTROL_ATTRIBUTE, base_offset, leader_epoch, timestamp_ms)
 
@@ -189,10 +189,10 @@ def encode_control_batch(
 def encode_batches(
     values: Sequence[bytes], *, base_offset: int, leader_epoch: int, timestamp_ms: int, atomic: bool = False
 ) -> list[bytes]:
-    """Data batches for any number of values, in as few batches as the limits allow.
+    """Encode any number of record values into as few data batches as the limits allow.
 
-    `atomic` requires one batch, so that a reader applies all or nothing: `BatchTooLargeError` when the values
-    are more than `BATCH_RECORDS_MAX` or do not fit into `BATCH_BYTES_MAX`.
+    `atomic` requires a single batch, so that a reader applies all or nothing; `BatchTooLargeError` is then raised if
+    the values exceed `BATCH_RECORDS_MAX` or `BATCH_BYTES_MAX`.
     """
     if atomic and len(values) > BATCH_RECORDS_MAX:
         raise BatchTooLargeError(
@@ -228,7 +228,7 @@ def _runs(values: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 
 
 def read_header(data: bytes, position: int = 0) -> BatchHeader:
-    """The header at `position`, unchecked; struct.error when fewer than 61 bytes are left."""
+    """Decode the batch header at `position` without validation. Raises struct.error with under 61 bytes left."""
     return _new(BatchHeader, HEADER.unpack_from(data, position))
 
 
@@ -294,9 +294,9 @@ def first_bad_batch(data: bytes) -> int | None:
 
 
 def decode_batch(data: bytes, position: int = 0, *, file_position: int | None = None) -> Batch:
-    """The batch at `position` of `data`, with every field checked.
+    """Decode and fully validate the batch at `position` of `data`.
 
-    `file_position` is the byte position errors name, `position` by default. Raises `CorruptBatchError`.
+    Errors report `file_position` as the byte position, by default `position`. Raises `CorruptBatchError`.
     """
     at = position if file_position is None else file_position
     if len(data) - position < HEADER_SIZE:
@@ -368,7 +368,7 @@ def _bad_value(delta: int, size: int) -> _BadRecordError:
 
 
 def _read_unsigned(data: bytes, position: int) -> tuple[int, int]:
-    """(value, position after it) of a varint of at most 5 bytes; the zigzag encoding is kept."""
+    """Read a varint of at most 5 bytes without zigzag decoding, and return (value, next position)."""
     value = shift = 0
     for _ in range(5):
         byte = data[position]
@@ -463,7 +463,7 @@ def _count_alike(data: bytes, start: int, value_at: int, size: int, delta: int, 
 
 
 def _refuse_record(data: bytes, position: int, end: int, delta: int, length: int) -> NoReturn:
-    """Raises the error that names the wrong field before a data record's value."""
+    """Find the invalid field among those that precede a record's value, and raise _BadRecordError for it."""
     if length < 1 or position + length > end:
         raise _BadRecordError(f"record {delta} claims {length} bytes, {end - position} are left")
     if data[position]:

@@ -40,7 +40,7 @@ _NAME = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
 
 
 def checkpoint_name(snapshot: OffsetAndEpoch) -> str:
-    """File name of the snapshot of everything before `snapshot.offset`."""
+    """Return a snapshot's file name, `OFFSET-EPOCH.checkpoint`, in which the offset is the exclusive end."""
     return f"{snapshot.offset:020d}-{snapshot.epoch:010d}.checkpoint"
 
 

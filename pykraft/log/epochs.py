@@ -90,7 +90,7 @@ class EpochCache:
             self._starts[0] = start_offset
 
     def truncate_from_end(self, end_offset: int) -> None:
-        """The log now ends at `end_offset`: epochs that began there or later are removed."""
+        """Remove the epochs that begin at or after `end_offset`, to which the log was truncated."""
         kept = bisect_left(self._starts, end_offset)
         del self._epochs[kept:], self._starts[kept:]
 
@@ -113,10 +113,11 @@ class EpochCache:
         return "".join([f"0\n{len(rows)}\n", *(f"{epoch} {start}\n" for epoch, start in rows)])
 
     def end_of_epoch(self, epoch: int, log_end_offset: int, snapshots: Sequence[OffsetAndEpoch]) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends in a metadata log with these snapshots: (end offset, that epoch).
+        """Return the end offset of the largest epoch <= `epoch`, together with that epoch.
 
-        For an epoch newer than all, (log end, last epoch); for one older than all, (log start, `epoch`) or
-        the snapshot the log starts with. Kafka: `KafkaMetadataLog.endOffsetForEpoch`.
+        If `epoch` is newer than all known epochs, the result is (log end, last epoch). If it is older than all, the
+        result is (log start, `epoch`), or the snapshot that the log starts with. Kafka:
+        `KafkaMetadataLog.endOffsetForEpoch`.
         """
         found = self.end_offset_for(epoch, log_end_offset)
         if found is None:

@@ -129,7 +129,10 @@ class _Loader:
             )
 
     def _scan(self, segment: Segment, size: int, done: int, progress: Progress | None) -> None:
-        """Checks the next segment, `done` bytes into the log; cuts a torn tail. Raises `CorruptLogError`."""
+        """Validate and index the next segment, and truncate a torn tail.
+
+        `done` is the number of bytes scanned before, for `progress`. Raises `CorruptLogError`.
+        """
         if segment.base_offset != self._end_offset:
             reason = f"the segment before it ends at {self._end_offset}"
             raise CorruptLogError(segment.path, self._end_offset, 0, reason)

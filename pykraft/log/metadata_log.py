@@ -161,7 +161,7 @@ class MetadataLog:
 
     @property
     def last_epoch(self) -> int:
-        """Leader epoch of the last record; of the latest snapshot when no record follows it; 0 without either."""
+        """The leader epoch of the last record. Without records, it is the latest snapshot's epoch, or else 0."""
         latest = self._epochs.latest
         if latest is not None:
             return latest
@@ -207,7 +207,7 @@ class MetadataLog:
             return sum(segment.size for segment in self._segments)
 
     def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends: (end offset, that epoch), as `EpochCache.end_of_epoch`."""
+        """Return the end offset of the largest epoch <= `epoch`, and that epoch; see `EpochCache.end_of_epoch`."""
         with self._state_guard:
             return self._epochs.end_of_epoch(epoch, self._end_offset, self._snapshots)
 
@@ -257,10 +257,10 @@ class MetadataLog:
             return self._end_offset
 
     def read(self, offset: int, max_bytes: int) -> bytes:
-        """Whole batches from the one that holds `offset`: at least one, otherwise at most `max_bytes`.
+        """Read whole batches, starting with the one that contains `offset`, up to `max_bytes` but at least one.
 
-        Empty at the end of the log; never beyond the end of a segment. Blocks. Raises `CorruptLogError` for
-        bytes that fail their CRC, `OffsetOutOfRangeError`, `LogClosedError`.
+        The result is empty at the end of the log, and never spans segments. Blocks. Raises `CorruptLogError` for bytes
+        that fail their CRC, `OffsetOutOfRangeError`, `LogClosedError`.
         """
         with self._state_guard:
             if offset == self._end_offset and not self._closed:
@@ -332,11 +332,10 @@ class MetadataLog:
     def begin_snapshot(
         self, snapshot: OffsetAndEpoch, timestamp_ms: int, quorum_records: Sequence[tuple[int, bytes]] = ()
     ) -> CheckpointWriter:
-        """A writer for the snapshot of everything before `snapshot.offset`, to be given to `add_snapshot`.
+        """Return a writer for a new snapshot that ends before `snapshot.offset`. Pass it to `add_snapshot` later.
 
-        `quorum_records` are the control records (type, value) that describe the voters.
-
-        Raises ValueError for a point that is not in the log, `LogWriteError`.
+        `quorum_records` are the control records (type, value) that describe the voters. Raises ValueError for a point
+        that is not in the log, `LogWriteError`.
         """
         end = self.end_offset_for_epoch(snapshot.epoch)
         if snapshot.offset < self._start_offset or end.epoch != snapshot.epoch or end.offset < snapshot.offset:

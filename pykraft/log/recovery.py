@@ -101,9 +101,10 @@ def not_torn_because(fd: int, position: int, end: int, expected_offset: int) -> 
 
 
 def set_aside(segments: Sequence[Segment], damage: CorruptLogError) -> list[Segment]:
-    """Removes everything from `damage` on from the log and returns the segments that remain; OSError.
+    """Truncate the log at `damage`, and return the remaining segments. Raises OSError.
 
-    The bytes are kept in files that end with `DAMAGED_SUFFIX`. A crash on the way leaves the damage where it was.
+    The removed bytes are kept in files that end with `DAMAGED_SUFFIX`. A crash during this call leaves the damage where
+    it was.
     """
     damaged = next(at for at, segment in enumerate(segments) if segment.path == damage.path)
     kept = list(segments[: max(1, damaged + (damage.position > 0))])
@@ -139,7 +140,7 @@ def _bad_partial_header(data: bytes) -> str | None:
 
 
 def _last_nonzero(fd: int, position: int, end: int) -> int:
-    """Position after the last byte that is not zero, `position` when all are."""
+    """Return the file position after the last non-zero byte in the range, or `position` if all bytes are zero."""
     while end > position:
         start = max(position, end - _PAGE_BYTES)
         page = os.pread(fd, end - start, start)

@@ -89,7 +89,7 @@ def read_chunks(
 
 
 def iter_file(path: Path, *, start: int = 0, decode: Decode = decode_body) -> Iterator[tuple[int, Batch]]:
-    """(byte position, batch) of each batch of a `.log` or `.checkpoint` file from `start` on, every field checked.
+    """Yield (byte position, batch) for each validated batch of a `.log` or `.checkpoint` file, from byte `start`.
 
     Takes no lock. Raises `CorruptBatchError` at the first damage, OSError.
     """
@@ -201,7 +201,7 @@ class Segment:
         return next(position for position, _, size in self._walk(max(start, indexed)) if position + size > limit)
 
     def _walk(self, position: int) -> Iterator[tuple[int, int, int]]:
-        """(position, next offset, size) of each visible batch from `position` on."""
+        """Yield (position, next offset, size) of each batch from `position` on, excluding an append in progress."""
         block, block_start = b"", 0
         while position < self.size:
             at = position - block_start
