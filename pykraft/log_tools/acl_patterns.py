@@ -39,7 +39,7 @@ class Prefixes:
         return prefix if self._is_kept(prefix) else self.beginning(prefix)
 
     def beginning(self, name: str) -> str:
-        """Return the text with which the pseudonym of a name must begin."""
+        """Return the prefix that a name's pseudonym needs in order to match the same prefixed ACLs as the name."""
         text = ""
         for end in range(1, len(name) + 1):
             if (prefix := name[:end]) in self._numbers:

@@ -60,7 +60,7 @@ def file_bytes(path: Path) -> Iterator[Buffer]:
 
 
 def release(data: Buffer, position: int) -> int:
-    """Drop the pages before `position` from the resident memory of the process, and return `position`."""
+    """Release the pages of a memory-mapped file before `position`, to save memory, and return `position`."""
     if isinstance(data, mmap.mmap):
         data.madvise(mmap.MADV_DONTNEED, 0, position - position % mmap.PAGESIZE)
     return position

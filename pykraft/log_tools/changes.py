@@ -62,7 +62,7 @@ class Change(msgspec.Struct, gc=False, omit_defaults=True):
 
 
 def changes(step: Step) -> Iterator[Change]:
-    """Yield all changes of a step."""
+    """Yield a Change for each election, voter change and metadata change in one step of a log replay."""
     if step.election is not None:
         leader = step.election.leader_id
         if leader < 0:  # The text of kafka-dump-log does not name the leader before Kafka 4.1.
@@ -258,7 +258,7 @@ def lines_of(entry: Change | list[PartitionStep]) -> str:
 
 
 def changes_of(entry: Change | list[PartitionStep]) -> list[Change]:
-    """Return the changes in an entry of a history, with their offsets and times."""
+    """Convert an entry of a log's history to a list of Change objects with their offsets and timestamps."""
     if isinstance(entry, Change):
         return [entry]
     found = []

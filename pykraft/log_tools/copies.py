@@ -69,7 +69,10 @@ class _Run(NamedTuple):
 
 
 class _Overlap(NamedTuple):
-    """The first offset that two copies both have, the first at which they differ, and whether its epoch is equal."""
+    """The comparison of two copies of a log: their first common offset, and the first offset at which they differ.
+
+    `is_same_epoch` says whether the differing records have the same leader epoch.
+    """
 
     first: int | None
     difference: int | None
@@ -248,7 +251,10 @@ def _state(end: End, best: End, *, is_compared: bool) -> tuple[str, str, int | N
 
 
 def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
-    """Yield the records of the segments, and the last offsets of the snapshots before and after them."""
+    """Yield the log as ranges of offsets with their epoch and records, for comparison with another copy.
+
+    A snapshot before or after the segments contributes only its last offset and epoch.
+    """
     snapshots = [_Run(end.offset - 1, end.offset, end.epoch, ()) for end, _ in log.checkpoints if end.offset]
     end = log.start_offset
     if not _may_lack_changes(log):  # Otherwise its snapshot has only stand-ins.

@@ -280,7 +280,7 @@ def edit(
 
 
 def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterator[Message]:
-    """Yield the records of the segments that are not dropped, and then those of the snapshots."""
+    """Yield the decoded records of the segments and then of the snapshots, except those that `edits` drops."""
     drops = edits.drops()
     if log.segments:
         for logged in log.batches(progress, no_ops="last"):

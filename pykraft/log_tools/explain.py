@@ -65,7 +65,7 @@ def batch_bytes(paths: list[Path], offset: int) -> tuple[Path, int, bytes]:
 
 
 def explain(data: bytes) -> Iterator[Part]:
-    """Every field of a batch in order; the last part is an error when it cannot be read to its end."""
+    """Yield each field of a batch with its bytes and meaning. An unreadable rest is yielded as an error part."""
     reader = _Reader(data)
     try:
         yield from reader.batch()

@@ -46,7 +46,7 @@ def follow(log: StoredLog, selection: Selection, window: Window, wait: Wait) -> 
 
 
 class _Tail:
-    """Reads batches as they are appended, and notices when those that were read are gone."""
+    """Reads batches as they are appended to a log, and detects when batches that it has read are removed."""
 
     def __init__(self, log: StoredLog, wait: Wait) -> None:
         self._log, self._wait = log, wait

@@ -99,7 +99,7 @@ def acl_text(acl: Acl) -> str:
 
 
 def code_text(names: type[IntEnum], code: int) -> str:
-    """The name of a code in lower case, or its number where a newer release has one that is not known here."""
+    """Return the lower-case enum name of `code`, or the number as text if the code is unknown."""
     try:
         return names(code).name.lower()
     except ValueError:

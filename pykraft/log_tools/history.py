@@ -94,7 +94,7 @@ def entries(
 
 
 def _early(early: EarlyChange, selection: Selection, window: Window) -> Change | None:
-    """Describe the change of a partition whose earlier state an excerpt lacks, if the change is selected."""
+    """Describe a partition change whose previous state is missing from a log excerpt; None if it is filtered out."""
     offset, time_ms, topic, number, new = early
     named = (new.get("leader"), *new.get("isr", ()), *new.get("replicas", ()))
     if not (

@@ -75,11 +75,11 @@ class History:
         return len(self._times)
 
     def time_ms(self, number: int) -> int:
-        """When a step was written, in ms since 1970."""
+        """Return the timestamp of replay step `number`, in ms since 1970."""
         return self._times[number]
 
     def offset(self, number: int) -> int:
-        """The last offset of a step."""
+        """Return the last log offset of replay step `number`."""
         return self._offsets[number]
 
     def number_at(self, offset: int) -> int:
@@ -88,11 +88,14 @@ class History:
 
     @property
     def first_image(self) -> MetadataImage:
-        """The cluster before the first record, once `read` has begun; `first_voters` are those of its snapshot."""
+        """The metadata image before the log's first record.
+
+        It is available once `read` has begun. `first_voters` has the voters of the same snapshot.
+        """
         return self._keyframes[0].image
 
     def keyframe_numbers(self) -> list[int]:
-        """Return the steps after which a replay can begin."""
+        """Return the numbers of the steps that have a keyframe: a saved image from which a replay can resume."""
         return [each.number for each in self._keyframes]
 
     @property
@@ -147,7 +150,10 @@ class History:
         self._keyframes = keyframes
 
     def steps(self, first: int, last: int, observer: Observer | None = None) -> Iterator[Step]:
-        """The steps from `first` to `last`, both included, as far as they were read. Raises LogError, OSError."""
+        """Replay and yield the steps `first` to `last`, inclusive, as far as the log has been read.
+
+        Raises LogError, OSError.
+        """
         last = min(last, len(self) - 1)
         if last < first:
             return
@@ -167,7 +173,7 @@ class History:
 
 
 class _Player:
-    """Plays a log from a keyframe on."""
+    """Replays a log, starting from a keyframe (a saved metadata image and its log position)."""
 
     def __init__(self, start: _Keyframe, observer: Observer | None, watch: Watch | None = None) -> None:
         self._watch = watch or (lambda batches, image: batches)
@@ -180,7 +186,7 @@ class _Player:
     def play(
         self, log: StoredLog, progress: Progress | None = None, *, is_live: bool = False, as_series: bool = False
     ) -> Iterator[Step | Series]:
-        """The next steps, up to the end of the log."""
+        """Replay the log from the current position to its end, and yield the steps."""
         image = self._records.image
         if self._number < 0 and not image.is_blank:
             # What a checkpoint has was there before the first record.

@@ -115,7 +115,7 @@ def log_root(path: Path) -> Path:
 
 
 def with_replicas(path: Path) -> Path:
-    """Return `path`, or for an archive a private copy that also has all that a recovery reads of a broker's replicas.
+    """Return `path` or, for an archive, a temporary unpacked copy with the replica files that a recovery needs.
 
     Raises NotALogError, OSError.
     """
@@ -125,7 +125,7 @@ def with_replicas(path: Path) -> Path:
 
 
 def begins_as_survey(path: Path) -> bool:
-    """Return whether a path is a file of `log survey`, which may be incomplete. Raises OSError."""
+    """Return whether a file starts like the output of `log survey`, even if it is truncated. Raises OSError."""
     return path.is_file() and _is_survey(_head(path))
 
 

@@ -70,7 +70,10 @@ def last_leader(log: StoredLog) -> int | None:
 
 
 def registrations(log: StoredLog, broker_id: int, after: int, last: int) -> Iterator[RegisterBrokerRecord]:
-    """Yield a broker's registrations in the batches after an offset and through another. Raises LogError, OSError."""
+    """Yield a broker's RegisterBrokerRecords in the batches that cover the offsets `after` + 1 to `last`.
+
+    Raises LogError, OSError.
+    """
     if after >= last:
         return
     for path, position, batch in Window(after + 1, last).batches(log, None, log.place_of(after + 1)):

@@ -8,7 +8,10 @@ _origins: dict[Path, Path] = {}
 
 
 def set_origin(copy: Path, origin: Path) -> None:
-    """Record that a temporary file or directory has the content of `origin`, which may be such a copy itself."""
+    """Record that the temporary path `copy` was made from `origin`, so that messages can show the user's path.
+
+    `origin` may itself be a temporary copy.
+    """
     _origins[copy] = shown_path(origin)
 
 

@@ -42,7 +42,7 @@ PARTITION: Final = slice(3, 23)
 """The partition id and the topic id in the bytes of a PartitionRecord."""
 
 Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
-"""Gives the batches of a log from a place on, such as those of a log that still grows."""
+"""A function that yields a log's batches from a given position on, for example while the log still grows."""
 
 
 class Step(NamedTuple):
@@ -65,7 +65,7 @@ class Step(NamedTuple):
     offsets: Mapping[bytes, int] = MappingProxyType({})
     """The offsets of a new topic's PartitionRecords, keyed by the encoded partition id and topic id."""
     may_lack_partitions: bool = False
-    """Whether an excerpt may lack partitions of the step's new topics."""
+    """Whether the topics that this step creates may lack partitions, because the log is an incomplete text excerpt."""
 
     def offset_of(self, topic_id: Uuid, partition: int) -> int:
         """Return the offset of the record that changed a partition."""

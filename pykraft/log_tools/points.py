@@ -25,7 +25,7 @@ from pykraft.log_tools.seek import last_batch
 BEFORE_END: Final = re.compile(r"-(?:[0-9]{1,9}[smhd])+")
 """A duration before the end of the log, such as -10m or -1h30m."""
 NEVER: Final = 2**63
-"""Later than every offset and timestamp."""
+"""A value greater than every offset and timestamp, used as the bound of an open-ended window."""
 _OFFSET: Final = re.compile(r"[0-9]{1,19}")
 _TIME_OF_DAY: Final = re.compile(r"[0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]{1,6})?)?Z?")
 _UNITS_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -136,7 +136,7 @@ class Window(NamedTuple):
                     return  # without a look at the next batch, which may be damaged
 
     def require_reached(self, log: StoredLog, offset: int) -> None:
-        """Check that the log has the window's offsets, after it was read up to `offset`. Raises NotALogError."""
+        """Raise NotALogError if the log, whose last offset read is `offset`, ends before the requested offsets."""
         wanted = self.first if self.last == NEVER else self.last
         if wanted > max(offset, 0) and self.last_ms == NEVER:
             raise NotALogError(f"{log.root} has no offset {wanted}: it ends with {offset}")

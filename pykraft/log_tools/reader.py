@@ -96,7 +96,7 @@ class LoggedBatch(_BatchInFile):
 
     @property
     def begin(self) -> Place:
-        """The position of the first skipped batch, or of this one."""
+        """The position of this batch or, if NoOp batches directly before it were skipped, of the first of those."""
         position = self.position - self.skipped * NO_OP_BATCH_BYTES
         return Place(self.path, position, self.batch.header.base_offset - self.skipped)
 
@@ -257,7 +257,7 @@ class StoredLog:
                 unknown.report(path)
 
     def gap_before(self, checkpoint: Checkpoint) -> str | None:
-        """Describe how a checkpoint is ahead of the segments, or return None if they reach it. Raises OSError.
+        """Return a message if a snapshot is newer than the end of the log's segments, else None. Raises OSError.
 
         A node that fetched a snapshot and stopped before it removed its old segments leaves this state.
         """
@@ -342,7 +342,7 @@ class StoredLog:
         return replay.image
 
     def advance(self, image: MetadataImage, offset: int) -> None:
-        """Bring an image of this log's segments to a later offset. Raises as `image` does."""
+        """Replay this log's records into `image`, from the image's offset up to `offset`. Raises LogError, OSError."""
         replay = Replay(image)
         with replay.fast_forward():
             self._advance(replay, self.place_of(image.offset + 1), offset, None, None, "last")
@@ -523,9 +523,9 @@ def _is_later(checkpoint: Checkpoint, time_ms: int | None) -> bool:
 
 
 def is_unfinished(path: Path, position: int, offset: int) -> bool:
-    """Whether damage in the last segment, where `offset` is expected, is an append that was never acknowledged.
+    """Return whether the damage at byte `position` of the last segment is only a torn, unacknowledged write.
 
-    A controller cuts that off when it starts. Raises OSError.
+    `offset` is the offset expected there. A controller truncates such a tail when it starts. Raises OSError.
     """
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size

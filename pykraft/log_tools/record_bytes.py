@@ -11,7 +11,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 
 KIND: Final = slice(1, 2)
-"""The API key in the bytes of a record."""
+"""The slice of an encoded metadata record that holds its type (its API key)."""
 TOPIC_KIND: Final = bytes([TopicRecord.API_KEY])
 CLEAR_ELR_KIND: Final = bytes([ClearElrRecord.API_KEY])
 _PARTITION_KIND: Final = bytes([PartitionRecord.API_KEY])

@@ -32,7 +32,7 @@ RUN_MIN: Final = 4
 SHAPES_MAX: Final = 256
 """The maximum number of cached record layouts."""
 ITEMS_MAX: Final = 32
-"""Records with a longer array are printed one by one: the code for a run has a variable for each item."""
+"""The longest array that a record may have to be printed in bulk; the generated code has a variable for each item."""
 _DELTAS: Final = (64, 8192, BATCH_RECORDS_MAX)
 """The exclusive upper bounds of the supported offset deltas whose varints take one, two and three bytes."""
 

@@ -98,7 +98,7 @@ class _Counter:
         self._names: dict[Uuid, str] = {}
 
     def add(self, batch: Batch, begin: int, end: int, times: int, time_ms: int) -> None:
-        """Count the records of a batch from index `begin` to before `end`, `times` times."""
+        """Add the records `begin:end` of a batch to the statistics, each weighted by `times`."""
         header, values, control_types = batch
         overhead, rest = divmod(header.size - sum(map(len, values)), len(values) or 1)
         hour = self._hours[time_ms // HOUR_MS]

@@ -51,7 +51,7 @@ class UnknownTypes:
         return batch._replace(values=values)
 
     def report(self, path: Path) -> None:
-        """Log a warning with the records that were skipped since the last one."""
+        """Log a warning that counts, by type, the records that were skipped since the previous call."""
         counts, self._counts = self._counts, Counter()
         if counts:
             types = ", ".join(f"{count} of type {key}" for key, count in counts.most_common(TYPES_SHOWN_MAX))

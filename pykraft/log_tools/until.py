@@ -52,7 +52,7 @@ def image_at(
 
 
 def _last_change_by(source: StoredLog, after: int, last_ms: int) -> Batch | None:
-    """Return the last batch after an offset that changes something, and is not newer than a time."""
+    """Return the last batch after offset `after` that is no NoOp and whose timestamp is at most `last_ms`."""
     found = None
     if source.segments and after + 1 >= source.start_offset:
         with suppress(CorruptLogError, RecordError):  # The point may have been chosen to end before the damage.

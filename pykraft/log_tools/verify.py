@@ -132,7 +132,7 @@ class Verifier:
                 yield Finding(error.path, error.offset, error.position, text)
 
     def _beginning(self, replay: _Replay) -> Iterator[Finding]:
-        """Load the state before the first segment."""
+        """Load the snapshot that precedes the first segment. Yields a finding if the log needs one and has none."""
         log = self._log
         # The oldest checkpoint, so that as many records as possible are checked against the cluster.
         start = next(reversed(log.starting_points()), None) if log.start_offset > 0 else None

@@ -32,7 +32,10 @@ class Stop(Enum):
     CONTROLLED = auto()
     UNPLANNED = auto()
     UNCLEAR = auto()
-    """The broker led nothing. Kafka then records no controlled shutdown, only the fencing (BrokerHeartbeatManager)."""
+    """The log does not show whether the stop was clean, because the broker led no partition.
+
+    Kafka then records no controlled shutdown, only the fencing (BrokerHeartbeatManager).
+    """
 
 
 class Event(Enum):

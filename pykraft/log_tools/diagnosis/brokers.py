@@ -70,7 +70,7 @@ def _left_in_zookeeper_mode(broker: BrokerRegistration) -> Explanation:
 
 
 def _fenced_together(moment: Moment) -> frozenset[int]:
-    """Return the brokers that are still fenced, if all that ran have lost their sessions at once."""
+    """If all running brokers lost their sessions at once, return those that are still fenced; else an empty set."""
     wave, health = moment.health.brokers.wave, moment.health.brokers.health
     if wave is None or wave.fenced != wave.brokers or len(wave.brokers) == 1:
         return frozenset()

@@ -137,7 +137,7 @@ class Moment(NamedTuple):
 
 
 def _copied(tracker: T) -> T:
-    """Copy a tracker with its dicts, whose values never change."""
+    """Copy a tracker and each of its attributes. Shallow copies suffice, because the dicts' values never change."""
     other = copy(tracker)
     vars(other).update({name: copy(value) for name, value in vars(tracker).items()})
     return other

@@ -35,7 +35,7 @@ class MinIsrSettings:
     def __init__(self, static: int) -> None:
         self._static = MinIsr(static, True)
         self.highest: dict[str, int] = {}
-        """By topic: an ISR of this size is large enough whichever broker leads. `configured` fills it."""
+        """For each topic, the highest min.insync.replicas that any leader would apply. `configured` fills it."""
         self._topics: dict[str, MinIsr | None] = {}
         self._brokers: dict[str, MinIsr] | None = None
 
@@ -44,7 +44,7 @@ class MinIsrSettings:
         self.highest, self._topics, self._brokers = {}, {}, None
 
     def configured(self, topic: str, leader: int, image: MetadataImage) -> MinIsr:
-        """Return the topic's setting, else the leader's, the cluster's, or the assumed one."""
+        """Return min.insync.replicas from the topic, else the leader, else the cluster, else the assumed value."""
         if self._brokers is None:
             resources = (each for each in image.configs if each.type == ResourceType.BROKER)
             self._brokers = {"": self._static} | {

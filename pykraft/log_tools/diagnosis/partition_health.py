@@ -34,7 +34,7 @@ class PartitionHealth(NamedTuple):
 
 
 class Loss(NamedTuple):
-    """The elections of a partition that can have lost messages. The latest made `leader` the leader."""
+    """A partition's leader elections that may have lost messages. `leader` is the winner of the latest one."""
 
     topic: str
     elections: Repeats
@@ -52,7 +52,7 @@ class Departure(Enum):
 
 
 class Outages(NamedTuple):
-    """The times at which a partition went offline, other than by a planned shutdown. The latest ended at `end`."""
+    """A partition's unplanned outages. `began` records their starts, and `end` the end of the latest one."""
 
     topic: str
     began: Repeats
@@ -87,7 +87,7 @@ class PartitionTracker:
         self._under_replicated: dict[PartitionKey, tuple[int, int]] = {}
         self._conditions: dict[PartitionKey, _Conditions] = {}
         self._recovered: dict[PartitionKey, tuple[int, PartitionRegistration]] = {}
-        """The offset and the result of a recovery, for each partition that no broker has led since."""
+        """The offset and state that `log recover` wrote, for each partition that no broker has led since."""
 
     def unhealthy(self, image: MetadataImage) -> Iterator[PartitionHealth]:
         """Yield the partitions that are offline, under-replicated, under min ISR or being reassigned."""
@@ -211,7 +211,7 @@ class PartitionTracker:
         return not has_led and leader in recovered.isr + recovered.elr + recovered.last_known_elr
 
     def review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
-        """Look at the partitions of some topics again, since a setting may have changed."""
+        """Re-evaluate the health of these topics' partitions, because a config may have changed."""
         for topic in topics:
             for number, state in topic.partitions.items():
                 self.add(topic, number, state, state, image, mark)

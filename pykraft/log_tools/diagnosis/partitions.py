@@ -49,7 +49,7 @@ _Replicas = tuple[_Replica, ...]
 
 
 class _Family(NamedTuple):
-    """The problems that differ only in their brokers, and the replicas of all of them."""
+    """A group of problems that differ only in the brokers involved, with all replicas that they affect."""
 
     members: set[Explanation]
     replicas: set[_Replica]
@@ -99,7 +99,10 @@ class _Builder:
         return [problem._replace(summary=summaries.get(explanation)) for explanation, problem in self._found.items()]
 
     def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> Explanation | None:
-        """Add a partition of a chosen topic to the problem that `explain` describes from the facts."""
+        """Add a partition to the problem that `explain(*facts)` describes, and return that explanation.
+
+        Returns None if the partition's topic is not being diagnosed.
+        """
         if subject.topic not in self._moment.topics:
             return None
         problem = self._by_facts.get((explain, facts))
@@ -169,7 +172,7 @@ class _Builder:
         )
 
     def _obstacle(self, key: int, state: PartitionRegistration) -> tuple[str, str] | None:
-        """Return why a replica cannot work at all, and the repair."""
+        """Return (reason, repair advice) if the replica on broker `key` is out of service, else None."""
         broker = self._image.brokers.get(key)
         if broker is None:
             return "not registered", "Start {who}, or reassign the replicas to other brokers."

@@ -66,7 +66,7 @@ KINDS: Final = {
 
 
 class Mark(NamedTuple):
-    """The record at which a state began. `time_ms` is 0 if the log does not have that record."""
+    """The offset and time of the record at which a condition began. `time_ms` is 0 if the log lacks that record."""
 
     offset: int
     time_ms: int
@@ -156,12 +156,12 @@ class Explanation(NamedTuple):
     assumed: str | None = None
 
     def of(self, *subjects: Subject) -> Problem:
-        """Return the problem that these subjects have."""
+        """Build a Problem from this explanation and the affected partitions, topics or nodes."""
         return Problem(self, [*subjects])
 
 
 class Problem(NamedTuple):
-    """A cause, and the subjects of one kind that suffer from it.
+    """A diagnosed problem: its explanation, and the partitions, topics or nodes that it affects.
 
     Problems that differ only in their brokers share a `summary`, which explains them together.
     """

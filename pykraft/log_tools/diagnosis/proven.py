@@ -97,7 +97,7 @@ class _Facts:
         self._quorum = QuorumTracker()
 
     def reach(self, offset: int) -> None:
-        """Forget the values that missing records before this offset may have changed."""
+        """Advance to `offset`. If records before it may be missing, discard the state that they could have changed."""
         if offset > self._offset + 1 or not self._is_exact:
             self._known_from, self._min_isrs = offset, {}
             self._values.clear()

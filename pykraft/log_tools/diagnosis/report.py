@@ -59,7 +59,7 @@ class Diagnosis(NamedTuple):
         return "No problem found" if self.is_conclusive else "Cannot tell whether there is a problem"
 
     def of_level(self, level: str) -> list[Problem]:
-        """Return the `summarized` problems of one level."""
+        """Return the problems of one level (`problem`, `risk` or `past`), with similar ones merged."""
         return [each for each in self.summarized() if each.kind.level == level]
 
     def summarized(self) -> list[Problem]:

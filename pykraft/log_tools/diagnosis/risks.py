@@ -32,7 +32,7 @@ def allows_unclean_elections(image: MetadataImage, topic: str) -> bool:
 
 
 def open_transaction(offset: int, name: str | None) -> Problem:
-    """Return the risk of a transaction that the log does not end."""
+    """Build the risk to report for a metadata transaction that is still open at the end of the log."""
     cause = f"brokers see nothing of {name or 'it'} until it ends, and this diagnosis leaves it out"
     repair = "None, if the copy was made while it was written. The next active controller aborts it."
     predicate = f"has had an open metadata transaction since offset {offset}"

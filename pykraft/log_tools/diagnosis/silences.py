@@ -29,7 +29,7 @@ _SAMPLE_BYTES: Final = 16 * NO_OP_BATCH_BYTES
 
 
 class Silence(NamedTuple):
-    """The time between the record at `began` and the next one, in which the epoch rose by `epochs`."""
+    """A period without log records after the record at `began`. The leader epoch rose by `epochs` in that time."""
 
     began: Mark
     length_ms: int
@@ -119,7 +119,7 @@ class Silences:
 
 
 def quorum_outages(silences: Iterable[Silence], qualifier: str = "") -> Iterator[Problem]:
-    """Yield a past fault for each of the longest silences."""
+    """Report each of the longest periods without log records as a past outage of the quorum."""
     longest = sorted(silences, key=lambda each: -each.length_ms)
     for each in sorted(longest[:SHOWN_MAX]):
         cause = "the quorum wrote no record, not even its regular NoOpRecords"

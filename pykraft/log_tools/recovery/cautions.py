@@ -26,7 +26,10 @@ class Cautions(NamedTuple):
 
 
 def cautions(image: MetadataImage, disks: Sequence[Disk], plan: Plan) -> Cautions:
-    """Return the cautions for a plan, and for the image that results from it."""
+    """Return the warnings for a recovery plan: assumed retention settings, and the risk of lost transaction markers.
+
+    `image` is the metadata that results from the plan.
+    """
     return Cautions(_assumed_retention(image, disks, plan), _may_drop_markers(image))
 
 

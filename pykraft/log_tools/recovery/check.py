@@ -164,7 +164,7 @@ class _Partition:
 
 
 def _had_later_epoch(replica: Replica, offset: int, epoch: int) -> bool:
-    """Return whether a gap inside a replica's segment was left by a message of a later epoch."""
+    """Return whether a missing `offset` lies inside one of the replica's segments, in a leader epoch after `epoch`."""
     is_inside = any(own.base_offset <= offset < own.end_offset for own in replica.loaded)
     began_earlier = any(later > epoch and start <= offset for later, start in replica.checkpointed_epochs)
     return is_inside and began_earlier and replica.has_true_epochs

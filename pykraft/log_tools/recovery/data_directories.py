@@ -229,10 +229,10 @@ def _cleaning_before(names: set[str]) -> int:
 
 
 def _renamed_before(directory: Path, replica: Replica) -> int:
-    """Return the offset up to which Kafka was deleting segments, if only their names show that, or else 0.
+    """Return the end offset of the `.deleted` segments at the log's start, or 0 if the checkpoint is up to date.
 
-    Kafka trims the leader-epoch-checkpoint in the background, so a crash can prevent that. But it renames the segments
-    at once, and keeps them for file.delete.delay.ms. Source: LocalLog.deleteSegmentFiles.
+    Kafka trims the leader-epoch-checkpoint in the background, so a crash can prevent that. But it renames deleted
+    segments at once, and keeps them for file.delete.delay.ms. Source: LocalLog.deleteSegmentFiles.
     """
     if replica.trimmed_before == replica.start_offset:
         return 0

@@ -37,7 +37,10 @@ class Inputs(msgspec.Struct):
 
     @classmethod
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
-        """Find the inputs. A path may hold surveys, or no metadata log. Raises PykraftError, OSError."""
+        """Collect the metadata logs, survey files and data directories in `paths`.
+
+        Not every path needs to have a metadata log. Raises PykraftError, OSError.
+        """
         inputs = cls(lost_brokers=lost_brokers)
         named = [(unpack(path), str(shown_path(path))) for path in paths]
         held = {path: [*surveys_below(path)] for path, _ in named}

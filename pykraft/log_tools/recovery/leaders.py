@@ -126,7 +126,7 @@ def _choose(
 
 
 def _damaged_places(copy: Replica, *, is_tiered: bool) -> list[tuple[int, int]]:
-    """Return the gaps at which a copy shows damage that neither Kafka nor a crash causes."""
+    """Return the offset ranges that a replica has lost to file damage which neither Kafka nor a crash can cause."""
     places = _gaps_after(copy, (segment for segment in copy.loaded if segment.is_cut))
     moved_start = min((start for _, start in copy.checkpointed_epochs), default=0)
     places += [copy.gap_after(base, max(base, moved_start)) for base in copy.removed_segments or ()]
@@ -167,14 +167,14 @@ def _tip(state: PartitionRegistration, copies: Sequence[Replica], in_sync: Colle
 
 
 def _continues(copy: Replica, other: Replica) -> bool:
-    """Return whether `copy` goes on after the end of `other`, in the same history."""
+    """Return whether the replica `copy` is longer than `other` and has not diverged from it."""
     if copy.end_offset <= other.end_offset:
         return False
     return not other.served or _shared_end(other, copy) >= other.served[-1].end
 
 
 def _shared_end(copy: Replica, other: Replica) -> int:
-    """Return the offset up to which the messages of `copy` fit the epochs of `other`, as in KIP-279."""
+    """Return the offset up to which `copy` has not diverged from `other`, judging by leader epochs as in KIP-279."""
     if not copy.served:
         return copy.end_offset
     starts = _epoch_starts(other)

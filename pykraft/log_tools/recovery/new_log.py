@@ -309,7 +309,7 @@ def _repair(logs: Sequence[StoredLog], damaged: Path, position: int) -> str:
 
 
 def _check_input(unchanged: Path, data: Path, name: str, target: Path) -> None:
-    """Reject a target inside `unchanged`, and a data directory whose node is running."""
+    """Raise RecoveryError if `target` is inside the input directory `unchanged`, or if a node is running on `data`."""
     if target.resolve().is_relative_to(unchanged):
         raise RecoveryError(f"{target} is inside {name}, which must not change: name another directory")
     require_stopped(data, name)
@@ -330,7 +330,10 @@ def _cluster_id(by_directory: Mapping[str, str | None], given: str | None) -> st
 def _node_id(
     given: int | None, metas: Sequence[MetaProperties | None], voter_ids: Sequence[int], image: MetadataImage
 ) -> int:
-    """Return the given id, or that of the most advanced input that was a voter."""
+    """Return the new controller's node id: `given`, or else the id of the former voter with the most advanced log.
+
+    Raises RecoveryError.
+    """
     were = f"; the voters were {', '.join(map(str, sorted(voter_ids)))}" if voter_ids else ""
     if given is None:
         given = next((meta.node_id for meta in metas if meta and meta.node_id in voter_ids), None)

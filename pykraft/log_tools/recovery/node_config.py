@@ -16,9 +16,9 @@ from pykraft.log_tools.recovery.survey import CLEANUP_POLICY, RETENTION_SETTINGS
 
 
 def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[ConfigFile | None, dict[str, str]]:
-    """Return how far a file is trusted for one node's directories, and its retention settings.
+    """Read a node's properties file; return how surely it belongs to these directories, and its retention settings.
 
-    Warns unless the file is confirmed. Raises ConfigError, UserFileError.
+    Warns unless the file is confirmed to be the node's own. Raises ConfigError, UserFileError.
     """
     # The broker may have had another environment than this command, so no config provider is called.
     written = KafkaConfig.of_other_machine(Properties.read(path))

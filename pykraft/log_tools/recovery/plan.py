@@ -22,6 +22,6 @@ class Plan(msgspec.Struct):
     reindexed: dict[Replica, list[Segment]] = {}
     """The segments whose offset index is moved aside, so that Kafka validates them at startup."""
     renamed: dict[Replica, str] = {}
-    """The future and stray copies that become current, with their new names."""
+    """The `-future` and `-stray` directories that become regular replicas, each with its new directory name."""
     fetched_bytes: dict[Replica, int] = {}
     """For each replica that is moved aside, the bytes that its broker will fetch again."""

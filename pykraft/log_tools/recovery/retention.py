@@ -32,7 +32,7 @@ class Retention(NamedTuple):
     expired_before_ms: int | None = None
     size_bytes: int | None = None
     has_benefit_of_doubt: bool = False
-    """A hole between segments counts as compacted unless the surveys show that the cleaner cannot have left it."""
+    """Whether an offset gap between segments is blamed on compaction, unless the disks show that to be impossible."""
     covers_unknown_ages: bool = False
     """Whether messages of unknown age count as expired.
 
@@ -53,9 +53,10 @@ class Retentions(NamedTuple):
 
 
 def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[str] = ()) -> dict[Replica, Retentions]:
-    """Return the retentions of each replica whose topic is in the image, at the time of its survey.
+    """Return the retention limits that applied to each replica when its disk was surveyed.
 
-    The `restored` topics have lost their configs, so those in the image did not apply to their replicas.
+    Replicas of topics outside the image are skipped. The `restored` topics have lost their original configs, so their
+    configs in the image did not apply to their replicas.
     """
     found = {}
     lost_configs = {"remote.storage.enable": "true"} if _TIERED_STORAGE_TOPIC in image.topics_by_name else {}
@@ -98,7 +99,7 @@ def _topic_defaults(of_broker: Mapping[str, str]) -> dict[str, str]:
 
 
 def _agreed(first: Retention, second: Retention) -> Retention:
-    """Return the limits on which two retentions agree."""
+    """Return a Retention with only the limits that are equal in `first` and `second`."""
     return Retention(
         first.is_compacted and second.is_compacted,
         first.expired_before_ms if first.expired_before_ms == second.expired_before_ms else None,

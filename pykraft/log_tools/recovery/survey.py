@@ -145,7 +145,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @cached_property
     def served(self) -> list[Run]:
-        """The messages that consumers could read if this copy led, in order and without overlaps."""
+        """The offset ranges that consumers could read if this replica were the leader, sorted and without overlaps."""
         found: list[Run] = []
         offset = self.start_offset
         for segment in self.loaded:

@@ -134,7 +134,7 @@ def unpack(path: Path) -> Path:
 
 
 def read_survey(directory: Path) -> Survey | None:
-    """Return the survey in a result of `unpack`, or None if that is no survey. Raises PykraftError, OSError."""
+    """Read an unpacked `log survey` file, or return None if the directory has none. Raises PykraftError, OSError."""
 
     def decode(data: bytes) -> Survey:
         check_format_version(msgspec.json.decode(data, type=_Versioned).format, FORMAT_VERSION, str(directory))

@@ -109,7 +109,7 @@ class Conversion:
         )
 
     def _in_order(self, records: list[TextRecord]) -> list[TextRecord]:
-        """Return the records by offset, each once, with epochs that never go back."""
+        """Sort the records by offset, drop duplicates, and raise each leader epoch to at least the previous one."""
         ordered: list[TextRecord] = []
         records.sort(key=lambda each: (each.offset, each.value is None))
         epoch, conflicts = next((each.epoch for each in records if each.epoch != UNKNOWN), 0), list[int]()

@@ -48,7 +48,7 @@ class Coverage(NamedTuple):
 
 
 def gaps_in(start: int, records: Sequence[TextRecord]) -> list[range]:
-    """Return the offsets from `start` to the last record that have no record."""
+    """Return the ranges of offsets that are missing between `start` and the last of `records`."""
     offsets = pairwise((start - 1, *(each.offset for each in records)))
     return [range(before + 1, after) for before, after in offsets if after > before + 1]
 

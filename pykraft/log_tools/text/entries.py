@@ -37,7 +37,7 @@ def entries(lines: Iterable[str]) -> Iterator[tuple[str, list[str]]]:
 
 
 def _continues(kind: str | None, parts: list[str], start: re.Match[str]) -> bool:
-    """Return whether a payload belongs to the entry before it, which has no content yet."""
+    """Return whether the payload at `start` continues the previous dump entry, which still lacks its payload."""
     if start.lastgroup != "payload" or kind not in ("record", "payload"):
         return False
     text = "".join(parts)

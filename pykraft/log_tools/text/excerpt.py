@@ -39,7 +39,7 @@ _EPOCH_FIELDS: Final[dict[type, tuple[str, str]]] = {
 
 
 class EarlyChange(NamedTuple):
-    """A change of a partition whose state is not known yet. `fields` has the new values."""
+    """A change to a partition whose previous state the log excerpt does not show. `fields` has the new values."""
 
     offset: int
     timestamp_ms: int
@@ -144,7 +144,7 @@ class Excerpt:
         return None
 
     def _survey(self, records: Sequence[TextRecord]) -> None:
-        """Find the brokers that the excerpt shows to have a replica of each partition, up to its first reassignment."""
+        """Infer each partition's replicas from the brokers that its changes mention before its first reassignment."""
         reassigned = set[TopicPartition]()
         for batch, pairs in groupby(_messages(records), lambda pair: pair[0]):
             messages = [message for _, message in pairs]

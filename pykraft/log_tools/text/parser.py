@@ -145,7 +145,9 @@ class Parser:
         self._drop_quotations()
 
     def _drop_quotations(self) -> None:
-        """Leave out the records without an offset that only repeat one with an offset, as the text of a ticket does."""
+        """Drop each record without an offset that duplicates a record with an offset, as a quote in
+        a bug report does.
+        """
         if self._loose and self._has_offsets:
             numbered = {each.value for at, each in enumerate(self.records) if at not in self._loose}
             quoted = {at for at in self._loose if self.records[at].value in numbered}
@@ -327,7 +329,10 @@ def _metadata_value(found: dict[str, Any]) -> bytes | None:
 
 
 def _known_fields(cls: Any, data: Any, version: int) -> Any:
-    """Leave out the fields that a version lacks, and take null for an empty list. No missing value is made up."""
+    """Return a record's JSON without the fields that `version` lacks, and with [] for null in non-nullable arrays.
+
+    No missing value is made up.
+    """
     if cls is not None and isinstance(data, list):
         return [_known_fields(cls, each, version) for each in data]
     if cls is None or not isinstance(data, dict):
