@@ -172,7 +172,7 @@ def plan_recording(
 
 
 def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: DifferencePolicy) -> int:
-    """Return the ZooKeeper epoch that a claim starts.
+    """Return the value to write to `/controller_epoch` when the KRaft controller takes over ZooKeeper.
 
     Kafka's claim and the election after a rollback each add one, so a quorum that is up to two epochs ahead does no
     harm. If the previous claim may have raised ZooKeeper's epoch further, it may have used up that margin.

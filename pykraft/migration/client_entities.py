@@ -103,7 +103,7 @@ def shares_address(image: MetadataImage, path: str) -> bool:
 
 
 def with_escaped_address(path: str) -> str:
-    """The path at which Kafka's controller writes the entity of `path`: it escapes IP addresses too."""
+    """Return a config path with its IP address percent-encoded, as Kafka's controller writes it."""
     parent, _, element = path.rpartition("/")
     name = _ip_name(element) if parent == paths.CONFIG_IPS else None
     return path if name is None else f"{parent}/{paths.sanitize(name)}"
@@ -158,7 +158,7 @@ def quota_value(path: str, key: str, text: str) -> float:
 
 
 def quota_text(key: str, value: float) -> str:
-    """A quota as ZooKeeper holds it: an integer, or as Java prints a double."""
+    """Format a quota value for ZooKeeper: as an integer for integer quotas, else as Java prints a double."""
     bits = INTEGER_QUOTA_BITS.get(key)
     return java_double(value) if bits is None else str(to_integer(value + INTEGER_TOLERANCE, bits))
 
@@ -196,7 +196,7 @@ def same_properties(path: str, in_zookeeper: Mapping[str, str], wanted: Mapping[
 
 
 def image_properties(image: MetadataImage) -> dict[str, dict[str, str]]:
-    """The config of every entity of the image that ZooKeeper can hold, by path."""
+    """Return the image's quotas and SCRAM credentials as configs by znode path, as far as ZooKeeper can hold them."""
     return properties_of(image, image.client_quotas, {key.user for key in image.scram})
 
 

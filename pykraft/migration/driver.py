@@ -452,7 +452,9 @@ class MigrationDriver:
             self._start(effects.WriteZk(self._next_job(), state, operations))
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
-        """Use the log's offset if the copy is committed but its offset has not reached `/migration`."""
+        """Take the migration offset from the image, if the initial copy is committed but
+        `/migration` lacks its offset.
+        """
         if not self.leadership.initial_migration_complete:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 

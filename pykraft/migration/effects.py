@@ -131,7 +131,7 @@ class CancelJob:
 
 @dataclass(frozen=True, slots=True)
 class SetTimer:
-    """Poll at `at_ms`; replaces the timer set before."""
+    """Poll the migration driver again at `at_ms`. This replaces any earlier timer."""
 
     at_ms: int
 
@@ -171,7 +171,7 @@ class HoldDeltaRpcs:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseRpcs:
-    """Send the requests of the oldest held change, or drop them if the change `is_lost`."""
+    """Send the broker requests that were held back for the oldest ZooKeeper write, or drop them if `is_lost`."""
 
     is_lost: bool
 

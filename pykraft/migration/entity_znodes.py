@@ -111,7 +111,7 @@ def other_spellings(held: Iterable[str]) -> Spellings:
 
 
 def by_entity(configs: Mapping[str, Mapping[str, str]]) -> dict[str, EntityZnodes]:
-    """Group configs by `EntityZnodes.path`. A znode whose entity has no such path is a group under its own path."""
+    """Group config znodes by their entity's canonical path, or by their own path if there is no canonical one."""
     entities: dict[str, EntityZnodes] = {}
     for path, config in configs.items():
         usual = _escaped(path)

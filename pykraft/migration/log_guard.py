@@ -77,7 +77,7 @@ class LogGuard:
         return record.claimant.first_record in self._epoch_starts
 
     def objection(self) -> str | None:
-        """Return why this log must not write ZooKeeper, with the advice; None if it may."""
+        """Return why a controller with this metadata log must not write to ZooKeeper, with advice; None if it may."""
         return (
             self._evidence_of_another_log()
             or self._earlier_refusal()

@@ -15,7 +15,10 @@ PENDING_KEYS_MAX: Final = 100_000
 
 
 class MergedWrite(NamedTuple):
-    """The changes of one write. If it `follows_reconcile`, ZooKeeper may have some of them already."""
+    """The metadata changes to write to ZooKeeper together.
+
+    `follows_reconcile` means that a full reconciliation may have written some of them already.
+    """
 
     delta: MetadataDelta
     follows_reconcile: bool
@@ -58,7 +61,7 @@ class MergedChanges:
         return any(changes) or delta.producer_ids is not None
 
     def on_reconcile_started(self) -> None:
-        """Start collecting changes, because the reconciliation may already have passed their znodes."""
+        """Start a new delta when a reconciliation begins, since it can miss changes that are committed meanwhile."""
         self.delta = MetadataDelta()
         self.needs_reconcile = False
         self._follows_reconcile = True

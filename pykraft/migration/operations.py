@@ -187,7 +187,7 @@ def transaction_result(results: Sequence[OpResult]) -> TransactionResult:
 
 
 def paths_to_check(ops: Sequence[Op]) -> list[str]:
-    """The paths for which `repair` must know whether they exist: those of the ops and of their ancestors."""
+    """Return the paths of `ops` and of their ancestors, whose existence has to be checked before `repair`."""
     wanted: dict[str, None] = {}
     for op in ops:
         for ancestor in paths.ancestors(op.path):
@@ -239,7 +239,10 @@ def repair(
 
 
 def topic_with_leftover_config(ops: Sequence[Op], existing: Collection[str]) -> str | None:
-    """Return a topic that `ops` create although its config znode exists, and not from an earlier run of these ops."""
+    """Return a topic that `ops` create although a stale config znode of that name exists, or None.
+
+    A config znode that an earlier attempt at the same ops has written does not count.
+    """
     kept = set(existing) - {op.path for op in ops if isinstance(op, Delete)}
     missing = {op.path for op in ops if isinstance(op, Create)} - kept
     for op in ops:
@@ -251,7 +254,7 @@ def topic_with_leftover_config(ops: Sequence[Op], existing: Collection[str]) -> 
 
 
 def _without_idle_notifications(ops: Sequence[Op], existing: Collection[str]) -> list[Op]:
-    """Leave out the notification that follows the delete of a config that does not exist."""
+    """Return `ops` without the change notifications for deletions of config znodes that do not exist."""
     idle = {index + 1 for index, op in enumerate(ops) if isinstance(op, Delete) and op.path not in existing}
     return [op for index, op in enumerate(ops) if index not in idle or op.path != paths.CONFIG_CHANGE_PREFIX]
 

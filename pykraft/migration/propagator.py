@@ -57,9 +57,9 @@ ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
 """Broker id → requests for it, in the order in which they are to be sent."""
 Image: TypeAlias = MetadataImage | ImageExcerpt
 _Hosted: TypeAlias = dict[int, dict[bytes, LeaderAndIsrTopicState]]
-"""Broker id → topic id → the content of its LeaderAndIsr."""
+"""The topic entries of each broker's LeaderAndIsr request, by broker id and topic id."""
 _Stops: TypeAlias = defaultdict[int, dict[str, StopReplicaTopicState]]
-"""Broker id → topic name → the content of its StopReplica."""
+"""The topic entries of each broker's StopReplica request, by broker id and topic name."""
 _Lists: TypeAlias = Callable[[tuple[int, ...]], list[int]]
 
 
@@ -224,10 +224,11 @@ def repeatable(request: ControlRequest) -> ControlRequest:
 
 
 def _for_any_cache(deleted: UpdateMetadataTopicState) -> UpdateMetadataTopicState:
-    """Return a topic's deletion for a broker that may not have the topic: it also adds and deletes one partition again.
+    """Make an UpdateMetadata topic deletion safe for a broker that may not know the topic.
 
-    ZkMetadataCache stores the id of a deleted topic too, and removes it only together with a last partition. Without an
-    id, the request would hide the partitions of an older topic of that name from the next FULL request.
+    The result adds one partition and deletes it again, because ZkMetadataCache stores the id of a deleted topic too,
+    and removes it only together with a last partition. Without an id, the request would hide the partitions of an older
+    topic of that name from the next FULL request.
     """
     first = deleted.partition_states[0]
     return replace(deleted, partition_states=[*deleted.partition_states, replace(first, leader=NO_LEADER), first])
@@ -316,7 +317,7 @@ class _Batch:
                     changed.setdefault(topic.id, []).append(number)
 
     def add_hosted(self, hosted: _Hosted, topic: TopicImage, number: int, state: PartitionRegistration) -> None:
-        """Put one partition into the LeaderAndIsr of each of its replicas that is a target."""
+        """Add a partition's state to the LeaderAndIsr request of each broker in `hosted` that has a replica."""
         leader_and_isr: LeaderAndIsrPartitionState | None = None
         for replica in state.replicas:
             topics = hosted.get(replica)

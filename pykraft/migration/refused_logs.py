@@ -121,9 +121,10 @@ def _in_force(stored: Stored, migration: ZkMigrationLeadershipState) -> tuple[Ep
 
 
 def _begins_after(log: Sequence[EpochStart], record: EpochStart) -> bool:
-    """Return whether the log may have had the record, and has deleted that part.
+    """Return whether the log starts after `record` in offset, epoch and time, and so may once have contained it.
 
-    The newest log may begin at a later offset and epoch too, but with a record from before the refusal.
+    The time matters: the newest log may begin at a later offset and epoch too, but with a record from before the
+    refusal.
     """
     if not log:
         return False

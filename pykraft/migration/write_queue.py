@@ -55,7 +55,7 @@ class WriteQueue:
         return self.has_changes and self._writes[0].job == job
 
     def on_written(self) -> ReleaseRpcs:
-        """Remove the oldest change, and return the effect that releases its requests."""
+        """Remove the change that was just written, and return the effect that releases its requests to the brokers."""
         return ReleaseRpcs(self._writes.popleft().is_lost)
 
     def on_rejected(self) -> ReleaseRpcs | None:

@@ -132,9 +132,9 @@ def data_of(path: str, result: ReadResult) -> DataResult | None:
 def topic_from(
     name: str, topic: ReadResult, config: ReadResult, passwords: PasswordEncoder, *, strict: bool
 ) -> ZkTopic:
-    """A topic without its partitions' states, from the reads of its znode and its config.
+    """Build a ZkTopic, without partition states, from the topic's znode and its config znode.
 
-    Raises ZnodeError for broken content when `strict`; otherwise leaves it out.
+    Invalid content raises ZnodeError if `strict`, and is otherwise left out.
     """
     found = data_of(paths.topic(name), topic)
     found_config = data_of(paths.topic_config(name), config)

@@ -69,7 +69,10 @@ _permission: Final = cache(acl_znodes.PermissionType)
 
 @dataclass(frozen=True, slots=True)
 class ZkPlanner:
-    """Builds operations. `kraft_epoch` goes into partition states; `passwords` encodes config secrets."""
+    """Plans the ZooKeeper writes that mirror the KRaft metadata.
+
+    `kraft_epoch` is written into partition states, and `passwords` encodes config secrets.
+    """
 
     kraft_epoch: int
     passwords: PasswordEncoder = field(default_factory=PlainPasswords)
@@ -107,13 +110,13 @@ class ZkPlanner:
 
     @property
     def _writes_unchanged(self) -> bool:
-        """Whether a key of a delta is written although it has its old value."""
+        """Whether an entry of a delta is written to ZooKeeper even if its new value equals its old one."""
         return self.reconciled or self._rewrites
 
     # -- everything ----------------------------------------------------------------------------------------------
 
     def reconcile(self, image: MetadataImage, contents: ZkContents) -> list[ZkOperation]:
-        """The operations that make `contents` equal to the image; none when it is already."""
+        """Return the operations that make ZooKeeper's `contents` equal to the image; none if they already match."""
         names = {*contents.topics, *image.topics_by_name}
         return [
             *self.pending_deletions(contents.pending_deletions),
@@ -452,7 +455,7 @@ class ZkPlanner:
 
 
 def _is_another(topic: TopicImage, held: ZkTopic) -> bool:
-    """Whether ZooKeeper holds an older topic of the same name. One without id counts as the same."""
+    """Return whether ZooKeeper's topic of this name has another topic id. A missing id counts as equal."""
     assignment = held.assignment
     return assignment is not None and assignment.topic_id not in (None, uuid_to_text(topic.id))
 
@@ -525,7 +528,7 @@ def _broker_config_path(name: str) -> str:
 
 
 def _config_path(image: MetadataImage, resource: ConfigResource) -> str | None:
-    """The znode of a config; None when it has none, or when it was deleted with its topic."""
+    """Return the path of a broker's or topic's config znode; None for other resources and for a deleted topic."""
     if resource.type == ResourceType.BROKER:
         return _broker_config_path(resource.name)
     if resource.type == ResourceType.TOPIC and resource.name in image.topics_by_name:
@@ -546,7 +549,7 @@ def _write_producer_ids(image: MetadataImage) -> list[ZkOperation]:
 
 
 def _resource(acl: Acl) -> AclResource | None:
-    """The pattern an ACL is attached to; None when ZooKeeper cannot hold it."""
+    """Return an ACL's resource pattern, or None if its resource name is not a valid znode name."""
     if not is_znode_name(acl.resource_name):
         return None
     return AclResource(acl_znodes.ResourceType(acl.resource_type), acl.resource_name, PatternType(acl.pattern_type))
