@@ -147,7 +147,7 @@ def test_a_migrating_broker_is_refused_by_a_controller_that_does_not_migrate() -
     assert broker.epoch == -1
 
 
-def test_a_wrong_cluster_id_ends_the_broker() -> None:
+def test_a_broker_with_a_wrong_cluster_id_fails_with_inconsistent_cluster_id() -> None:
     with pykraft.testing.controller() as controller:
         broker = SimulatedBroker(0, "MkU3OEVBNTcwNTJENDM2Qg", address(controller.address))
         with pytest.raises(SimulatedBrokerError, match="INCONSISTENT_CLUSTER_ID"), running([broker]):
@@ -176,7 +176,7 @@ def test_requests_to_zookeeper_brokers_are_applied() -> None:
     assert broker.requests["LeaderAndIsr"] == 2
 
 
-async def test_a_controller_that_speaks_another_protocol_is_a_lost_connection(nursery) -> None:
+async def test_a_broker_reconnects_after_an_undecodable_response_from_the_controller(nursery) -> None:
     """The broker keeps running and reconnects."""
     connections, again = count(1), trio.Event()
 

@@ -55,7 +55,7 @@ def test_a_compaction_is_aborted_when_its_batches_are_truncated_or_deleted(chang
     assert offsets(log) == expected
 
 
-def test_a_truncation_into_a_gap_ends_at_a_batch():
+def test_truncating_into_a_compacted_gap_moves_the_end_offset_back_to_the_previous_batch():
     log = log_of("a b b b")
     list(compact_now(log, CONFIG, 0))
     log.truncate(2)
@@ -66,7 +66,7 @@ def test_a_truncation_into_a_gap_ends_at_a_batch():
     assert offsets(log) == [1]
 
 
-def test_a_truncation_remembers_the_sequence_of_a_batch_that_compaction_has_removed():
+def test_duplicate_detection_for_a_compacted_batch_survives_a_truncation():
     log = log_of("")
     append(log, b"a", 0)
     append(log, b"b", 1)
@@ -106,13 +106,13 @@ def test_a_record_within_min_compaction_lag_is_kept_and_replaces_no_older_record
 
 
 @pytest.mark.parametrize(("commits", "kept"), [(True, [(1, 1), (2, 1)]), (False, [(0, 1), (1, 0), (2, 1)])])
-def test_only_a_committed_record_replaces_another_and_a_producers_last_batch_stays(commits, kept):
+def test_compaction_lets_only_committed_records_replace_others_and_keeps_a_producers_last_batch(commits, kept):
     log = log_of("a")
     assert compacted(log, 100, keyed(b"a", producer=(4, 0))) == [(0, 1), (1, 1)]
     assert compacted(log, 100, encode_marker(Marker(4, 0, commits, 0), 1)) == compacted(log, 999) == kept
 
 
-def test_a_marker_outlives_its_records_and_the_last_one_keeps_the_producers_epoch():
+def test_compaction_removes_a_transaction_marker_after_its_records_but_keeps_the_last_ones_header():
     log, markers = log_of(""), [encode_marker(Marker(4, epoch, False, 0), 1) for epoch in (0, 1)]
     assert compacted(log, 100, keyed(b"a", producer=(4, 0)), *markers, keyed(b"b")) == [(1, 1), (2, 1), (3, 1)]
     assert compacted(log, 200) == compacted(log, 209) == [(1, 1), (2, 0), (3, 1)]
@@ -153,7 +153,7 @@ def test_a_cleaned_batch_keeps_its_codec_and_an_empty_one_has_none(codec):
 
 
 @pytest.mark.parametrize(("now_ms", "attributes"), [(2**63 - 11, 0x40), (2**63 - 10, 0)])
-def test_a_delete_horizon_that_does_not_fit_its_field_is_left_out(now_ms, attributes):
+def test_compaction_omits_a_delete_horizon_that_would_overflow_its_field(now_ms, attributes):
     compacted(log := log_of(""), now_ms, keyed(b"a", None))
     assert [each.attributes for each in log.headers(0, 1)] == [attributes]
 
@@ -166,7 +166,7 @@ def test_a_cleaned_batch_is_encoded_as_a_producer_would_encode_its_records():
 
 
 @pytest.mark.parametrize(("count", "steps"), [(1, 2), (4, 2), (5, 4), (8, 4), (9, 6)])
-def test_a_compaction_pauses_after_each_16_kib_of_both_passes(count, steps):
+def test_compaction_yields_after_each_16_kib_that_it_scans_or_rewrites(count, steps):
     log, overhead = log_of(""), len(keyed(b"a", bytes(4000))) - 4000
     for offset in range(count):
         log.append(stamped(keyed(b"a", bytes(4096 - overhead)), offset, 0))

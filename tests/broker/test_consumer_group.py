@@ -174,7 +174,7 @@ def test_a_member_that_does_not_revoke_within_its_rebalance_timeout_is_removed(h
     assert driver.wait(1) == ["other"]
 
 
-def test_the_target_assignment_waits_for_the_interval():
+def test_a_new_target_assignment_is_computed_only_after_the_assignment_interval():
     driver = Driver(assignment_interval_ms="1000")
     driver.beat("first")
     driver.wait(0.9)
@@ -185,7 +185,7 @@ def test_the_target_assignment_waits_for_the_interval():
     assert [len(each) for each in driver.group.state.targets.values()] == [2, 2]
 
 
-def test_the_group_takes_the_assignor_that_most_members_name():
+def test_the_group_uses_the_assignor_that_most_members_request():
     driver, chosen = Driver(assignors="range,uniform"), []
     for number, assignor in enumerate([None, "uniform", "range", "range"]):
         driver.beat(f"m{number}", server_assignor=assignor)
@@ -203,7 +203,7 @@ def test_a_change_of_replica_racks_bumps_the_epoch_from_kafka_4_1(release, epoch
     assert driver.epochs["m"] == before + epochs
 
 
-def test_a_classic_member_has_to_sync_and_to_join_again_in_time():
+def test_a_classic_member_is_removed_if_it_does_not_sync_or_rejoin_in_time():
     driver = Driver()
     driver.beat("new")
     driver.join_classic("unsynced")
@@ -255,7 +255,7 @@ def test_a_pattern_may_list_hundreds_of_topics():
     assert [name for part in matching(pattern, [tables[799], "other"]) for name in part] == [tables[799]]
 
 
-def test_the_repetitions_of_a_pattern_are_limited():
+def test_a_subscription_regex_with_too_many_repetitions_is_rejected():
     at_the_limit = "a{1000}" * (PATTERN_INSTRUCTIONS_MAX // 1000)
     assert compile_pattern(at_the_limit)
     for pattern in at_the_limit + "a{100}", r"\pL{1000}" * 100:
@@ -277,6 +277,6 @@ def test_the_repetitions_of_a_pattern_are_limited():
         ("4.4", "group.coordinator.rebalance.protocols", "consumer"),
     ],
 )
-def test_a_setting_that_cannot_be_obeyed_is_refused(release, key, value):
+def test_an_unsupported_consumer_group_setting_raises_config_error(release, key, value):
     with pytest.raises(ConfigError, match=key):
         check_consumer_settings(Release.from_text(release), {key: value})

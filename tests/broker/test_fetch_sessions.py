@@ -91,7 +91,7 @@ def test_an_incremental_response_has_only_partitions_with_changes_or_records(alo
     assert consumer.cache.sessions == {}
 
 
-def test_only_the_first_batch_may_exceed_the_limit_and_partitions_take_turns(alone):
+def test_only_the_first_batch_may_exceed_max_bytes_and_a_session_rotates_its_partitions(alone):
     consumer = Client(alone)
     write(alone[0], 2), write(alone[1], 2)
     assert sizes(consumer.fetch({0: 0, 1: 0}, 3 * SIZE + 1)) == [(0, 2 * SIZE), (1, SIZE + 1)]
@@ -109,7 +109,7 @@ def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(alone, min_bytes, wri
     assert (session.is_ready, bool(woken), session.presence.is_waiting) == (True, writes > 0, writes == 0)
 
 
-def test_an_unknown_partition_comes_last_and_ends_only_a_followers_wait(alone):
+def test_an_unknown_partition_is_listed_last_and_completes_a_followers_fetch_but_not_a_consumers(alone):
     assert [Client(alone, each).begin({9: 0, 0: 0}).is_ready for each in (CONSUMER, FOLLOWER)] == [False, True]
     assert Client(alone).begin({9: 0}).is_ready
     results = [(each.partition_index, each.high_watermark) for each in Client(alone).fetch({9: 0, 1: 5, 0: 0})]
@@ -117,7 +117,7 @@ def test_an_unknown_partition_comes_last_and_ends_only_a_followers_wait(alone):
 
 
 @pytest.mark.parametrize(("known", "is_ready"), [(-1, False), (0, True), (1, False)])
-def test_a_follower_learns_of_deleted_records_without_waiting(alone, known, is_ready):
+def test_a_followers_fetch_returns_at_once_if_the_log_start_offset_has_advanced(alone, known, is_ready):
     alone[0].delete_records(write(alone[0]))
     assert Client(alone, FOLLOWER).begin({0: 1}, log_start_offset=known).is_ready is is_ready
 
@@ -226,7 +226,7 @@ def test_only_what_followers_read_counts_against_the_leaders_throttle(alone, fet
     assert sizes(Client(alone, FOLLOWER).fetch({0: 0})) == [(0, 0 if counts else 20 * SIZE)]
 
 
-def test_a_zstd_topic_needs_fetch_10(alone):
+def test_fetching_a_zstd_topic_below_version_10_gets_unsupported_compression_type(alone):
     alone.apply(ConfigRecord(ResourceType.TOPIC, "t", "compression.type", "zstd"))
     results = [Client(alone, Fetcher(version)).fetch({0: 0})[0] for version in (9, 10, 11)]
     expected = [("UNSUPPORTED_COMPRESSION_TYPE", -1), ("NONE", 0), ("NONE", 0)]
@@ -270,7 +270,7 @@ def test_a_session_resolves_a_deleted_topic_id_by_its_cached_name(alone, version
 
 
 @pytest.mark.parametrize(("version", "topics"), [(12, ["b", "c", "a"]), (13, [b"b" * 16, b"c" * 16, b"a" * 16])])
-def test_each_topic_has_its_own_part_of_the_response(alone, version, topics):
+def test_a_fetch_response_has_one_entry_per_topic(alone, version, topics):
     session = session_of(alone, Fetcher(version), *topics)
     session.begin(session.fetcher, 1, lambda topic, index: None)
     assert [each.topic or each.topic_id for each in fetch_response(0, session.finish(0)).responses] == topics
@@ -286,7 +286,7 @@ def test_unchanged_partitions_are_returned_on_request_and_reauthorized_when_acce
 
 
 @pytest.mark.parametrize(("fetcher", "counts"), [(FOLLOWER, [1, 0, 1, 1]), (CONSUMER, [1, 0, 0, 0])])
-def test_a_follower_gets_the_high_watermark_again_in_another_leader_epoch(fetcher, counts):
+def test_the_high_watermark_is_resent_when_a_followers_leader_epoch_changes(fetcher, counts):
     client = Client(Broker(), fetcher)
     assert [len(client.fetch({0: 0}, current_leader_epoch=each)) for each in (5, 5, -1, 5)] == counts
 
@@ -297,7 +297,7 @@ def test_an_empty_response_to_a_follower_counts_16_bytes_against_the_throttle(al
     assert alone.replicas.leader_throttle._rate.measure(alone.time_s)[0] == counted
 
 
-def test_a_waiting_fetch_ends_with_the_leadership_and_an_idle_session_stops_watching(alone):
+def test_losing_leadership_completes_a_waiting_fetch_and_its_partition_watchers_are_dropped(alone):
     follower, woken = Client(alone, FOLLOWER), []
     follower.begin({0: 0, 1: 0}).wait(lambda: woken.append(True))
     alone.change(0, leader=2)
@@ -362,7 +362,7 @@ def test_the_throttle_counts_the_response_and_the_records_of_each_follower(alone
 
 @pytest.mark.parametrize("follower_id", [-1, 0, 2])
 @pytest.mark.parametrize("end_offset", [0, 1])
-def test_a_divergence_is_repeated_until_the_fetcher_has_truncated(follower_id, end_offset):
+def test_the_diverging_epoch_is_returned_until_the_fetcher_has_truncated(follower_id, end_offset):
     broker = Broker(isr=[1, 0, 2])
     for _ in range(end_offset):
         write(broker[0])
@@ -373,7 +373,7 @@ def test_a_divergence_is_repeated_until_the_fetcher_has_truncated(follower_id, e
     assert len(client.fetch({0: end_offset}, last_fetched_epoch=5)) == (follower_id >= 0)
 
 
-def test_an_error_that_arises_during_the_wait_is_repeated(alone):
+def test_a_partition_error_that_arises_while_a_fetch_waits_is_also_in_the_next_response(alone):
     consumer = Client(alone)
     session = consumer.begin({0: 0}, current_leader_epoch=5)
     alone.change(0, leader=1)
@@ -392,7 +392,7 @@ def test_a_follower_is_detached_from_its_session_only_when_another_fetcher_uses_
     assert present == [second] * (second >= 0)
 
 
-def test_a_session_goes_on_with_a_topic_that_was_created_again(alone):
+def test_a_fetch_session_switches_to_the_new_partition_of_a_recreated_topic(alone):
     consumer, old, other_id = Client(alone), alone[0], bytes(15) + b"u"
     consumer.fetch({0: 0})
     created = PartitionRecord(topic_id=other_id, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_id=0)
@@ -431,7 +431,7 @@ def test_a_sessions_request_history_is_merged_at_100_entries_plus_two_per_partit
     assert (lengths.index(1), lengths.index(1, kept + 1)) == (kept, 2 * kept + 1)
 
 
-def test_a_session_outlasts_epoch_256_and_hundreds_of_unknown_partitions_end_the_wait(alone):
+def test_a_session_survives_300_fetches_and_a_fetch_of_300_unknown_partitions_returns_at_once(alone):
     consumer = Client(alone)
     assert len({consumer.begin({0: 0}).id for _ in range(300)}) == 1
     assert Client(alone).begin(dict.fromkeys(range(2, 302), 0)).is_ready
@@ -457,13 +457,13 @@ def test_a_fetch_without_min_bytes_does_not_wait_even_if_all_partitions_are_idle
     assert consumer.begin({}, min_bytes=min_bytes).is_ready is is_ready
 
 
-def test_the_first_response_of_a_session_keeps_the_order_of_the_partitions(alone):
+def test_a_session_rotates_its_partitions_only_after_incremental_fetches(alone):
     consumer = Client(alone)
     write(alone[0]), write(alone[1])
     assert [sizes(consumer.fetch(each, 0))[0] for each in ({0: 0, 1: 0}, {}, {})] == [(0, SIZE), (0, SIZE), (1, SIZE)]
 
 
-def test_a_session_that_has_left_the_cache_has_no_id(alone):
+def test_an_evicted_fetch_session_has_id_0(alone):
     consumer = Client(alone)
     consumer.cache.remove(session := consumer.begin({0: 0}))
     assert session.id == 0
@@ -478,7 +478,7 @@ def test_each_follower_has_one_session_and_reads_from_the_leader_whatever_its_ra
     assert (len(cache.sessions), result.preferred_read_replica) == (1, -1)
 
 
-def test_a_consumer_that_is_sent_to_a_follower_is_not_told_of_a_divergence():
+def test_a_fetch_redirected_to_a_preferred_read_replica_skips_the_divergence_check():
     broker = Broker()
     Client(broker, FOLLOWER).fetch({0: 0})
     [result] = Client(broker, Fetcher(12, rack="r0")).fetch({0: 0}, last_fetched_epoch=9)

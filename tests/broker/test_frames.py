@@ -60,7 +60,7 @@ def recorded(path: Path) -> dict[tuple[str, str], str]:
 
 
 @pytest.mark.parametrize("path", sorted(WIRE.glob("*-broker-*.jsonl")), ids=lambda path: path.stem)
-def test_the_first_requests_are_those_of_a_real_broker(path: Path) -> None:
+def test_a_simulated_brokers_first_requests_match_those_recorded_from_a_real_broker(path: Path) -> None:
     mode, _, release = path.stem.split("-")
     real = recorded(path)
     with controller(release=release.rpartition(".")[0], node_id=3000) as c:

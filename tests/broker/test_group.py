@@ -91,7 +91,7 @@ class Driver:
             effect.waiter.append(effect.response) if isinstance(effect, Respond) else self.stores.append(effect)
 
 
-def test_the_initial_delay_grows_with_each_member_up_to_the_rebalance_timeout():
+def test_each_joining_member_extends_the_initial_rebalance_delay_up_to_the_rebalance_timeout():
     driver = Driver(delay_s=3)
     first = driver.join()
     for _ in range(14):
@@ -103,7 +103,7 @@ def test_the_initial_delay_grows_with_each_member_up_to_the_rebalance_timeout():
     assert len(first[0].members) == 15
 
 
-def test_a_session_ends_without_heartbeats_but_not_during_a_join():
+def test_a_member_without_heartbeats_expires_unless_it_is_waiting_in_join_group():
     driver = Driver(delay_s=1)
     (a, b), _ = driver.make_stable(None, None)
     waiting = driver.join(a)
@@ -137,7 +137,7 @@ def test_a_rebalance_waits_for_a_pending_member_until_its_session_timeout():
     assert waiting[0].generation_id == 2
 
 
-def test_a_full_group_rejects_a_member_and_shrinks_after_a_load():
+def test_a_full_group_rejects_joins_and_an_oversized_group_rebalances_when_loaded():
     driver = Driver(max_size=2, delay_s=1)
     _, stored = driver.make_stable(None, None)
     assert driver.join()[0].error_code == E.GROUP_MAX_SIZE_REACHED
@@ -154,7 +154,7 @@ def test_a_failed_write_of_the_assignment_fails_sync_group_and_starts_a_rebalanc
     assert driver.group.state is PREPARING
 
 
-def test_a_static_member_keeps_its_id_if_the_new_one_is_not_stored():
+def test_a_rejoining_static_member_keeps_its_old_member_id_if_the_group_write_fails():
     driver = Driver()
     ids, _ = driver.make_stable("one")
     restarted = driver.join(instance_id="one")
@@ -207,7 +207,7 @@ def test_every_request_gets_one_response_and_an_abandoned_group_ends_empty(seed)
     assert {len(each) for each in driver.requests} == {1}
 
 
-def test_records_have_kafkas_layout():
+def test_offset_and_group_records_use_kafkas_binary_format():
     offset = OffsetRecord(OffsetCommitKey("g", "t", 2), OffsetCommitValue(5, 7, "m", 9))
     key, value = encode_record(offset)
     assert key.hex() == "0001" + "000167" + "000174" + "00000002"

@@ -153,7 +153,7 @@ def test_random_and_damaged_requests_leave_the_brokers_working(caplog, release):
     assert errors_logged(caplog) == []
 
 
-def test_damaged_batches_with_a_valid_crc_are_rejected_or_stored(caplog):
+def test_damaged_batches_with_a_valid_crc_leave_the_broker_working(caplog):
     rng, stored = random.Random(SEED), 0
     with serving(2) as cluster:
         for topic, policy in ("plain", "delete"), ("read", "compact"):

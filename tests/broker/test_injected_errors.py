@@ -68,7 +68,7 @@ def client(shared):
     ("error", "stored"),
     [(E.NOT_ENOUGH_REPLICAS_AFTER_APPEND, [b"a"]), (E.REQUEST_TIMED_OUT, [b"a"]), (E.NOT_ENOUGH_REPLICAS, [])],
 )
-def test_a_batch_is_stored_if_kafka_returns_the_error_after_the_append(client, error, stored):
+def test_an_injected_produce_error_stores_the_batch_only_if_kafka_raises_it_after_the_append(client, error, stored):
     topic = client.topic()
     client.c.on("Produce", error=error)
     assert produce(client, topic, batch(b"a")).error_code == error
@@ -109,7 +109,7 @@ LIMITED = {
 
 
 @pytest.mark.parametrize("api", LIMITED)
-def test_an_error_hits_only_the_partition_of_the_rule(client, api):
+def test_an_injected_error_affects_only_the_partition_that_the_rule_selects(client, api):
     version, field, entry = LIMITED[api]
     names, key = sorted([client.topic(2), client.topic(2)]), APIS[api]
     others = {"group_id": "g"} if key in (8, 9, 47) else {"acks": 1} if key == 0 else {}

@@ -39,7 +39,7 @@ async def leader():
     return broker
 
 
-async def test_an_isr_grows_at_once_shrinks_after_the_lag_time_and_a_failure_is_retried(
+async def test_the_isr_expands_at_once_shrinks_after_the_lag_time_and_alter_partition_is_retried(
     autojump_clock, nursery, leader
 ):
     controller = Controller(ErrorCode.REQUEST_TIMED_OUT)
@@ -74,7 +74,7 @@ def test_expand_isrs_covers_only_the_leaders_partitions_and_has_broker_epochs_fr
     assert (wanted.new_isr, members) == (([1, 0, 2], []) if version == 2 else ([], expected))
 
 
-def test_a_member_that_is_not_registered_has_no_broker_epoch():
+def test_an_unregistered_isr_member_is_sent_with_broker_epoch_minus_1():
     broker = Broker()
     broker.change(0, replicas=[1, 9, 2], isr=[1, 9])
     wanted = expand_isrs(broker.state.metadata_log.image, 1, 2, 3).topics[0].partitions[0]

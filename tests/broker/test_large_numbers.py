@@ -57,7 +57,7 @@ def data(sequence, count=1, epoch=0):
     return encode_batch([(b"k", b"v")] * count, 1, (large(4), large(epoch)), sequence)
 
 
-def test_a_follower_at_the_end_needs_no_check_and_is_in_sync_until_the_next_write():
+def test_a_follower_waiting_at_the_log_end_needs_no_isr_check_until_the_next_write():
     host, leader = replica_of()
     write(leader)
     host.checks.clear()
@@ -153,7 +153,7 @@ def keyed():
     return encode_batch([(b"k", b"v")], 1)
 
 
-def test_compaction_leaves_many_small_batches_and_segments_and_a_large_batch_as_they_are():
+def test_compaction_does_not_rebuild_batches_whose_keys_are_all_unique():
     many = encode_batch([(b"m%d" % each, b"v") for each in range(300)], 1)
     log = log_of(many)
     log.segments.bytes_max = 1
@@ -170,7 +170,7 @@ def test_a_follower_in_the_leaders_epoch_does_not_diverge():
     assert leader.divergence(FetchPartition(0, fetch_offset=START + 1, last_fetched_epoch=large(5))) is None
 
 
-def test_a_segment_is_not_split_at_its_own_beginning():
+def test_splitting_a_segment_at_its_base_offset_does_nothing():
     log = log_of(batch())
     log.split_segment(int(str(START)))
     assert len(log.segments.all) == 1

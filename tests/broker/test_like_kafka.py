@@ -34,13 +34,13 @@ def test_an_unknown_config_operation_fails_all_resources_of_the_request(broker):
     assert [each.error_code for each in results] == [E.UNKNOWN_SERVER_ERROR] * 2
 
 
-def test_any_sequence_may_follow_a_batch_without_an_epoch(broker):
+def test_any_sequence_number_is_accepted_after_a_batch_with_producer_epoch_minus_1(broker):
     producers = (1, -1, 4), (1, -1, 0), (1, 0, 7), (1, 0, 0)
     errors = [produce(broker, "t", batch(b"a", producer=each)).error_code for each in producers]
     assert errors == [0, 0, 0, E.OUT_OF_ORDER_SEQUENCE_NUMBER]
 
 
-def test_a_session_knows_a_deleted_topic_by_its_name(broker):
+def test_a_fetch_session_resolves_a_deleted_topics_id_to_its_cached_name(broker):
     broker.create_topic("gone")
     wanted = [{"topic_id": broker.c.read(lambda image: image.topics_by_name["gone"].id), "partitions": [{}]}]
 

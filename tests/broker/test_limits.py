@@ -116,7 +116,7 @@ def test_a_follower_fetches_a_corrupt_batch_again():
         ("log.message.timestamp.type", "Now", "CreateTime or LogAppendTime"),
     ],
 )
-def test_a_setting_that_would_not_be_obeyed_is_refused(key, value, message):
+def test_an_unsupported_broker_setting_raises_config_error(key, value, message):
     with pytest.raises(ConfigError, match=message):
         check_settings({key: value})
 

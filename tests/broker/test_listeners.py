@@ -74,7 +74,7 @@ def c():
 
 
 @pytest.mark.parametrize("listener", ["SASL_PLAINTEXT", "PLAINTEXT"])
-def test_responses_name_the_listener_of_the_client(c, listener):
+def test_responses_advertise_the_ports_of_the_listener_that_the_client_connected_to(c, listener):
     ports = [HostPort.parse(each).port for each in c.listeners[listener].split(",")]
     with Client(c, listener) as client:
         if listener != "PLAINTEXT":
@@ -101,7 +101,7 @@ def test_a_wrong_password_closes_the_connection(c):
             client.call(ApiKey.API_VERSIONS, 0)
 
 
-def test_sasl_requests_out_of_place_are_rejected(c):
+def test_a_request_in_the_wrong_sasl_state_gets_illegal_sasl_state(c):
     with Client(c, "PLAINTEXT") as client:
         assert client.call(ApiKey.SASL_HANDSHAKE, 1, mechanism="PLAIN").error_code == E.ILLEGAL_SASL_STATE
     with Client(c) as client:
@@ -159,7 +159,7 @@ def test_sessions_expire_on_demand_unless_the_client_authenticates_again(c):
         assert c.broker(2).serve_clients().listener.expired_sessions == {}
 
 
-def test_a_delegation_token_stands_for_its_owner_until_it_expires(c):
+def test_a_delegation_token_authenticates_as_its_owner_until_it_expires(c):
     with Client(c) as owner, Client(c, broker=2) as bearer, Client(c) as late, Client(c, "PLAINTEXT") as plain:
         owner.log_in()
         token = owner.call(ApiKey.CREATE_DELEGATION_TOKEN, 3, max_lifetime_ms=-1)
@@ -267,7 +267,7 @@ def test_a_follower_authenticates_again_on_its_connection():
         until(has_authenticated_twice, "a second authentication", deadline_s=WAIT_S)
 
 
-def test_the_bootstrap_address_has_the_security_of_the_first_listener():
+def test_the_bootstrap_port_uses_the_security_protocol_of_the_first_listener():
     with cluster(1, security="sasl_ssl", bootstrap_port=0, **PATIENT) as c:
         tls = ssl.create_default_context(cafile=c.client_settings("librdkafka")["ssl.ca.location"])
         with Client(c, "SASL_SSL", tls=tls) as client:
@@ -275,7 +275,7 @@ def test_the_bootstrap_address_has_the_security_of_the_first_listener():
             assert [each.port for each in client.metadata().brokers] == [c.broker(1).port]
 
 
-def test_a_broker_keeps_its_ports_and_an_added_one_has_all_listeners():
+def test_a_restarted_broker_keeps_its_ports_and_an_added_broker_gets_all_listeners():
     with cluster(1, **BOTH) as c:
         before = c.listeners
         c.broker(1).shut_down(WAIT_S)
@@ -297,7 +297,7 @@ def test_with_a_validator_oauthbearer_takes_only_signed_tokens(tmp_path):
                 assert client.call(ApiKey.SASL_AUTHENTICATE, 2, auth_bytes=sent).error_code == error
 
 
-def test_a_client_that_may_create_no_topic_gets_a_coordinator():
+def test_find_coordinator_succeeds_for_a_client_without_permission_to_create_topics():
     with (
         cluster(1, authorizer=True, allow_everyone_if_no_acl_found=False, super_users="User:test", **BOTH) as c,
         Client(c) as admin,

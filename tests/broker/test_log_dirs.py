@@ -18,7 +18,7 @@ A, B, C = (bytes([each]) * 16 for each in (1, 2, 3))
 @pytest.mark.parametrize(
     ("failed", "path", "expected"), [("", None, "ab"), ("a", None, "bb"), ("", "watched", "aa"), ("ab", None, "ab")]
 )
-def test_a_failed_or_watched_directory_gets_a_replica_only_if_there_is_no_other(failed, path, expected):
+def test_replica_placement_prefers_the_healthy_default_log_directory_and_stays_stable(failed, path, expected):
     broker = Broker()
     lifecycle = SimpleNamespace(directory="a", more_directories={"b": path}, failed_directories=set(failed))
     directories = LogDirs(broker.state, None, lifecycle, broker.replicas)
@@ -56,7 +56,7 @@ def test_a_replaced_disk_is_empty_and_makes_the_broker_report_directory_assignme
     assert (directories.needs_assignments, directories.placement(), broker.replicas.storage.used_bytes) == (True, {}, 0)
 
 
-async def test_a_moved_replica_is_reported_until_the_metadata_has_it(autojump_clock, nursery):
+async def test_a_directory_assignment_is_sent_to_the_controller_until_the_metadata_reflects_it(autojump_clock, nursery):
     broker, channel = Broker(), AsyncMock()
     broker.state.epoch = 0
     for index in range(2):
@@ -76,7 +76,9 @@ async def test_a_moved_replica_is_reported_until_the_metadata_has_it(autojump_cl
 
 
 @pytest.mark.parametrize(("epoch", "failed", "is_sent"), [(7, C, True), (-1, C, False), (7, B, False)])
-async def test_only_a_registered_broker_reports_an_online_directory(autojump_clock, epoch, failed, is_sent):
+async def test_a_directory_assignment_is_sent_only_if_the_broker_is_registered_and_the_directory_online(
+    autojump_clock, epoch, failed, is_sent
+):
     broker, channel = Broker(), AsyncMock()
     broker.state.epoch, channel.send.return_value.error_code = epoch, ErrorCode.NOT_CONTROLLER
     broker.change(0, directories=[A, A, A])
@@ -88,7 +90,7 @@ async def test_only_a_registered_broker_reports_an_online_directory(autojump_clo
 
 
 @pytest.mark.parametrize("case", ["same directory", "no directories", "stopped"])
-async def test_a_replica_is_reported_only_if_the_metadata_has_another_directory(autojump_clock, case):
+async def test_no_directory_assignment_is_sent_unless_the_metadata_names_a_different_directory(autojump_clock, case):
     broker, channel = Broker(), AsyncMock()
     broker.state.epoch = 7
     for index in range(2) if case != "no directories" else ():

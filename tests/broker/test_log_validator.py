@@ -86,7 +86,7 @@ def test_a_batch_gets_the_topics_compression_and_its_true_largest_timestamp(targ
     assert validate(stored, LogConfig(), "t-0", NOW_MS) is stored
 
 
-def test_the_fast_check_accepts_only_what_the_full_reader_does():
+def test_the_fast_record_scan_agrees_with_the_full_decoder_on_randomly_damaged_batches():
     rng, accepted = Random(1), 0
     for _ in range(3000):
         count = rng.choice([1, 2, 3, 3, 3, 70])
@@ -110,13 +110,13 @@ def test_the_fast_check_accepts_only_what_the_full_reader_does():
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_no_default_hides_the_segment_bytes_of_a_topic(release):
+def test_a_topics_segment_bytes_overrides_the_broker_defaults_in_every_release(release):
     defaults = topic_defaults(BrokerConfigs({}, {}, {}), release)
     assert LogConfig.of(defaults | {"segment.bytes": "2000000"}).segment_bytes == 2_000_000
 
 
 @pytest.mark.parametrize("second_offset", [1, 5])
-def test_the_limits_of_size_and_time_are_inclusive(second_offset):
+def test_a_batch_exactly_at_the_size_or_timestamp_limits_is_accepted(second_offset):
     errors = []
     for delta_ms in (-11, -10, 20, 21, -NOW_MS - 1):  # The last record has no timestamp.
         data = batch(record(0, b"a") + record(second_offset, b"b", delta_ms=delta_ms), 2)
@@ -145,7 +145,7 @@ def test_a_produce_request_has_exactly_one_whole_batch_of_format_2():
     assert [error_of(only_batch, zstd, each) for each in (6, 7, 8)] == ["UNSUPPORTED_COMPRESSION_TYPE", None, None]
 
 
-def test_the_fast_check_reads_varints_of_every_length():
+def test_the_fast_record_scan_reads_varints_of_every_length():
     for size in (*range(50, 66), *range(8180, 8194)):
         fields = {"key": bytes(size), "headers": [(b"h", None), (bytes(size), b"v")]}
         assert summarize(record(0, bytes(size), delta_ms=-size), 1) == (-size, -size, True)
@@ -167,7 +167,7 @@ def test_gzip_snappy_and_lz4_framings_of_other_clients_are_decoded():
         assert decode_records(batch(data, 2, codec)) == decode_records(batch(TWO, 2))
 
 
-def test_the_configs_of_a_topic_combine_as_in_kafka():
+def test_log_config_derives_retention_segment_and_timestamp_limits_as_kafka_does():
     defaults = topic_defaults(
         broker_configs(MetadataImage(), ControllerConfig.from_properties({})), Release.from_text("3.9")
     )
@@ -240,7 +240,7 @@ def test_a_marker_is_a_transactional_control_batch_without_a_sequence(options, a
 
 
 @pytest.mark.parametrize("keeps_times", [False, True])
-def test_records_are_renumbered_whatever_the_length_of_their_numbers(keeps_times):
+def test_renumbering_records_handles_offset_and_timestamp_varints_of_any_length(keeps_times):
     fields = [(0, -1), (70, 2**62), (9000, 64), (1, 0), (2**30, -(2**40))]
     given = b"".join(record(offset, bytes(70), b"k", delta_ms) for offset, delta_ms in fields)
     expected = b"".join(record(at, bytes(70), b"k", each[1] * keeps_times) for at, each in enumerate(fields))
@@ -273,7 +273,7 @@ def test_a_rejection_lists_each_invalid_record_and_invalid_timestamp_takes_prece
         assert (raised.value.code, [index for index, _ in raised.value.records]) == (code, indexes)
 
 
-def test_a_length_below_that_of_the_smallest_message_is_corrupt():
+def test_a_batch_length_below_the_minimum_message_size_gets_corrupt_message():
     errors = [error_of(only_batch, batch(TWO, 2, length=each, magic=0), 7) for each in (-1, 13, 14)]
     assert errors == ["CORRUPT_MESSAGE", "CORRUPT_MESSAGE", "INVALID_RECORD"]
     assert [error_of(only_batch, batch(TWO, 2, magic=3)[:cut], 7) for cut in (16, 17)] == [
@@ -289,7 +289,7 @@ def test_a_batch_has_at_most_a_million_records():
     assert errors == ["INVALID_RECORD", "MESSAGE_TOO_LARGE"]
 
 
-def test_the_fast_check_rejects_a_negative_length_in_any_field():
+def test_the_fast_record_scan_rejects_a_negative_length_in_any_field():
     good = record(0, b"val", b"key", headers=[(b"hk", b"hv"), (b"", None)])
     assert summarize(good, 1) == (0, 0, False)
     for at in (0, 4, 12, 13):  # The lengths of the record and its key, the number of headers, a header's key.
@@ -304,7 +304,7 @@ def test_validation_applies_the_topics_codec_and_clears_the_producers_log_append
 
 
 @pytest.mark.parametrize(("attributes", "producer"), [(0x10, (-2, 0, 0)), (0, (0, -2, 0)), (0, (-1, -1, -1))])
-def test_only_minus_1_stands_for_no_producer_and_no_epoch(attributes, producer):
+def test_only_minus_1_counts_as_a_missing_producer_id_or_epoch(attributes, producer):
     assert error_of(validate, batch(TWO, 2, attributes, producer=producer), LogConfig(**TO_GZIP), "t-0", NOW_MS) is None
 
 
@@ -318,12 +318,12 @@ def test_other_attribute_bits_are_not_mistaken_for_the_log_append_time_flag(attr
 
 
 @pytest.mark.parametrize("delta_ms", [-(2**31) + 1, -300, 300, 2**31 - 1])
-def test_the_fast_check_reports_only_timestamps_that_a_record_has(delta_ms):
+def test_the_fast_record_scan_reports_only_timestamps_that_a_record_has(delta_ms):
     assert summarize(record(0, b"v", delta_ms=delta_ms), 1) in (None, (delta_ms, delta_ms, True))
 
 
 @pytest.mark.parametrize("size", [-1, -2, -64, -65, -9000])
-def test_the_fast_check_treats_any_negative_value_length_as_null(size):
+def test_the_fast_record_scan_treats_any_negative_value_length_as_null(size):
     assert summarize(sized(b"\0\0\0\1" + varint(size) + b"\0"), 1) == (0, 0, True)
 
 
@@ -334,7 +334,7 @@ def test_incompressible_blocks_count_towards_the_decompression_limit(monkeypatch
     assert [error_of(compression.decompress, codec, each) for each in packed] == [None, *["MESSAGE_TOO_LARGE"] * 2]
 
 
-def test_the_records_of_a_batch_may_have_256_mib():
+def test_a_batch_that_decompresses_to_over_256_mib_gets_message_too_large():
     def claiming(size):
         return error_of(compression.decompress, Compression.SNAPPY, unsigned_varint(size))
 
@@ -350,7 +350,7 @@ def test_records_without_a_producer_are_readable_in_the_topics_codec(codec, targ
 
 
 @pytest.mark.parametrize(("time_ms", "error"), [(-2, "INVALID_TIMESTAMP"), (-1, None), (0, "INVALID_TIMESTAMP")])
-def test_only_minus_1_stands_for_no_timestamp(time_ms, error):
+def test_only_timestamp_minus_1_is_exempt_from_timestamp_validation(time_ms, error):
     config = LogConfig(timestamp_before_max_ms=10)
     assert error_of(validate, batch_of(TWO, 2, time_ms), config, "t-0", NOW_MS) == error
 
@@ -371,11 +371,11 @@ def test_timestamp_difference_max_ms_is_the_default_for_the_before_and_after_lim
 
 
 @pytest.mark.parametrize("size", [-1, -2, -65])
-def test_the_fast_check_treats_any_negative_header_value_length_as_null(size):
+def test_the_fast_record_scan_treats_any_negative_header_value_length_as_null(size):
     assert summarize(sized(b"\0\0\0\1\1\2\2h" + varint(size)), 1) == (0, 0, True)
 
 
-def test_the_fast_check_reads_long_varints_at_odd_and_even_positions():
+def test_the_fast_record_scan_reads_long_varints_at_odd_and_even_positions():
     for first in (b"", b"v"):
         for size in (64, 8191, 8192, 20_000):
             second = record(1, bytes(size), bytes(size), size, [(bytes(size), bytes(size))])

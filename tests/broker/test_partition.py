@@ -43,7 +43,7 @@ def test_a_follower_joins_the_isr_only_at_the_high_watermark_and_unfenced(host):
     assert set(leader.proposed) == {1, 3}, "one proposal at a time"
 
 
-def test_the_high_watermark_waits_for_a_proposed_member_however_long_it_lags(host):
+def test_the_high_watermark_waits_for_a_lagging_replica_whose_isr_addition_is_pending(host):
     leader = replica(host, isr=(1,))
     fetch(host, leader, 2, 0)
     host.time_s += 2 * LAG_S  # The controller may have accepted the proposal, and can then elect broker 2.
@@ -52,7 +52,7 @@ def test_the_high_watermark_waits_for_a_proposed_member_however_long_it_lags(hos
     assert leader.commit_result(1) is ErrorCode.NONE
 
 
-def test_the_high_watermark_waits_for_a_member_until_the_controller_has_removed_it(host):
+def test_the_high_watermark_waits_for_a_lagging_replica_until_the_isr_shrink_is_confirmed(host):
     leader = replica(host)
     fetch(host, leader, 2, write(leader))
     host.time_s += LAG_S - 1
@@ -64,7 +64,7 @@ def test_the_high_watermark_waits_for_a_member_until_the_controller_has_removed_
 
 
 @pytest.mark.parametrize(("fenced", "waited_s", "expected"), [((), LAG_S - 1, 0), ((), LAG_S, 1), ((2,), 0, 1)])
-def test_the_high_watermark_waits_for_a_follower_that_could_join(host, fenced, waited_s, expected):
+def test_the_high_watermark_waits_for_a_follower_that_is_eligible_to_join_the_isr(host, fenced, waited_s, expected):
     leader = replica(host, isr=(1, 2))
     fetch(host, leader, 2, 0)
     change(leader, isr=(1,))
@@ -125,13 +125,13 @@ def test_an_isr_proposal_stays_pending_until_its_outcome_is_known(
 
 
 @pytest.mark.parametrize(("leader_epoch", "partition_epoch"), [(5, 9), (5, 8), (4, 8)])
-def test_metadata_that_is_not_newer_changes_nothing(host, leader_epoch, partition_epoch):
+def test_a_partition_state_without_a_newer_epoch_is_ignored(host, leader_epoch, partition_epoch):
     leader = replica(host)
     leader.update(replace(leader.state, isr=(1,), leader_epoch=leader_epoch, partition_epoch=partition_epoch))
     assert leader.state.isr == (1, 2, 3)
 
 
-def test_below_the_minimum_isr_nothing_is_accepted_with_acks_all_or_committed(host):
+def test_below_min_isr_acks_all_writes_are_rejected_and_other_writes_stay_uncommitted(host):
     leader = replica(host, isr=(1, 2), min_isr=2)
     fetch(host, leader, 2, write(leader))
     assert leader.commit_result(1) is ErrorCode.NONE
@@ -142,7 +142,7 @@ def test_below_the_minimum_isr_nothing_is_accepted_with_acks_all_or_committed(ho
     assert leader.commit_result(leader.append(batch(), needs_min_isr=False).end_offset) is None
 
 
-def test_only_the_leader_of_the_current_epoch_serves(host):
+def test_a_request_with_a_wrong_leader_epoch_or_to_a_former_leader_is_rejected(host):
     leader = replica(host)
     errors = [error_of(leader.check_leader, epoch) for epoch in (-1, 0, 4, 5, 6)]
     assert errors == [None, "FENCED_LEADER_EPOCH", "FENCED_LEADER_EPOCH", None, "UNKNOWN_LEADER_EPOCH"]
@@ -168,7 +168,7 @@ def test_the_leader_says_where_a_followers_log_diverges(host, epoch, offset, exp
 
 
 @pytest.mark.parametrize(("epoch", "offset"), [(6, 1), (-1, 4), (-1, -1)])
-def test_an_unknown_epoch_or_offset_is_out_of_range(host, epoch, offset):
+def test_the_divergence_check_raises_offset_out_of_range_for_an_unknown_epoch_or_offset(host, epoch, offset):
     wanted = FetchPartition(0, fetch_offset=offset, last_fetched_epoch=epoch)
     assert error_of(replica(host, epochs=[0, 0, 3]).divergence, wanted) == "OFFSET_OUT_OF_RANGE"
 
@@ -196,7 +196,7 @@ def test_a_follower_drops_its_log_only_if_it_ends_before_the_leaders_start_offse
     assert (follower.log.start_offset, follower.log.end_offset) == expected
 
 
-def test_the_leaders_throttle_spares_the_isr_and_consumers(host):
+def test_the_leader_throttle_does_not_apply_to_isr_members_or_consumers(host):
     leader = replica(host, isr=(1, 2))
     host.leader_throttle.configure({"leader.replication.throttled.rate": "10"})
     host.leader_throttle.record(1000, host.time_s)
@@ -208,7 +208,7 @@ def test_the_leaders_throttle_spares_the_isr_and_consumers(host):
 
 
 @pytest.mark.parametrize(("high_watermark", "is_held"), [(0, False), (1, False), (2, True)])
-def test_the_followers_throttle_spares_a_replica_that_has_caught_up(host, high_watermark, is_held):
+def test_the_follower_throttle_does_not_apply_to_a_caught_up_replica(host, high_watermark, is_held):
     follower = replica(host, leader=2)
     follower.is_follower_throttled = True
     host.follower_throttle.configure({"follower.replication.throttled.rate": "1"})
@@ -244,7 +244,7 @@ def test_the_segments_of_internal_topics_are_small_enough_to_be_compacted(host, 
     assert (leader.log.segments.bytes_max, leader.log.segments.span_ms) == (limit, 5)
 
 
-def test_a_new_leader_gives_only_the_members_of_the_isr_time_to_catch_up(host):
+def test_a_new_leader_epoch_resets_the_caught_up_time_only_for_isr_members(host):
     leader = replica(host, isr=(1, 2))
     presence = fetch(host, leader, 2, 0, waits=True)
     host.time_s += 7
@@ -259,7 +259,7 @@ def test_a_new_leader_gives_only_the_members_of_the_isr_time_to_catch_up(host):
     ] * 2
 
 
-def test_a_follower_that_is_behind_is_checked_after_half_the_lag_time(host):
+def test_a_lagging_follower_schedules_an_isr_check_after_half_the_lag_time(host):
     leader = replica(host, isr=(1, 2))
     write(leader, 2)
     host.time_s, host.checks = 107, []
@@ -278,7 +278,7 @@ def test_a_follower_that_never_reaches_the_leaders_earlier_end_falls_out_of_sync
     assert leader.proposed == {1: -1}
 
 
-def test_watchers_learn_of_a_commit_and_of_a_followers_deletion_but_not_of_an_idle_fetch(host):
+def test_watchers_fire_when_the_high_watermark_or_a_followers_log_start_offset_advances(host):
     leader, seen = replica(host, isr=(1, 2)), []
     write(leader)
     leader.watchers[lambda: seen.append(step)] = None
@@ -302,7 +302,7 @@ def test_the_records_of_a_topic_that_is_only_compacted_cannot_be_deleted(host):
     assert error_of(leader.delete_records, 0) == "POLICY_VIOLATION"
 
 
-def test_a_follower_takes_over_the_start_offset_and_shares_the_leaders_memory(host):
+def test_a_follower_adopts_the_leaders_log_start_offset_and_shares_its_batch_objects(host):
     leader, follower = replica(host, epochs=[0, 0]), replica(host, leader=2)
     stored = list(leader.log.batches(0, 2))
     follower.append_fetched(PartitionData(high_watermark=2, records=b"".join(stored)), leader.log)
@@ -312,7 +312,7 @@ def test_a_follower_takes_over_the_start_offset_and_shares_the_leaders_memory(ho
 
 
 @pytest.mark.parametrize("start_offset", [3, 5, 7])
-def test_an_empty_follower_moves_to_the_leaders_start_in_either_direction(host, start_offset):
+def test_an_empty_follower_adopts_a_higher_or_lower_log_start_offset_from_the_leader(host, start_offset):
     follower = replica(host, leader=2)
     follower.restart_at(5), follower.restart_at(start_offset)
     assert (follower.log.start_offset, follower.log.end_offset) == (start_offset, start_offset)
@@ -331,7 +331,7 @@ def test_a_follower_counts_as_lagging_until_the_first_response_of_each_leader_ep
 @pytest.mark.parametrize(
     ("size", "elapsed_s", "is_exceeded"), [(10, 0, False), (11, 0, True), (40, 4, False), (41, 4, True)]
 )
-def test_a_throttle_allows_its_rate_over_at_least_one_window(host, size, elapsed_s, is_exceeded):
+def test_a_throttles_rate_is_measured_over_at_least_one_full_window(host, size, elapsed_s, is_exceeded):
     host.leader_throttle.configure({"leader.replication.throttled.rate": " +10"})
     host.leader_throttle.record(size, 0)
     assert host.leader_throttle.is_exceeded(elapsed_s) is is_exceeded
@@ -349,12 +349,12 @@ def test_a_leader_checks_its_isr_at_once_after_each_change(host):
 
 
 @pytest.mark.parametrize("end_offset", [0, 1])
-def test_a_follower_fetches_anew_after_a_divergence_that_removes_only_an_epoch(host, end_offset):
+def test_a_follower_refetches_after_a_diverging_epoch_that_truncates_no_records(host, end_offset):
     follower = replica(host, leader=2, epochs=[1] * end_offset)
     assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(1, end_offset)))
 
 
-def test_a_new_leader_is_committing_until_the_high_watermark_reaches_its_epoch_start(host):
+def test_is_committing_is_true_until_the_high_watermark_reaches_the_new_leaders_epoch_start(host):
     leader, seen = replica(host, isr=(1, 2), epochs=[3]), []
     write(leader)
     for offset in range(3):
@@ -363,7 +363,7 @@ def test_a_new_leader_is_committing_until_the_high_watermark_reaches_its_epoch_s
     assert seen == [True, False, False]
 
 
-def test_a_stopped_replica_has_no_leader_and_no_epochs_and_takes_any_state(host):
+def test_a_stopped_replica_resets_its_leader_and_epochs_and_accepts_any_new_partition_state(host):
     leader = replica(host)
     before = leader.state
     leader.stop()

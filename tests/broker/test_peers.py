@@ -70,7 +70,7 @@ async def test_a_request_has_the_highest_version_that_both_brokers_support():
 
 @pytest.mark.parametrize("security", [None, "plain", "tls"])
 @pytest.mark.parametrize("versions", [None, {"known": True}])
-async def test_a_connection_has_tls_for_the_advertised_host_and_requests_unknown_versions(
+async def test_a_peer_connection_uses_the_advertised_host_for_tls_and_sends_api_versions_if_needed(
     monkeypatch, security, versions
 ):
     broker, stream = Broker(0), MagicMock(trio.SocketStream, socket=MagicMock())

@@ -36,7 +36,7 @@ def test_a_producer_expires_only_outside_a_transaction():
     assert [check(log, data(5, producer_id=each)) for each in range(4)] == [OUT_OF_ORDER, None, None, OUT_OF_ORDER]
 
 
-def test_the_last_five_batches_are_known_as_duplicates():
+def test_a_retry_of_any_of_the_last_five_batches_is_detected_as_a_duplicate():
     log = log_of(*(data(2 * each, count=2) for each in range(6)))
     results = [check(log, data(2 * each, count=2)) for each in range(8)]
     assert results == [OUT_OF_ORDER, 2, 4, 6, 8, 10, None, OUT_OF_ORDER]
@@ -56,7 +56,7 @@ def test_a_new_epoch_begins_at_sequence_0_and_fences_the_old_one():
     assert check(log, data(1)) == "INVALID_PRODUCER_EPOCH"
 
 
-def test_a_truncated_batch_is_no_duplicate():
+def test_a_batch_removed_by_truncation_is_accepted_again():
     log = log_of(*map(data, range(8)))
     log.truncate(4)
     assert [check(log, data(each)) for each in (0, 3, 4, 5)] == [0, 3, None, OUT_OF_ORDER]
@@ -73,7 +73,9 @@ def test_a_pending_transaction_verification_keeps_the_lowest_sequence_of_the_new
     ("stored", "begins_at_0", "accepted"),
     [((), False, [0, 1, 2, 3]), ((), True, [0]), ((1,), True, [2]), ((3,), True, [])],
 )
-def test_no_batch_overtakes_one_that_waits_for_its_verification(stored, begins_at_0, accepted):
+def test_a_later_sequence_is_rejected_while_an_earlier_batch_awaits_transaction_verification(
+    stored, begins_at_0, accepted
+):
     log = log_of(*map(data, stored))
     log.producers.begin_verification(0, 1, 3, bumps_epoch=True, begins_at_0=begins_at_0)
     assert [each for each in range(6) if accepts(log, data(each))] == accepted
@@ -99,12 +101,12 @@ def test_after_a_batch_without_an_epoch_any_sequence_is_accepted():
 
 
 @pytest.mark.parametrize(("epoch", "error"), [(32766, "INVALID_PRODUCER_EPOCH"), (32767, None)])
-def test_only_the_last_epoch_ends_a_transaction_without_a_bump(epoch, error):
+def test_a_v2_marker_without_an_epoch_bump_is_accepted_only_at_the_maximum_producer_epoch(epoch, error):
     producers = log_of(data(0, epoch=epoch)).producers
     assert error_of(producers.check_marker, Marker(0, epoch, True, 0), "t", bumps_epoch=True) == error
 
 
-def test_the_producer_that_was_idle_longest_and_the_oldest_verification_are_forgotten_first(monkeypatch):
+def test_the_oldest_producer_state_and_verification_are_evicted_at_the_limit(monkeypatch):
     monkeypatch.setattr(producer_state, "PRODUCERS_KEPT_MAX", 2)
     producers = log_of(*(data(0, producer_id=each) for each in (0, 1, 0, 2))).producers
     waiting = [producers.begin_verification(each, 1, 0, bumps_epoch=False) for each in range(3)]
@@ -113,7 +115,7 @@ def test_the_producer_that_was_idle_longest_and_the_oldest_verification_are_forg
 
 
 @pytest.mark.parametrize("attributes", [0x01, 0x08, 0x40])
-def test_other_attributes_make_a_batch_neither_transactional_nor_a_marker(attributes):
+def test_unrelated_attribute_bits_are_not_read_as_the_transactional_or_control_flag(attributes):
     other = batch_of(record(0, b"v"), 1, 0, attributes=attributes, producer=(0, 1, 1))
     assert (check(log_of(data(0)), other), check(log_of(other), idempotent(2))) == ("INVALID_TXN_STATE", None)
 

@@ -7,7 +7,7 @@ import sys
 from pykraft.broker import apis, registry
 
 
-def test_the_table_names_the_module_of_every_handler():
+def test_handled_apis_maps_each_api_to_the_module_that_registers_its_handler():
     table = registry.handled_apis()
     assert set(table.values()) == {module.name for module in pkgutil.iter_modules(apis.__path__)}
     registry.registered_settings()

@@ -93,7 +93,7 @@ async def test_a_fetch_without_a_response_is_given_up_30_seconds_after_its_wait(
     assert (link.last(), link.offered, link.open) == ((0, {0: 0, 1: 0}), [None, None], 1)
 
 
-async def test_the_pause_between_connections_doubles_until_a_fetch_succeeds(autojump_clock, link):
+async def test_the_reconnect_backoff_doubles_until_a_fetch_succeeds(autojump_clock, link):
     lost = FetchResponseData(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     link.is_down = True
     await link.respond(lost)
@@ -106,7 +106,7 @@ async def test_the_pause_between_connections_doubles_until_a_fetch_succeeds(auto
     assert (link.connected_s, link.last()[0]) == (pytest.approx([0, 0.01, 0.03, 0.07, 0.15, 1.01]), 0)
 
 
-async def test_a_new_partition_ends_the_wait_and_keeps_the_session(autojump_clock, link):
+async def test_adding_a_partition_interrupts_the_waiting_fetch_and_keeps_the_fetch_session(autojump_clock, link):
     link.follower.change(0, isr=[1])
     await wait_all_tasks_blocked()
     assert link.half_closed == 0
@@ -119,14 +119,14 @@ async def test_a_new_partition_ends_the_wait_and_keeps_the_session(autojump_cloc
     assert (link.connected_s, link.offered) == ([0, 0], [None, "known"])
 
 
-async def test_a_leader_has_one_second_to_respond_to_an_interrupted_fetch(autojump_clock, link):
+async def test_a_follower_reconnects_if_an_interrupted_fetch_gets_no_response_within_a_second(autojump_clock, link):
     await trio.sleep(3)
     link.follower.apply(THIRD)
     await trio.sleep(5)
     assert (link.connected_s, link.last()) == (pytest.approx([0, 4.01]), (0, {0: 0, 1: 0, 2: 0}))
 
 
-async def test_new_partitions_wait_half_a_second_for_the_rest_of_the_metadata(autojump_clock, link):
+async def test_fetching_a_new_partition_is_delayed_half_a_second_while_more_metadata_is_pending(autojump_clock, link):
     log = link.follower.state.metadata_log
     log.high_watermark = log.end_offset + 1
     link.follower.apply(THIRD)
@@ -154,7 +154,9 @@ async def test_a_response_that_arrives_with_the_pause_is_not_appended(autojump_c
     assert (link.follower[0].log.end_offset, link.open) == (0, 0)
 
 
-async def test_the_connection_follows_the_leaders_address_and_ends_with_its_last_partition(autojump_clock, link):
+async def test_a_fetcher_reconnects_to_a_new_leader_address_and_disconnects_when_no_partition_is_left(
+    autojump_clock, link
+):
     for port, connections in (1, 1), (3, 2), (2, 3):
         link.follower.apply(registration(port))
         await wait_all_tasks_blocked()
@@ -188,7 +190,7 @@ async def test_no_fetch_is_sent_while_all_partitions_are_backing_off(autojump_cl
     assert (len(link.requests), link.last(), link.connected_s) == (2, (0, {0: 0, 1: 0}), [0])
 
 
-async def test_an_empty_replica_returns_to_a_leaders_start_offset_of_0(autojump_clock, link):
+async def test_an_empty_follower_resets_to_the_leaders_start_offset_0_after_offset_out_of_range(autojump_clock, link):
     link.follower[0].restart_at(5)
     await link.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE)
     found = offsets.ListOffsetsPartitionResponse(partition_index=0, offset=0)

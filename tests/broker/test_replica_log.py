@@ -68,7 +68,7 @@ def test_reads_match_a_list_of_batches_after_appends_truncations_and_deletions(s
         check_reads(log, batches, rng)
 
 
-def test_an_epoch_ends_where_the_next_begins():
+def test_a_leader_epochs_end_offset_is_the_start_offset_of_the_next_epoch():
     log = log_of(1, 1, 1, 1, epochs=[0, 0, 2, 4])
     ends = [(-1, -1), (0, 2), (0, 2), (2, 3), (2, 3), (4, 4), (-1, -1)]
     assert [log.end_of_epoch(each) for each in range(-1, 6)] == ends
@@ -82,12 +82,12 @@ def test_an_epoch_ends_where_the_next_begins():
     assert (log.last_epoch, log.size_bytes, log.segments.all) == (-1, 0, [])
 
 
-def test_a_segment_ends_at_its_size_or_its_span_of_timestamps():
+def test_a_segment_rolls_at_segment_bytes_or_segment_ms():
     assert segments(log_of(5, 3, 0, 0, -1)) == [(0, 2, 5, 5), (2, 2, 0, 0), (4, 1, -1, 500)]
     assert segments(log_of(0, 10, 11, 21, segment_bytes=10**6, segment_ms=10)) == [(0, 2, 0, 10), (2, 2, 11, 21)]
 
 
-def test_segments_follow_a_split_a_truncation_and_a_deletion():
+def test_segment_boundaries_stay_correct_after_a_split_a_truncation_and_a_deletion():
     log = log_of(1, 2, 3, 4, 5, 6)
     log.split_segment(1), log.split_segment(2)
     log.segments.cleaned_offset = 4
@@ -137,7 +137,7 @@ def test_a_compaction_is_due_for_closed_committed_segments_that_are_dirty_enough
     assert due_offset(log, LogConfig(**configs), 100) == due
 
 
-def test_records_are_counted_from_inside_a_batch():
+def test_count_committed_can_start_at_an_offset_inside_a_batch():
     leader = replica(Host(), isr=(1,))
     for _ in range(2):
         leader.append(batch(count=3), needs_min_isr=True)
@@ -203,7 +203,7 @@ def test_a_segment_without_timestamps_rolls_by_wall_time_and_calls_on_roll():
     assert (segments(log), rolled) == ([(0, 2, -1, 510), (2, 2, -1, 521), (4, 1, -1, 522)], [2, 4])
 
 
-def test_a_split_keeps_the_batches_of_the_other_segments_where_they_are():
+def test_splitting_a_segment_leaves_the_other_segments_unchanged():
     log = log_of(*range(1, 10), segment_bytes=3 * SIZE)
     for offset in (4, 8, 9):
         log.split_segment(offset)
@@ -226,7 +226,7 @@ def test_max_compaction_lag_applies_only_to_closed_segments_with_a_timestamp(tim
     assert due_offset(log_of(*times_ms, segment_bytes=SIZE), config, 100) == due
 
 
-def test_a_deletion_keeps_the_epochs_from_the_new_start_on():
+def test_deleting_records_keeps_the_leader_epochs_from_the_new_log_start_offset_on():
     log = log_of(1, 1, 1, 1, 1, epochs=[1, 2, 2, 3, 4])
     log.high_watermark = 2
     log.delete_before(4)
@@ -250,7 +250,7 @@ def test_find_copy_returns_only_an_equal_batch_at_the_same_offset():
     assert (log.find_copy(batch(timestamp_ms=5), 0), log_of().find_copy(batch(), 1)) == (None, None)
 
 
-def test_a_range_that_ends_before_it_begins_is_empty():
+def test_reading_with_an_end_offset_below_the_start_offset_returns_nothing():
     log = log_of(1, 1, 1)
     assert (log.read(2, 1, 1, has_one_batch=True), log.readable_bytes(2, 1, 999)) == (b"", 0)
 
@@ -264,12 +264,12 @@ def test_a_new_leader_epoch_removes_entries_with_a_later_or_equal_epoch_or_start
     assert [log.epoch_at(each) for each in range(4)] == epochs
 
 
-def test_an_unknown_epoch_ends_with_the_latest_one_before_it():
+def test_the_end_offset_of_an_unknown_leader_epoch_is_that_of_the_closest_earlier_epoch():
     log = log_of(*[1] * 6, epochs=[0, 2, 4, 6, 8, 10])
     assert [log.end_of_epoch(each) for each in range(11)] == [(each - each % 2, each // 2 + 1) for each in range(11)]
 
 
-def test_an_epoch_that_begins_again_has_only_its_new_offset():
+def test_beginning_a_leader_epoch_again_replaces_its_start_offset():
     log = log_of(1, 1, 1, 1, epochs=[1, 3, 5, 7])
     log.begin_epoch(3, 4)
     assert [log.epoch_at(each) for each in range(5)] == [1, 1, 1, 1, 3]

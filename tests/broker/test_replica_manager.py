@@ -54,7 +54,7 @@ def session(follower):
     return follower.replicas.sessions[1]
 
 
-def test_a_follower_lists_only_changes_until_its_session_is_lost(follower, session):
+def test_a_follower_sends_incremental_fetches_until_its_session_is_reset(follower, session):
     respond(session, records=batch())
     assert listed(session) == (1, [(0, 1)], [])
     respond(session)
@@ -94,7 +94,7 @@ def test_a_follower_that_is_out_of_range_continues_at_the_leaders_start(follower
     assert listed(session)[1] == [(0, 10)]
 
 
-def test_a_follower_waits_long_only_while_it_is_in_sync_and_knows_the_high_watermark(follower, session):
+def test_a_follower_uses_a_long_max_wait_only_while_in_the_isr_and_at_the_high_watermark(follower, session):
     respond(session, records=batch(), high_watermark=0)
     assert session.next_request().max_wait_ms == 500
     respond(session, high_watermark=1)
@@ -150,7 +150,7 @@ def test_only_the_current_incarnation_of_an_active_broker_may_join_an_isr(field)
     assert not broker.replicas.is_isr_eligible(2, 7)
 
 
-def test_a_waiting_follower_is_proposed_when_its_broker_is_unfenced():
+def test_a_caught_up_follower_is_proposed_for_the_isr_when_its_broker_is_unfenced():
     broker = Broker()
     broker.apply(BrokerRegistrationChangeRecord(broker_id=2, broker_epoch=7, fenced=1))
     fetch(broker, broker[0], 2, 0, waits=True)
@@ -169,7 +169,7 @@ def test_an_isr_proposal_is_resent_only_if_its_outcome_is_unknown(error):
     assert bool(IsrChanges(broker.replicas).sent) == (error == "REQUEST_TIMED_OUT")
 
 
-def test_a_full_broker_still_stores_offsets():
+def test_a_broker_at_its_storage_limit_still_accepts_offset_commits():
     broker = Broker()
     broker.replicas.stored_bytes_max = 2 * len(batch())
     assert [error_of(write, broker[0]) for _ in range(3)] == [None, None, "POLICY_VIOLATION"]
@@ -261,7 +261,7 @@ def test_a_broker_in_zookeeper_mode_knows_only_the_topics_that_it_was_sent():
     )
 
 
-def test_a_lower_minimum_isr_commits_what_was_waiting():
+def test_lowering_min_insync_replicas_advances_the_high_watermark():
     broker = Broker(isr=[1])
     broker.apply(ConfigRecord(ResourceType.TOPIC, "t", "min.insync.replicas", "2"))
     assert error_of(broker.replicas.append_records, broker[0], [(b"k", b"v")]) == "NOT_ENOUGH_REPLICAS"
@@ -276,7 +276,7 @@ def test_a_lower_minimum_isr_commits_what_was_waiting():
     assert broker[0].log.high_watermark == 2
 
 
-async def test_the_brokers_own_write_fails_unless_it_is_committed_in_time(autojump_clock):
+async def test_wait_committed_times_out_if_a_write_is_not_replicated(autojump_clock):
     broker = Broker()
     with pytest.raises(ApiError) as raised:
         await broker.replicas.wait_committed(broker[0], write(broker[0]), 0.5)
@@ -316,7 +316,7 @@ def test_the_isr_of_an_idle_partition_is_checked_only_once():
 
 
 @pytest.mark.parametrize("timeout_s", [-1, 0, 0.5])
-async def test_a_wait_without_time_left_ends_at_once(autojump_clock, timeout_s):
+async def test_waiting_for_a_commit_with_no_timeout_left_returns_at_once(autojump_clock, timeout_s):
     leader = Broker()[0]
     await wait_for([leader], lambda: False, timeout_s)
     assert await wait_for_commits([(leader, write(leader))], timeout_s) == [LATE]

@@ -49,7 +49,7 @@ def c():
         yield c
 
 
-def test_release_3_9_lists_its_oldest_versions_and_no_unstable_one(c):
+def test_release_3_9_advertises_every_api_from_version_0_and_no_unstable_api(c):
     apis = listed(c)
     assert {lowest for lowest, _ in apis.values()} == {0}
     assert (apis[K.CONSUMER_GROUP_HEARTBEAT], apis.get(K.SHARE_GROUP_HEARTBEAT)) == ((0, 0), None)
@@ -67,7 +67,7 @@ def test_old_record_formats_are_rejected_with_the_reason(c, caplog):
     assert send(c, K.PRODUCE, 2, transactional_id=None, acks=1) == CLOSED
 
 
-def test_share_and_streams_groups_are_listed_and_rejected(caplog):
+def test_share_and_streams_group_apis_are_advertised_but_their_requests_are_rejected(caplog):
     groups = {"group_ids": ["g"], "groups": [{"group_id": "g"}]}
     with serving(release="4.4") as c:
         apis = listed(c)
@@ -170,6 +170,6 @@ def test_a_broker_describes_its_directories_its_quorum_and_a_static_throttle(c):
 
 
 @pytest.mark.parametrize("rate", [-1, "fast"])
-def test_a_static_throttle_needs_a_number(rate):
+def test_an_invalid_static_replication_throttle_rate_raises_config_error(rate):
     with pytest.raises(ConfigError, match=f"rate={rate}"), cluster(1, leader_replication_throttled_rate=rate):
         pass

@@ -49,14 +49,14 @@ def test_ending_a_v2_transaction_at_the_maximum_epoch_keeps_the_old_id_only_for_
     assert error_of(complete.end, LAST, 2, 8, next_id, commits=False) is E.INVALID_TXN_STATE
 
 
-def test_in_version_2_the_abort_of_an_empty_transaction_waits_for_the_markers_of_the_one_before(next_id):
+def test_aborting_an_empty_v2_transaction_gets_concurrent_transactions_until_the_previous_one_ends(next_id):
     prepared = ongoing(Producer(1, 0)).end(Producer(1, 0), 2, 6, next_id, commits=True)
     assert error_of(prepared.end, Producer(1, 1), 2, 7, next_id, commits=False) is E.CONCURRENT_TRANSACTIONS
     assert prepared.complete(8).end(Producer(1, 1), 2, 9, next_id, commits=False).next_producer == (1, 2)
 
 
 @pytest.mark.parametrize("version", [0, 2])
-def test_a_producer_in_the_last_epoch_can_be_fenced(next_id, version):
+def test_a_transaction_timeout_at_the_maximum_producer_epoch_fences_the_producer(next_id, version):
     aborted = ongoing().time_out(version, 6, next_id)
     assert (aborted.state, aborted.producer_id, aborted.epoch) == (State.PrepareAbort, 1, 32767)
     following = aborted.complete(7).init(None, 1000, version, 8, next_id)
@@ -65,7 +65,7 @@ def test_a_producer_in_the_last_epoch_can_be_fenced(next_id, version):
 
 
 @pytest.mark.parametrize(("level", "version"), [(0, 0), (1, 1), (2, 1)])
-def test_the_record_has_the_version_of_the_feature_level(level, version):
+def test_the_transaction_log_record_version_follows_the_transaction_feature_level(level, version):
     key, value = encode_record("t", ongoing(), level)
     assert (key, value[:2]) == (b"\0\0\0\1t", version.to_bytes(2))
     assert decode_record(key, value) == ("t", ongoing())
@@ -80,7 +80,7 @@ def test_a_transactional_id_with_a_record_above_the_high_watermark_is_still_load
     assert table.current("a").state is State.PrepareCommit
 
 
-def test_a_failed_write_changes_nothing(next_id):
+def test_a_failed_transaction_log_write_leaves_the_transaction_state_unchanged(next_id):
     table = TransactionTable([Record(0, 0, *encode_record("a", ongoing(), 0))], 1)
     table.begin_write("a", ongoing().end(LAST, 0, 6, next_id, commits=True), 0)
     assert error_of(table.current, "a") is E.CONCURRENT_TRANSACTIONS
@@ -88,7 +88,7 @@ def test_a_failed_write_changes_nothing(next_id):
     assert table.current("a") == ongoing()
 
 
-def test_only_ids_without_a_transaction_expire():
+def test_only_idle_transactional_ids_without_an_open_transaction_expire():
     states = [("busy", ongoing()), ("idle", Transaction(1, 0, update_ms=5)), ("recent", Transaction(2, 0, update_ms=6))]
     table = TransactionTable([Record(at, 0, *encode_record(*each, 0)) for at, each in enumerate(states)], 3)
     assert table.expired(5) == ["idle"]

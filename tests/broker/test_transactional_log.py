@@ -39,7 +39,7 @@ def scan(batches):
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_the_index_agrees_with_a_scan_through_truncations_and_deletions(seed):
+def test_the_transaction_index_matches_a_log_scan_after_random_truncations_and_deletions(seed):
     rng, log, history = Random(seed), log_of(), []
     for _ in range(150):
         step, producer_id = rng.random(), rng.randrange(4)
@@ -80,7 +80,7 @@ def test_markers_with_a_stale_producer_or_coordinator_epoch_are_rejected():
     assert error(1, 5, bumps_epoch=False) is error(2, 5, bumps_epoch=True) is None
 
 
-def test_a_truncated_marker_no_longer_fences():
+def test_truncating_a_transaction_marker_unfences_the_previous_producer_epoch():
     log = log_of(data(1), marker(1, 1, commits=False, coordinator_epoch=3))
     log.truncate(1)
     assert log.producers.check(read_header(data(1, 0, 1)), "t-0") is None
@@ -90,7 +90,7 @@ def test_a_truncated_marker_no_longer_fences():
 @pytest.mark.parametrize(
     ("bumps_epoch", "marker_epoch", "holds"), [(False, 1, False), (True, 1, True), (True, 2, False)]
 )
-def test_a_marker_voids_the_verification_of_its_own_transaction(bumps_epoch, marker_epoch, holds):
+def test_a_transaction_marker_invalidates_the_pending_verification_of_its_transaction(bumps_epoch, marker_epoch, holds):
     log = log_of()
     waiting = log.producers.begin_verification(1, 1, 0, bumps_epoch=bumps_epoch)
     log.append(marker(1, marker_epoch))

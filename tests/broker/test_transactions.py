@@ -132,7 +132,7 @@ def test_a_batch_is_rejected_if_a_marker_is_written_during_its_verification(c):
     assert producer.offsets() == (1, 1)
 
 
-def test_a_verification_without_a_coordinator_can_be_retried(c):
+def test_not_coordinator_during_verification_gives_the_producer_a_retriable_error(c):
     producer = Producer(c)
     c.on("AddPartitionsToTxn", error="NOT_COORDINATOR")
     assert (producer.produce(12), producer.produce(12)) == (E.NOT_ENOUGH_REPLICAS, E.NONE)
