@@ -47,7 +47,9 @@ def test_the_verdict_agrees_with_the_applications_own_log(tmp_path, monkeypatch,
 
 
 @pytest.mark.parametrize(("failing", "possible"), [([], set()), ([0], set()), ([0, 1], {"stalled"})])
-def test_a_client_may_have_stalled_where_it_found_no_offset_and_missed_the_last_order(tmp_path, failing, possible):
+def test_a_stall_is_possible_if_an_offset_lookup_failed_on_a_partition_whose_last_record_is_unread(
+    tmp_path, failing, possible
+):
     error = "Failed fetch offsets from 3: [Error 6] NotLeaderForPartitionError: TopicPartition(topic='orders', "
     (tmp_path / "errors.log").write_text("".join(f"{error}partition={partition})\n" for partition in failing))
     (tmp_path / "account.log").write_text("received 10\n")
@@ -62,11 +64,11 @@ def service(directory, case, duration_s, *steps):
     return outcome
 
 
-def test_a_service_that_pauses_its_changelog_has_not_stalled(tmp_path):
+def test_a_service_that_pauses_its_changelog_topic_is_not_reported_as_stalled(tmp_path):
     assert service(tmp_path, Case(0, "confluent", "changelog", "none", "none"), 4).found == set()
 
 
-def test_a_service_that_hangs_and_flushes_at_sigterm_has_stalled(tmp_path):
+def test_a_service_that_hangs_until_sigterm_does_not_pass_the_stall_check(tmp_path):
     schedule = Schedule("own", "", 3, (Step(0, f.Slow(broker=1, delay_s=0.01, for_s=1)),))
     options = {"seed": None, "schedule": schedule, "duration_s": None, "catch_up_s": 3}
     outcome = run(Case(0, "confluent", "flushes", "hangs-late", "none"), tmp_path / "run", [], PATIENT, **options)
@@ -84,7 +86,7 @@ def test_output_committed_after_a_crashed_instances_open_transaction_is_counted(
 
 
 @pytest.mark.nightly
-def test_a_killed_pool_of_workers_is_told_to_commit_later(tmp_path):
+def test_a_worker_pool_that_commits_on_a_timer_and_is_killed_gets_advice_to_commit_after_processing(tmp_path):
     case = Case(0, "confluent", "pool", "commits-by-timer", "none")
     report = service(tmp_path, case, 7, Step(5, f.RestartApplication())).report
     [flaw] = merged(report.findings)
@@ -93,7 +95,7 @@ def test_a_killed_pool_of_workers_is_told_to_commit_later(tmp_path):
 
 
 @pytest.mark.nightly
-def test_a_kill_waits_until_the_coordinator_can_accept_the_early_commit(tmp_path):
+def test_an_application_kill_is_postponed_while_the_group_coordinator_is_frozen(tmp_path):
     case = Case(0, "confluent", "pool", "commits-by-timer", "none")
     steps = Step(4, f.Freeze(broker="coordinator", for_s=3)), Step(5, f.RestartApplication())
     outcome = service(tmp_path, case, 9, *steps)
@@ -125,7 +127,7 @@ def test_verdicts_on_generated_applications_agree_with_their_own_logs(tmp_path):
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("shape", "flaw", "restarts"), PROVOCATIONS)
-def test_three_seeds_provoke_each_flaw(tmp_path, shape, flaw, restarts):
+def test_each_application_flaw_is_detected_by_at_least_one_of_three_seeds(tmp_path, shape, flaw, restarts):
     def is_found(seed):
         case = Case(seed, "confluent", shape, flaw, "none")
         options = {"restarts": restarts, "duration_s": None, "exactly_once": flaw == "repeats"}

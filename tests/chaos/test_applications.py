@@ -20,7 +20,7 @@ AT_ONCE = 5
         ("gives-up", "leader-changes", "stalled", "keep polling"),
     ],
 )
-def test_a_shipped_schedule_finds_a_flaw(tmp_path, flaw, schedule, kind, advice):
+def test_a_built_in_schedule_detects_each_application_flaw_and_gives_advice(tmp_path, flaw, schedule, kind, advice):
     found = findings(tmp_path, python_application("confluent", flaw), "--schedule", schedule, "--catch-up", 15)
     assert any(each["kind"] == kind and advice in each["advice"] for each in found)
 
@@ -45,7 +45,7 @@ def test_a_flaw_of_a_consumer_with_the_new_group_protocol_is_found(tmp_path, fla
 
 
 @pytest.mark.parametrize(("flaw", "kind"), [("acks-1", "lost"), ("no-idempotence", "duplicated")])
-def test_five_seeds_find_a_flaw(tmp_path, flaw, kind):
+def test_each_application_flaw_is_detected_by_at_least_one_of_five_seeds(tmp_path, flaw, kind):
     runs = (findings(tmp_path, python_application("confluent", flaw), "--seed", seed) for seed in range(1, 6))
     assert any(kind in kinds(each) for each in runs)
 

@@ -157,7 +157,7 @@ def test_aiokafka_1080_a_client_lets_its_sasl_sessions_expire(tmp_path, client, 
 
 
 @releases("1.11.0", "1.16.0", "crashed")
-def test_platformatic_120_a_backlog_ends_in_a_partial_batch(tmp_path, release, expected):
+def test_platformatic_120_a_consumer_mishandles_a_fetch_that_ends_in_a_partial_batch(tmp_path, release, expected):
     source = shutil.copytree(HERE / "node", tmp_path / "node")
     install = [program("npm"), "install", "--silent", "--ignore-scripts", "--prefix", source]
     subprocess.run([*install, f"@platformatic/kafka@{release}"], check=True)

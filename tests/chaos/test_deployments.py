@@ -99,7 +99,7 @@ def test_the_rebalance_fault_revokes_a_live_members_partitions_and_returns_them(
         assert (consumer.memberid(), lost) == (member, [])
 
 
-def test_the_input_has_a_key_headers_and_a_binary_value(c, tmp_path, monkeypatch):
+def test_generated_input_records_can_have_a_key_headers_and_a_binary_value(c, tmp_path, monkeypatch):
     # Otherwise all four keys may select partitions that the consumer has not fetched yet.
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", -1)
     (tmp_path / "order.avro").write_bytes(b"\0\0\0\0\1\x1e{id}")
@@ -134,7 +134,7 @@ def test_an_input_that_cannot_be_written_is_refused(shared, options, message):
         pass
 
 
-def test_a_kill_that_the_client_survives_gives_no_verdict(tmp_path):
+def test_a_run_has_no_verdict_if_sigkill_does_not_reach_the_client_process(tmp_path):
     (tmp_path / "kill.toml").write_text(Schedule("", "", 2.0, (Step(1, f.RestartApplication()),)).to_toml())
     (tmp_path / "running").touch()
     try:
@@ -146,7 +146,7 @@ def test_a_kill_that_the_client_survives_gives_no_verdict(tmp_path):
     assert "SIGKILL did not reach" in report["no_verdict"]
 
 
-def test_a_kill_waits_for_a_late_instance_without_a_group(tmp_path):
+def test_a_restart_fault_waits_for_a_slow_starting_instance_that_uses_no_consumer_group(tmp_path):
     (tmp_path / "kill.toml").write_text(Schedule("", "", 1.0, (Step(0, f.RestartApplication()),)).to_toml())
     options = ("--topic", "late-orders:1", "--schedule", "kill.toml", "--instances", 2)
     code, report = chaos(tmp_path, *options, "--", sys.executable, "-c", LATE_BESIDE_IDLE_CLIENTS)

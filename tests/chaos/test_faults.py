@@ -76,7 +76,7 @@ def test_the_end_of_one_fault_leaves_another_in_force(c):
     assert cut.ended_ms is not None
 
 
-def test_a_fault_ends_after_its_time(c):
+def test_a_fault_with_a_duration_ends_by_itself(c):
     fault = c.inject("slow", broker=1, delay_s=0.01, for_s=0.05)
     until(lambda: fault.ended_ms)
     assert fault.ended_ms - fault.began_ms >= 49
@@ -245,7 +245,7 @@ async def test_faults_are_awaitable():
 
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS holds no port")
-def test_a_port_is_held_until_its_broker_listens_again(monkeypatch):
+def test_no_other_socket_can_take_a_brokers_port_during_its_restart(monkeypatch):
     async def bind_after_a_stranger(port, *, host, original=trio.open_tcp_listeners):
         with socket.socket() as stranger, suppress(OSError):
             stranger.bind((host, port))

@@ -124,20 +124,22 @@ WAYS_TO_SHOW_WORK = pytest.mark.parametrize(("commits", "has_output"), [(True, F
 
 @WAYS_TO_SHOW_WORK
 @pytest.mark.parametrize(("size", "further"), [(1, 0), (10, 0), (15, 5)])
-def test_a_correct_service_gets_further_input_only_until_its_next_batch(run, size, further, commits, has_output):
+def test_extra_input_to_a_healthy_service_stops_once_it_processes_its_next_batch(
+    run, size, further, commits, has_output
+):
     assert run.stalled(run.in_batches(size, commits=commits), has_output=has_output) == ("passed", further)
     assert (run.report.findings, run.report.no_verdict) == ([], None)
 
 
 @WAYS_TO_SHOW_WORK
 @pytest.mark.parametrize(("size", "undone"), [(1, 1), (15, 10)])
-def test_a_service_that_hangs_at_the_last_record_has_stalled(run, size, undone, commits, has_output):
+def test_a_service_that_hangs_at_the_last_record_is_reported_as_stalled(run, size, undone, commits, has_output):
     handle = run.in_batches(size, hangs_at=LAST, commits=commits)
     assert run.stalled(handle, has_output=has_output) == ("failed", CATCH_UP_S)
     assert [(finding.kind, finding.records) for finding in run.report.findings] == [("stalled", undone)]
 
 
-def test_further_records_are_neither_counted_nor_missing(run):
+def test_extra_input_for_the_stall_check_is_excluded_from_input_counts_and_missing_records(run):
     def handle(number):
         if number == COUNT + 2:
             run.store(*range(COUNT), number, number)
@@ -150,7 +152,7 @@ def test_further_records_are_neither_counted_nor_missing(run):
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_a_flush_at_sigterm_completes_the_output_and_excuses_no_stall(run, commits):
+def test_a_hung_service_is_reported_as_stalled_even_if_it_flushes_all_output_at_sigterm(run, commits):
     handle, flush = run.flushing_at(0, commits=commits), partial(run.flush, commits=commits)
     assert run.stalled(handle, has_output=True, at_sigterm=flush)[0] == "failed"
     assert ({finding.kind for finding in run.report.findings}, run.report.figures.inputs_found) == ({"stalled"}, COUNT)
@@ -158,7 +160,7 @@ def test_a_flush_at_sigterm_completes_the_output_and_excuses_no_stall(run, commi
 
 @pytest.mark.parametrize("commits", [True, False])
 @pytest.mark.parametrize("restarts_at", [(), (10,)])
-def test_a_service_that_works_only_when_it_ends_is_not_checked(run, commits, restarts_at):
+def test_the_stall_check_is_inconclusive_for_a_service_that_flushes_only_on_shutdown(run, commits, restarts_at):
     faults = [run.restart_at(number, "SIGTERM") for number in restarts_at]
     handle, flush = run.flushing_at(*restarts_at, commits=commits), partial(run.flush, commits=commits)
     assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=flush)[0] == "not_checked"
@@ -168,7 +170,7 @@ def test_a_service_that_works_only_when_it_ends_is_not_checked(run, commits, res
 @pytest.mark.parametrize(
     ("pause_s", "fault_at", "expected"), [(25, 35, "not_checked"), (25, 10, "failed"), (15, 35, "failed")]
 )
-def test_an_earlier_pause_without_a_fault_leaves_a_stall_not_checked(run, pause_s, fault_at, expected):
+def test_the_stall_check_is_inconclusive_if_the_service_also_paused_without_a_fault(run, pause_s, fault_at, expected):
     handle, faults = run.flushing_at(0, 1, 2, 3, 3 + pause_s), [run.fault_at(fault_at)]
     assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=run.flush)[0] == expected
     assert run.report.no_verdict is None
@@ -203,7 +205,7 @@ def test_a_service_that_flushes_only_at_sigterm_is_not_reported_as_stalled(run, 
 
 
 @pytest.mark.parametrize("stores_at_once", [False, True])
-def test_a_service_with_rare_commits_has_not_stalled_when_one_of_them_fails(run, stores_at_once):
+def test_one_failed_commit_of_a_rarely_committing_service_is_not_reported_as_a_stall(run, stores_at_once):
     def handle(number):
         if stores_at_once:
             run.flush(commits=False)
@@ -230,16 +232,16 @@ def test_the_report_counts_the_tokens_of_each_output_topic_and_names_an_empty_on
 
 
 @pytest.mark.parametrize("has_output", [False, True])
-def test_commits_that_are_rarer_than_the_catch_up_time_are_not_checked(run, has_output):
+def test_the_stall_check_is_inconclusive_if_the_commit_interval_exceeds_the_catch_up_time(run, has_output):
     assert run.stalled(run.in_batches(35), has_output=has_output) == ("not_checked", CATCH_UP_S)
     assert (run.report.findings, bool(run.report.no_verdict)) == ([], has_output)
 
 
-def test_a_consumer_without_commits_or_an_output_is_not_checked(run):
+def test_the_stall_check_is_inconclusive_for_a_consumer_without_commits_or_an_output_topic(run):
     assert run.stalled(run.store) == ("not_checked", 0)
 
 
-def test_an_added_partition_that_nobody_fetches_is_not_checked(run):
+def test_the_stall_check_is_inconclusive_if_no_client_fetches_an_added_partition(run):
     run.written.initial_partitions = 1
     run.written.acknowledged.append(Input(999, ORDERS._replace(partition=1), 0, run.now_s))
     assert run.stalled(run.in_batches(1)) == ("not_checked", 0)
@@ -257,7 +259,9 @@ def test_a_group_that_never_fetches_one_of_its_partitions_has_stalled(run, has_o
 @pytest.mark.parametrize(
     ("has_input", "allowed", "has_verdict"), [(True, [], False), (True, ["stalled"], True), (False, [], True)]
 )
-def test_unread_input_without_a_subscription_leaves_no_verdict(monkeypatch, has_input, allowed, has_verdict):
+def test_a_run_has_no_verdict_if_input_goes_to_a_partition_that_no_consumer_subscribes_to(
+    monkeypatch, has_input, allowed, has_verdict
+):
     run = Run(monkeypatch, subscribes=False)
     run.written.initial_partitions = 2
     if has_input:
@@ -266,7 +270,7 @@ def test_unread_input_without_a_subscription_leaves_no_verdict(monkeypatch, has_
     assert (run.report.no_verdict is None) == has_verdict
 
 
-def test_input_that_is_in_the_output_needs_no_commit(run):
+def test_the_stall_check_passes_without_a_final_commit_if_all_input_reached_the_output(run):
     def handle(number):
         run.store(number)
         if number == 3:
@@ -275,7 +279,7 @@ def test_input_that_is_in_the_output_needs_no_commit(run):
     assert run.stalled(handle, has_output=True) == ("passed", 0)
 
 
-def test_a_service_that_drops_its_last_records_and_goes_on_has_not_stalled(run):
+def test_dropped_last_records_are_reported_as_missing_and_not_as_a_stall(run):
     def handle(number):
         if number not in range(COUNT - 5, COUNT):
             run.store(number)
@@ -292,7 +296,9 @@ def test_a_service_that_drops_its_last_records_and_goes_on_has_not_stalled(run):
         pytest.param((3, LAST), True, ("not_checked", CATCH_UP_S), id="gets no further work"),
     ],
 )
-def test_a_producer_whose_last_write_failed_is_checked_with_further_input(run, passes_filter, works_again, expected):
+def test_extra_input_decides_whether_a_producer_whose_last_write_failed_has_stalled(
+    run, passes_filter, works_again, expected
+):
     def handle(number):
         if number == LAST:
             run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")

@@ -132,7 +132,7 @@ def test_a_rejected_record_without_acks_is_lost(h):
     assert h.found() == [("lost", -1)]
 
 
-def test_one_of_two_equal_records_is_lost(h):
+def test_truncating_one_of_two_equal_records_is_reported_as_one_lost_record(h):
     h.send("a")
     h.send("a")
     assert h.found() == []
@@ -142,7 +142,7 @@ def test_one_of_two_equal_records_is_lost(h):
 
 @pytest.mark.parametrize("acks", [0, -1])
 @pytest.mark.parametrize("was_followed", [False, True])
-def test_deleted_records_are_not_lost(h, was_followed, acks):
+def test_records_below_the_log_start_offset_are_not_reported_as_lost(h, was_followed, acks):
     h.send("a", acks=acks)
     if was_followed:
         h.follow()
@@ -162,7 +162,7 @@ def test_a_lost_record_is_still_reported_after_its_offset_is_deleted(h):
 
 @pytest.mark.parametrize("acks", [0, -1])
 @pytest.mark.parametrize("was_followed", [False, True])
-def test_compacted_records_are_not_lost(h, was_followed, acks):
+def test_records_removed_by_compaction_are_not_reported_as_lost(h, was_followed, acks):
     for each in ("a", "bc", "d", "ef"):
         h.send(each, acks=acks)
     if was_followed:
@@ -188,7 +188,7 @@ def test_only_a_committed_transaction_can_lose_a_record(h, end, found):
 
 
 @pytest.mark.parametrize(("end", "found"), [(COMMIT, [("duplicated", 2)]), (ABORT, [])])
-def test_a_record_may_be_sent_again_after_an_abort(h, end, found):
+def test_a_record_resent_after_an_aborted_transaction_is_not_reported_as_duplicated(h, end, found):
     h.producer_id = 7
     h.send("a", "no response", stores=True)
     h.end(COMMIT if end is ABORT else ABORT)
@@ -234,7 +234,7 @@ def test_a_retry_split_into_other_batches_is_reported_as_duplicated(h):
     assert h.found() == [("duplicated", 2), ("duplicated", 3)]
 
 
-def test_a_request_that_a_frozen_broker_reads_after_its_retry_duplicates(h):
+def test_an_abandoned_produce_request_that_is_stored_after_its_retry_is_reported_as_duplicated(h):
     h.send("a", peer="b")
     h.send("a", "no response", stores=True, abandoned=True)
     assert h.found() == [("duplicated", 1)]
@@ -250,14 +250,14 @@ def test_an_idempotent_retry_and_an_equal_record_are_no_duplicates(h):
 
 
 @pytest.mark.parametrize(("peer", "found"), [("a", [("reordered", 1)]), ("another producer's", [])])
-def test_a_retry_behind_a_later_record_of_its_producer_is_reordered(h, peer, found):
+def test_a_retry_stored_after_a_later_record_of_its_producer_is_reported_as_reordered(h, peer, found):
     h.send("a", "NOT_ENOUGH_REPLICAS")
     h.send("b", peer=peer)
     h.send("a")
     assert h.found() == found
 
 
-def test_retries_in_their_order_are_not_reordered(h):
+def test_retries_in_their_original_order_are_not_reported_as_reordered(h):
     h.send("b", "OUT_OF_ORDER_SEQUENCE_NUMBER", idempotent=True)  # A broker that died had "a", unread.
     h.send("c", "OUT_OF_ORDER_SEQUENCE_NUMBER", idempotent=True)
     for each in "abc":
@@ -265,7 +265,7 @@ def test_retries_in_their_order_are_not_reordered(h):
     assert h.found() == []
 
 
-def test_a_producer_stalls_until_it_succeeds():
+def test_a_producer_counts_as_stalled_from_a_retriable_error_until_its_next_successful_write():
     h = History()
     h.send("a", "MESSAGE_TOO_LARGE")
     assert [*h.producers.stalled(0, ["t"])] == []
@@ -309,7 +309,7 @@ def test_records_skipped_by_an_offset_reset_are_reported_once(reset_to, found):
     assert skipped(consumers) == found
 
 
-def test_a_late_fetch_and_an_error_that_passed_leave_no_consumer_behind():
+def test_a_caught_up_consumer_is_not_reported_as_behind_for_a_stale_fetch_or_an_earlier_error():
     consumers, wanted = Consumers(), {NAME: Bounds(ID, 0, 100, 100)}
     fetch(consumers, 10, error=ErrorCode.OFFSET_OUT_OF_RANGE, arrived_s=2)
     assert [each.offset for each in consumers.behind(wanted, 0)] == [-1]

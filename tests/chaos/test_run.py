@@ -65,7 +65,7 @@ def test_findings_name_the_client_the_offsets_the_fault_and_the_setting(c, monke
     assert load_schedule(report.schedule_file).steps == schedule.steps
 
 
-def test_a_consumer_that_stays_behind_has_stalled(c, monkeypatch, tmp_path):
+def test_a_consumer_that_never_catches_up_is_reported_as_stalled(c, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
     produce(c.broker(1), b"a")
@@ -96,13 +96,13 @@ def test_compacted_and_expired_records_are_neither_lost_nor_skipped(c):
     assert [(each.kind, each.offsets) for each in run.report.allowed] == [("skipped", [(2, 2)])]
 
 
-def test_a_block_without_clients_does_not_pass(c):
+def test_a_chaos_run_without_any_client_raises_chaos_error(c):
     with pytest.raises(ChaosError) as raised, c.chaos(seed=1):
         pass
     assert not raised.value.report.was_used
 
 
-def test_a_block_that_ends_early_gets_a_warning(c):
+def test_leaving_a_chaos_run_before_its_schedule_ends_gives_a_warning(c):
     with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):
         assert produce(c.broker(1), b"a") == "NONE"
 
@@ -191,7 +191,7 @@ def test_a_run_that_tested_nothing_has_no_verdict(c, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:the block ended")
 @pytest.mark.parametrize(("strict", "found"), [(False, []), (True, ["abandoned"])])
-def test_records_that_were_never_stored_are_in_the_headline(c, strict, found):
+def test_the_reports_first_line_mentions_records_that_were_sent_but_never_stored(c, strict, found):
     with c.chaos(schedule=endless(), strict=strict, allow=["abandoned"]) as run:
         c.on("Produce", error="NOT_ENOUGH_REPLICAS")
         assert [produce(c.broker(1), b"a", b"b"), produce(c.broker(1), b"c")] == ["NOT_ENOUGH_REPLICAS", "NONE"]
@@ -234,7 +234,7 @@ def test_tokens_are_found_in_keys_values_and_headers(c, serve):
     assert report.figures.inputs_found == report.figures.inputs >= 3
 
 
-def test_a_token_may_be_in_any_output_topic_and_is_repeated_only_within_one(c, serve):
+def test_an_input_may_reach_any_output_topic_and_counts_as_repeated_only_within_one_topic(c, serve):
     def process(values):
         for value in values[1:]:
             c.produce("out", value)
@@ -252,7 +252,7 @@ def test_a_token_may_be_in_any_output_topic_and_is_repeated_only_within_one(c, s
         ({"output": Path("out.log").read_text, "exactly_once": True}, [("missing", [(0, 0)]), ("repeated", [(2, 2)])]),
     ],
 )
-def test_an_output_shows_missing_and_repeated_input(serve, options, found):
+def test_input_records_that_are_missing_or_repeated_in_the_output_file_are_reported(serve, options, found):
     report = serve(lambda values: Path("out.log").write_bytes(b"\n".join([*values[1:], values[2]])), **options)
     assert ([(each.kind, each.offsets) for each in report.findings], report.figures.inputs_repeated) == (found, 1)
 
@@ -267,7 +267,7 @@ def test_an_output_shows_missing_and_repeated_input(serve, options, found):
         ({"output_topic": "misspelt"}, "no topic"),
     ],
 )
-def test_an_output_without_tokens_gives_no_verdict(serve, monkeypatch, options, reason):
+def test_an_output_without_any_input_record_ids_gives_no_verdict(serve, monkeypatch, options, reason):
     monkeypatch.setattr("pykraft.testing.chaos.output_reader.COMMAND_BYTES_MAX", 1000)
     assert reason in serve(len, **options).no_verdict
 
@@ -292,7 +292,9 @@ def test_an_output_that_the_test_wrote_and_compacted_is_not_missing(c, serve):
 
 
 @pytest.mark.parametrize(("hangs", "result"), [(True, "failed"), (False, "passed")])
-def test_further_input_tells_a_service_that_hangs_from_one_that_waits_for_more(c, monkeypatch, tmp_path, hangs, result):
+def test_extra_input_distinguishes_a_hung_service_from_one_that_is_waiting_for_input(
+    c, monkeypatch, tmp_path, hangs, result
+):
     def wait_for_input(_):
         c.wait_records("t", count=3, timeout_s=60)
 
@@ -362,7 +364,7 @@ def test_a_service_that_gives_up_with_exit_code_0_has_no_verdict(tmp_path):
     assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
 
 
-def test_the_command_keeps_every_output_topic(tmp_path):
+def test_every_repeated_output_topic_flag_is_validated(tmp_path):
     result = chaos(tmp_path, "pass", "--input", "t", "--output-topic", "t", "--output-topic", "rejected")
     assert (result.returncode, "the output topic is the input topic" in result.stderr) == (2, True), result.stderr
 
@@ -387,7 +389,7 @@ def test_the_command_gives_its_application_the_credentials(tmp_path):
     assert json.loads(result.stdout)["runs"][0]["figures"]["records_acknowledged"] == 1
 
 
-def test_an_application_that_exits_in_a_transaction_has_left_it_open(tmp_path):
+def test_an_application_that_exits_mid_transaction_gets_a_left_open_finding(tmp_path):
     code = """if True:
         import confluent_kafka
         producer = confluent_kafka.Producer({"bootstrap.servers": a, "transactional.id": "shop"})

@@ -37,7 +37,7 @@ def test_the_same_seed_gives_the_same_schedule():
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
 
 
-def test_a_seed_keeps_the_steps_that_it_had_in_0_3():
+def test_a_seeded_schedule_keeps_the_steps_that_release_0_3_generated():
     def is_added(fault):
         return isinstance(fault, f.Rebalance) or "close" in fault.options
 
@@ -50,7 +50,7 @@ def test_a_seed_keeps_the_steps_that_it_had_in_0_3():
     assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)
 
 
-def test_a_seed_aims_its_rules_at_the_apis_in_use():
+def test_the_rules_of_a_seeded_schedule_target_the_apis_that_the_clients_use():
     rules = [each for each in seeded_schedule(1, 60).faults if isinstance(each, f.On)]
     assert len({each.rule["api"] for each in rules}) > 3
     busy = [aimed(each, {"Produce": 100}, "").rule for each in rules]
@@ -60,12 +60,12 @@ def test_a_seed_aims_its_rules_at_the_apis_in_use():
     assert not any("probability" in each for each in calm)
 
 
-def test_restarts_are_spread_and_take_the_signals_in_turn():
+def test_application_restarts_are_evenly_spaced_and_alternate_sigkill_and_sigterm():
     steps = Schedule("", "", 8, ()).with_restarts(3).steps
     assert [(each.at_s, each.fault.signal) for each in steps] == [(2, "SIGKILL"), (4, "SIGTERM"), (6, "SIGKILL")]
 
 
-def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():
+def test_seeded_schedules_have_overlapping_faults_but_none_that_would_make_kafka_lose_data():
     for seed in SEEDS:
         steps = seeded_schedule(seed).steps
         assert any(later.at_s < step.end_s for step, later in pairwise(steps))
@@ -94,7 +94,7 @@ def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():
         ("[[step", "is not a schedule"),
     ],
 )
-def test_a_wrong_file_is_refused_with_its_cause(load, text, message):
+def test_an_invalid_schedule_file_is_rejected_with_the_reason(load, text, message):
     with pytest.raises(FaultError, match=message):
         load(text)
 
@@ -105,7 +105,7 @@ def test_a_later_format_is_refused(load):
 
 
 @pytest.mark.integration
-def test_a_cluster_goes_through_a_schedule_and_heals(load):
+def test_running_a_schedule_applies_its_faults_and_then_restores_the_cluster(load):
     schedule = load("""
         [[step]]
         at_s = 0

@@ -16,7 +16,7 @@ from pykraft.testing.cluster_handle import faults_of
 from tests.chaos.wire import PATIENT, TIMEOUT_S, commit, coordinator, fetch, produce, until
 
 
-def test_a_write_stays_held_until_a_rejected_commit_has_been_retried():
+def test_a_timed_kill_waits_for_a_successful_commit_and_not_just_a_commit_attempt():
     behaviour = Behaviour(is_alone=True, is_exactly_once=False, turn=0, consumes=True, writes_output=True)
     behaviour.commit_interval_s = 1
     trap = Trap(behaviour, lambda: None, is_kill=True, in_fault_s=None)
@@ -30,7 +30,7 @@ def test_a_write_stays_held_until_a_rejected_commit_has_been_retried():
 
 @pytest.mark.integration
 @pytest.mark.parametrize("times", [1, None])
-def test_no_rule_delivers_the_held_write_or_fails_the_commit_before_a_kill(times, monkeypatch):
+def test_other_fault_rules_do_not_disturb_a_kill_timed_between_a_held_write_and_its_commit(times, monkeypatch):
     def write():
         with suppress(Exception):  # The connection closes with the cluster.
             produce(c.broker(1), b"held")

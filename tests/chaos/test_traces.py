@@ -91,7 +91,7 @@ def all_but(*numbers):
     return [number for number in range(COUNT) if number not in numbers]
 
 
-def test_a_result_that_was_written_and_lost_is_one_flaw_of_two_kinds(s):
+def test_a_lost_output_record_gives_lost_and_missing_findings_that_merge_into_one(s):
     s.write(*all_but(7))
     s.meet(f.Isolate(broker=1))
     s.write(7, acks=1, stores=False)
@@ -115,7 +115,7 @@ def retry_with_the_same_timestamp(s, number):
 
 
 @pytest.mark.parametrize("errors", [(SILENCE, None, None), (None, SILENCE)])
-def test_a_result_that_another_delivery_of_its_input_has_stored_is_not_abandoned(s, errors):
+def test_a_failed_write_is_not_reported_as_abandoned_if_reprocessing_its_input_stored_the_output(s, errors):
     retry_with_the_same_timestamp(s, 0)
     for error in errors:
         s.deliver(7)
@@ -125,7 +125,7 @@ def test_a_result_that_another_delivery_of_its_input_has_stored_is_not_abandoned
     assert s.report(is_strict=True).findings == []
 
 
-def test_a_later_redelivery_does_not_excuse_an_abandoned_heartbeat(s):
+def test_a_failed_heartbeat_record_is_reported_as_abandoned_even_if_input_is_redelivered_later(s):
     retry_with_the_same_timestamp(s, 0)
     s.deliver(7)
     s.send("alive")
@@ -137,7 +137,7 @@ def test_a_later_redelivery_does_not_excuse_an_abandoned_heartbeat(s):
 
 
 @pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
-def test_a_send_that_fails_before_a_restart_passes_only_as_the_result_of_an_input(s, value, passes):
+def test_a_failed_send_before_a_restart_passes_the_abandoned_check_only_if_it_came_from_an_input(s, value, passes):
     s.send("alive")
     s.now_s += 0.5
     s.send(value, SILENCE)
@@ -148,7 +148,7 @@ def test_a_send_that_fails_before_a_restart_passes_only_as_the_result_of_an_inpu
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
-def test_a_complete_output_does_not_show_that_other_records_were_sent(s, has_heartbeats):
+def test_complete_output_does_not_pass_the_abandoned_check_if_the_service_also_sends_heartbeats(s, has_heartbeats):
     if has_heartbeats:
         s.send("alive")
     s.write(*all_but(7))
@@ -183,7 +183,7 @@ def test_a_commit_without_output_gets_the_advice_to_commit_last_and_blames_no_fa
 
 
 @pytest.mark.parametrize(("fetched", "later_s", "times"), [(12, 1, [2, 3]), (8, 1, []), (12, 20, [])])
-def test_the_context_has_what_happened_from_the_fetch_until_soon_after_the_commit(s, fetched, later_s, times):
+def test_a_findings_context_lists_the_events_from_the_fetch_until_shortly_after_the_commit(s, fetched, later_s, times):
     s.write(*all_but(8))
     s.now_s = 1001
     s.ledger.on_input_committed(ORDERS, 9, s.now_s)
@@ -198,7 +198,7 @@ def test_the_context_has_what_happened_from_the_fetch_until_soon_after_the_commi
     assert (s.faults[-1].description in found.message) == bool(times)
 
 
-def test_the_headline_counts_the_records(s):
+def test_the_reports_first_line_has_the_number_of_missing_records(s):
     s.write(*all_but(2, 5, 7))
     assert "3 records" in str(s.report()).splitlines()[0]
 
@@ -238,7 +238,7 @@ def test_a_crash_is_not_blamed_on_the_nearest_fault(s):
 
 
 @pytest.mark.parametrize("committed", [0, 10])
-def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s, committed):
+def test_missing_output_for_uncommitted_input_gets_the_advice_to_search_the_log(s, committed):
     s.write(*range(12))
     s.meet(f.Rebalance())
     s.hand_over(Occasion.REBALANCE, committed=committed, fetched=15)
@@ -258,19 +258,19 @@ def test_a_missing_token_is_traced_to_the_topic_that_has_it(s):
     assert found == {remedies.ADD_OUTPUT: ([(3, 3)], True), remedies.COMMIT_LAST: ([(4, 4)], False)}
 
 
-def test_a_filter_is_told_that_its_output_cannot_be_checked(s):
+def test_a_service_that_omits_every_other_record_gets_advice_about_intentional_filtering(s):
     s.write(*range(0, COUNT, 2))
     assert "drops records on purpose" in s.report().findings[0].advice
 
 
-def test_lost_results_do_not_show_that_a_service_has_stopped(s):
+def test_lost_output_records_do_not_trigger_the_advice_for_a_stopped_service(s):
     s.write(*range(17))
     s.write(18, 19, acks=1, stores=False)
     assert {found.advice for found in s.report(committed=10).findings} == {remedies.ACKS_ALL, remedies.SEARCH_LOG}
 
 
 @pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.COMMIT_LAST), (0, remedies.SEARCH_LOG)])
-def test_only_a_service_that_has_committed_a_record_is_told_to_commit_later(s, committed, remedy):
+def test_the_advice_to_commit_after_processing_requires_that_the_missing_record_was_committed(s, committed, remedy):
     s.write(*all_but(0, 1))
     s.meet(RESTART)
     s.hand_over(Occasion.RESTART, committed=0, fetched=2)
@@ -284,7 +284,7 @@ def test_records_skipped_by_a_start_at_the_end_get_the_advice_to_reset_to_earlie
 
 
 @pytest.mark.parametrize(("commits", "skipped"), [((), []), ((10,), [(3, 4)])])
-def test_only_a_group_that_commits_skips_records_by_a_start_at_the_end(monkeypatch, commits, skipped):
+def test_starting_at_the_log_end_counts_as_skipping_records_only_if_the_group_commits(monkeypatch, commits, skipped):
     wire = Wire(monkeypatch)
     wire.fill(10)
     wire.commit()
@@ -296,7 +296,7 @@ def test_only_a_group_that_commits_skips_records_by_a_start_at_the_end(monkeypat
     assert [(found.start, found.records) for found in wire.ledger.skipped()] == skipped
 
 
-def test_the_text_names_the_first_tokens_and_each_restart_near_the_records(s):
+def test_a_merged_finding_lists_the_first_missing_records_and_each_nearby_restart(s):
     s.write(*all_but(2, 12, 13, 14))
     for committed in (3, 15):
         s.now_s += 1
@@ -314,7 +314,7 @@ def test_a_record_that_was_never_fetched_is_reported_without_cause_or_advice(s):
     assert ("never fetched" in found.message, found.fault, found.advice) == (True, None, None)
 
 
-def test_a_restart_explains_only_the_repeats_that_were_not_committed(s):
+def test_a_restart_is_blamed_only_for_repeated_records_beyond_the_committed_offset(s):
     s.write(*range(COUNT), 2, 11)
     s.meet(RESTART)
     s.hand_over(Occasion.RESTART, committed=10, fetched=12)
@@ -352,7 +352,7 @@ def test_output_repeated_after_a_redelivery_is_not_assumed_to_be_a_retry(s, deli
     assert [check.result for check in s.report().checks if check.kind == "duplicated"] == [result]
 
 
-def test_a_slow_write_that_is_repeated_beside_a_restart_does_not_pass(s):
+def test_the_duplicate_check_does_not_pass_if_a_slow_write_is_repeated_around_a_restart(s):
     s.write(*all_but(7))
     s.write(7, 7, age_s=2)
     s.recorder.on_restart()
@@ -361,7 +361,7 @@ def test_a_slow_write_that_is_repeated_beside_a_restart_does_not_pass(s):
     assert [check.result for check in s.report().checks if check.kind == "duplicated"] != ["passed"]
 
 
-def test_a_fault_that_passed_while_the_application_was_away_does_not_count(s):
+def test_a_fault_while_the_application_is_restarting_is_reported_as_without_effect(s):
     s.write(*range(COUNT))
     s.meet(f.Isolate(broker=1))
     s.now_s += 1

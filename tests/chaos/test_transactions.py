@@ -64,7 +64,7 @@ def test_the_next_coordinator_writes_the_markers_of_one_that_is_killed_in_a_comm
     assert (fault.note, victim.running) == (f"broker {victim.broker_id} was killed in a commit of 'shop'", True)
 
 
-def test_steps_find_the_transaction_coordinator_once_there_is_one(c):
+def test_a_fault_can_target_the_transaction_coordinator_only_after_a_transactional_producer_starts(c):
     slow = f.Slow(broker="transaction_coordinator", delay_s=0)
     schedule = Schedule("", "", 0, (Step(0, f.HoldFetches(broker=1), slow),))
     assert [each.name for each in c.run_schedule(schedule)] == ["hold_fetches"]
@@ -78,7 +78,7 @@ def test_steps_find_the_transaction_coordinator_once_there_is_one(c):
         assert c.inject("slow", broker="transaction_coordinator", transactional_id=each).brokers == (broker_id,)
 
 
-def test_a_transaction_that_is_never_ended_is_a_finding_and_stalls_nobody(c, monkeypatch):
+def test_an_unfinished_transaction_is_reported_as_left_open_and_not_as_a_stall(c, monkeypatch):
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
     producer, ready = started(c, "{shop}"), Event()
     monkeypatch.setattr("pykraft.testing.chaos.schedule_runner.ScheduleRunner.run", lambda _: ready.wait(TIMEOUT_S))
@@ -95,7 +95,7 @@ def test_a_transaction_that_is_never_ended_is_a_finding_and_stalls_nobody(c, mon
 
 @pytest.mark.filterwarnings("ignore:the block ended")
 @pytest.mark.parametrize(("end", "skipped"), [("abort_transaction", []), ("commit_transaction", [[(0, 0), (3, 3)]])])
-def test_offsets_count_when_their_transaction_commits(c, end, skipped):
+def test_transactional_offsets_count_as_committed_only_if_the_transaction_commits(c, end, skipped):
     producer, group = started(c, "shop"), c.broker(coordinator(c.broker(1)))
     consumer = Consumer({"bootstrap.servers": c.bootstrap_servers, "group.id": "g", "log_level": 0})
     with c.chaos(schedule=ENDLESS, allow=["skipped"]) as run:

@@ -27,21 +27,21 @@ def kinds(observed):
     return sorted(f"{each.kinds[0]}?" if isinstance(each, Doubt) else each.kind for each in observed)
 
 
-def test_a_write_without_acks_has_not_failed_and_so_can_be_lost(w):
+def test_an_acks_0_write_counts_as_acknowledged_and_is_reported_as_lost_if_not_stored(w):
     w.send("a", acks=0)
     w.send("b", acks=0, stores=False)
     assert (w.ledger.acknowledged.total(), w.ledger.failed.total(), kinds(w.writes())) == (2, 0, ["lost"])
 
 
 @pytest.mark.parametrize("earlier", ["another", "a"])
-def test_a_retry_with_a_new_timestamp_is_known_by_its_sequence(w, earlier):
+def test_an_idempotent_retry_with_a_new_timestamp_is_matched_by_its_sequence_number(w, earlier):
     w.send(earlier, sequence=(7, 0))
     w.send("a", SILENCE, stores=True, sequence=(7, 1))
     w.send("a", at=1, sequence=(7, 1))
     assert w.writes() == []
 
 
-def test_a_retry_in_another_partition_is_stored_twice_and_costs_the_next_record(w):
+def test_a_retry_to_another_partition_is_reported_as_duplicated_and_the_next_record_as_lost(w):
     w.send("a", SILENCE, stores=True, sequence=(7, 0))
     w.send("a", to=1, sequence=(7, 0))
     w.send("b", at=0, sequence=(7, 0))
@@ -49,7 +49,7 @@ def test_a_retry_in_another_partition_is_stored_twice_and_costs_the_next_record(
     assert "sequence" in w.writes()[1].advice
 
 
-def test_a_retry_with_a_new_timestamp_is_known_by_its_content(w):
+def test_a_retry_with_a_new_timestamp_is_detected_as_a_duplicate_by_its_content(w):
     w.send("a", SILENCE, stores=True)
     w.send("a")
     assert kinds(w.writes()) == ["duplicated"]
@@ -78,7 +78,7 @@ def test_equal_records_right_after_a_failed_write_are_reported_as_duplicated(w, 
     assert kinds(w.writes()) == found
 
 
-def test_a_clients_retry_in_a_new_epoch_is_not_put_down_to_the_application(w):
+def test_a_duplicate_from_a_retry_in_a_new_producer_epoch_is_attributed_to_the_client_library(w):
     w.fill(9)
     for epoch in (0, 1):
         w.now_s = 1005 + epoch
@@ -87,13 +87,13 @@ def test_a_clients_retry_in_a_new_epoch_is_not_put_down_to_the_application(w):
     assert (found.kind, "raised its epoch" in found.advice) == ("duplicated", True)
 
 
-def test_a_producer_that_does_not_retry_may_have_dropped_records(w):
+def test_an_unanswered_write_that_is_not_retried_is_reported_as_possibly_abandoned(w):
     w.send("a", SILENCE, stores=True)
     w.send("b")
     assert kinds(w.writes()) == ["abandoned?"]
 
 
-def test_equal_heartbeats_are_no_duplicates_and_hide_their_retries(w):
+def test_identical_heartbeat_records_are_reported_as_possible_duplicates_only_after_a_failed_write(w):
     for _ in range(3):
         w.fill(5)
         w.send("alive")
@@ -104,14 +104,14 @@ def test_equal_heartbeats_are_no_duplicates_and_hide_their_retries(w):
     assert kinds(w.writes()) == ["duplicated?"]
 
 
-def test_a_record_that_no_retry_stores_is_abandoned(w):
+def test_a_record_whose_retries_all_fail_is_reported_as_abandoned(w):
     for each in "aab":
         w.send(each, "NOT_ENOUGH_REPLICAS")
     w.send("b", to=1)
     assert [(each.kind, each.records) for each in w.writes()] == [("abandoned", 1)]
 
 
-def test_a_pause_in_which_no_record_waited_may_hide_dropped_records(w):
+def test_a_producer_pause_is_reported_as_possibly_dropping_records_unless_a_record_was_queued(w):
     w.fill(20)
     w.now_s += 5
     w.send("late")
@@ -123,7 +123,9 @@ def test_a_pause_in_which_no_record_waited_may_hide_dropped_records(w):
 @pytest.mark.parametrize(
     ("is_idempotent", "has_retried", "found"), [(False, False, ["abandoned?"]), (False, True, []), (True, False, [])]
 )
-def test_a_closed_connection_may_hide_a_request_that_was_not_retried(w, is_idempotent, has_retried, found):
+def test_a_reconnect_is_flagged_as_a_possible_drop_unless_the_producer_is_known_to_retry(
+    w, is_idempotent, has_retried, found
+):
     if has_retried:
         w.send("a", "NOT_LEADER_OR_FOLLOWER")
     for number, value in enumerate("ab"):
@@ -146,7 +148,7 @@ def test_writes_interrupted_or_repeated_by_a_restart_are_not_findings(w):
 @pytest.mark.parametrize(
     ("others", "stores", "found"), [(4, True, ["duplicated"]), (0, True, ["duplicated?"]), (4, False, [])]
 )
-def test_processing_again_after_a_restart_does_not_hide_a_retry(w, others, stores, found):
+def test_a_retry_is_still_detected_if_its_record_is_sent_again_after_a_restart(w, others, stores, found):
     w.fill(others)
     w.send("a", SILENCE, stores=stores)
     w.send("a")
@@ -166,14 +168,14 @@ def test_processing_again_after_a_restart_does_not_hide_a_retry(w, others, store
         AddPartitionsToTxnRequestData(v3_and_below_transactional_id="x"),
     ],
 )
-def test_a_producer_can_be_stuck_on_any_request(w, sent):
+def test_a_producer_counts_as_stalled_while_any_of_its_requests_has_no_response(w, sent):
     w.exchange(sent, None)
     assert kinds(w.stalls()) == ["stalled"]
     w.exchange(sent, response_class(sent.API_KEY)())
     assert w.stalls() == []
 
 
-def test_a_hang_before_the_offsets_of_a_transaction_names_the_clients_bug(w):
+def test_a_stall_right_after_add_offsets_to_txn_gets_advice_that_names_the_known_client_bug(w):
     w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
     assert "5511" not in w.stalls()[0].advice
     w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
@@ -190,7 +192,7 @@ def test_a_failed_producer_counts_as_stalled_until_a_new_producer_replaces_it(w)
     assert w.stalls() == []
 
 
-def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_done(w):
+def test_a_replacement_producer_without_writes_is_not_stalled_if_the_output_is_complete(w):
     w.send("a", "INVALID_PRODUCER_EPOCH", sequence=(7, 0))
     assert kinds(w.stalls()) == ["stalled"]
     w.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
@@ -208,7 +210,7 @@ def read_orders(w):
     [(True, (), False), (True, (1, 2), True), (False, (), True)],
     ids=["changelog", "repartition topic", "only topic"],
 )
-def test_only_a_changelog_need_not_be_read_to_its_end(w, has_other_input, commits, has_stalled):
+def test_a_partly_read_topic_is_reported_as_a_stall_unless_it_is_a_changelog(w, has_other_input, commits, has_stalled):
     w.fill(40)
     w.fetch(0, 3)
     w.commit(*commits)
@@ -217,7 +219,7 @@ def test_only_a_changelog_need_not_be_read_to_its_end(w, has_other_input, commit
     assert ("stalled" in kinds(w.stalls(input_topic="orders"))) == has_stalled
 
 
-def test_a_service_whose_state_is_current_skips_nothing_of_its_changelog(w):
+def test_starting_at_the_end_of_a_changelog_is_not_reported_as_skipping_records(w):
     w.fill(10)
     w.commit()
     read_orders(w)
@@ -226,7 +228,7 @@ def test_a_service_whose_state_is_current_skips_nothing_of_its_changelog(w):
     assert w.writes() + w.ledger.skipped() == []
 
 
-def test_a_silent_producer_is_not_checked(w):
+def test_the_stall_and_abandoned_checks_are_inconclusive_for_a_producer_that_sends_nothing_more(w):
     w.fill(1)
     assert [each.kinds for each in w.stalls(input_topic=None)] == [("stalled", "abandoned")]
     assert w.stalls(lambda: w.fill(1), input_topic=None) == []
@@ -245,7 +247,7 @@ def test_commits_decide_whether_a_group_that_fetched_everything_has_stalled(w, c
 
 
 @pytest.mark.parametrize(("commits", "is_blamed"), [((1, 2, 40, 3), True), ((1, 2, 40, 3, 4), False)])
-def test_a_commit_that_moves_the_offset_back_is_blamed_unless_the_group_went_on(w, commits, is_blamed):
+def test_a_stall_is_blamed_on_a_backward_offset_commit_unless_the_group_advanced_afterwards(w, commits, is_blamed):
     w.fill(40)
     w.fetch(0, 40)
     w.commit(*commits)
@@ -253,7 +255,7 @@ def test_a_commit_that_moves_the_offset_back_is_blamed_unless_the_group_went_on(
     assert ("back from 40 to 3" in stall.what, "still owns" in stall.advice) == (is_blamed, is_blamed)
 
 
-def test_a_group_whose_commits_all_fail_has_stalled_unless_they_took_effect(w):
+def test_failing_commits_are_reported_as_a_stall_unless_the_offsets_were_stored(w):
     w.fill(40)
     w.fetch(0, 40)
     w.commit()
@@ -262,7 +264,7 @@ def test_a_group_whose_commits_all_fail_has_stalled_unless_they_took_effect(w):
     assert w.stalls(stored={"g": {NAME: 40}}) == []
 
 
-def test_a_slow_group_has_not_stalled(w):
+def test_a_group_that_still_commits_slowly_is_reported_only_as_possibly_stalled(w):
     offsets = iter(range(1, 40))
     w.fill(40)
     w.commit(0)
@@ -271,7 +273,7 @@ def test_a_slow_group_has_not_stalled(w):
 
 
 @pytest.mark.parametrize(("outputs", "kind"), [(40, "stalled?"), (5, "stalled")])
-def test_a_group_within_one_long_poll_has_not_stalled_while_its_output_grows(w, outputs, kind):
+def test_a_group_that_stops_polling_is_not_reported_as_stalled_while_its_output_grows(w, outputs, kind):
     found = iter(range(40))
     w.fill(40)
     w.commit(0, 2)
@@ -279,7 +281,7 @@ def test_a_group_within_one_long_poll_has_not_stalled_while_its_output_grows(w, 
     assert kinds(w.stalls(lambda: w.clients.on_output(w.now_s, min(next(found), outputs)))) == [kind]
 
 
-def test_commits_tell_groups_with_one_client_id_apart(w):
+def test_stalls_are_tracked_per_group_even_if_the_groups_share_a_client_id(w):
     w.fill(40)
     w.fetch(0, 40)
     w.commit(10, group="audit")
@@ -288,7 +290,7 @@ def test_commits_tell_groups_with_one_client_id_apart(w):
 
 
 @pytest.mark.parametrize(("reads", "has_stalled"), [(1, False), (20, True)])
-def test_a_reader_without_a_group_has_to_go_on_only_if_it_followed_the_partition(w, reads, has_stalled):
+def test_a_consumer_without_a_group_counts_as_stalled_only_if_it_was_tailing_the_partition(w, reads, has_stalled):
     for each in range(reads):
         w.fill(1)
         w.fetch(each, each + 1)
