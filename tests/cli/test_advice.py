@@ -94,7 +94,7 @@ def test_an_error_makes_no_unfounded_suggestion(error_of, line, guess):
 
 
 @pytest.mark.parametrize("command", ["dump", "diagnose"])
-def test_the_error_for_a_file_that_is_no_log_says_once_what_to_name(error_of, command):
+def test_the_error_for_a_non_log_file_suggests_the_data_directory_only_once(error_of, command):
     assert error_of(f"log {command} controller.journal").count("name the data directory") == 1
 
 
@@ -103,13 +103,13 @@ def test_the_missing_directory_of_a_report_is_named_before_the_run(error_of, kra
     assert "create the directory reports" in error_of(line)
 
 
-def test_an_unknown_release_is_not_blamed_on_a_setting(tmp_path, caplog):
+def test_the_error_for_an_unknown_release_flag_does_not_mention_inter_broker_protocol_version(tmp_path, caplog):
     assert main.main(["controller", "--release", "7.6.0", "--listen", "127.0.0.1:0", "--data", str(tmp_path)]) == 2
     assert "'7.6.0': use one of 3.4" in caplog.text
     assert "inter.broker.protocol.version" not in caplog.text
 
 
-def test_the_error_that_a_controller_logs_gets_advice(tmp_path):
+def test_a_controller_given_a_report_as_its_fault_plan_logs_what_kind_of_file_it_is(tmp_path):
     arguments = ["controller", "--listen", "127.0.0.1:0", "--data", "data", "--faults", SAMPLES / "report.json"]
     done = subprocess.run([*PYKRAFT, *arguments], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 2
@@ -139,7 +139,7 @@ def test_a_kafka_listener_given_as_control_address_is_named_in_the_error(error_o
     assert "not the one of a Kafka listener" in error_of(f"faults list --control {kraft_controller.address}")
 
 
-def test_a_plan_that_is_read_as_properties_is_named(capsys):
+def test_a_migration_plan_passed_as_a_properties_file_is_identified_on_stderr(capsys):
     assert main.main(["migration", "preflight", "--properties", str(SAMPLES / "plan.toml")]) == 1
     assert "plan.toml is a migration plan, but is read as a properties file" in capsys.readouterr().err
 
@@ -147,7 +147,7 @@ def test_a_plan_that_is_read_as_properties_is_named(capsys):
 @pytest.mark.parametrize(
     ("text", "warnings"), [("[brokers]\nrestart = 'true'\n", 1), ("[brokers]\nnode.id=1\n", 0), ("", 0)]
 )
-def test_a_controller_is_warned_only_of_a_file_without_settings(tmp_path, text, warnings):
+def test_the_wrong_file_warning_appears_only_for_a_controller_file_without_settings(tmp_path, text, warnings):
     (tmp_path / "file").write_text(text)
     parser, _ = main._parsed(["controller", str(tmp_path / "file")])
     assert len(list(file_kinds.about_mistaken_properties(parser))) == warnings
@@ -162,7 +162,7 @@ def test_a_controller_is_warned_only_of_a_file_without_settings(tmp_path, text, 
         ("NetworkException", "NETWORK_EXCEPTION"),
     ],
 )
-def test_another_name_of_an_error_leads_to_kafkas_present_name(name, present):
+def test_an_alternative_error_name_gets_kafkas_current_name_as_a_suggestion(name, present):
     with pytest.raises(FaultError, match=f"did you mean '{present}'"):
         error_named(name)
 
@@ -182,11 +182,11 @@ def test_another_name_of_an_error_leads_to_kafkas_present_name(name, present):
         ("junit.xml", None),
     ],
 )
-def test_the_files_of_a_release_are_recognised(sample, kind):
+def test_the_kind_of_each_stored_sample_file_is_detected(sample, kind):
     assert file_kinds.kind_of(SAMPLES / sample) is kind
 
 
-def test_an_archive_is_not_taken_for_a_file_in_it(tmp_path):
+def test_a_tar_archive_that_contains_a_properties_file_is_not_detected_as_properties(tmp_path):
     with tarfile.open(tmp_path / "copy.tar", "w") as archive:
         archive.add(SAMPLES / "server.properties", "server.properties")
     assert file_kinds.kind_of(tmp_path / "copy.tar") is None
@@ -199,5 +199,5 @@ def test_expected_file_kinds_refer_only_to_existing_arguments():
     assert file_kinds._EXPECTED.keys() <= {name for each in actions for name in each.option_strings or [each.metavar]}
 
 
-def test_a_reader_of_a_journal_is_not_told_to_write_one(error_of):
+def test_journal_show_on_a_wrong_file_does_not_advise_creating_a_new_file(error_of):
     assert "new file" not in error_of("journal show slip.toml")

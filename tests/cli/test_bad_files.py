@@ -161,7 +161,7 @@ READ_AFTER_CONNECTING = {"zk diff --data"}
 """Options left untested because they need a connection. `migration finalize --data` covers the same reading code."""
 
 
-def test_every_argument_that_names_a_file_has_a_reader_here():
+def test_the_bad_file_tests_cover_every_argument_that_names_an_input_file():
     parser = main.make_parser(main.COMMANDS)
     load_all(parser)
     parsers = {command.prog.removeprefix("pykraft "): command for command in reversed([*subparsers(parser)])}

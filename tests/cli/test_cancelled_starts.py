@@ -21,7 +21,7 @@ COMMANDS = {
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_the_command_ends_and_leaves_no_node_running(name, tmp_path):
+def test_a_signal_during_startup_ends_the_command_and_leaves_no_node_running(name, tmp_path):
     command = [sys.executable, "-m", "tests.cli.cancelled_starts", tmp_path, *COMMANDS[name].split()]
     done = subprocess.run(command, cwd=HOME, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr[-5000:]

@@ -29,11 +29,11 @@ def test_the_exit_code_is_kept_if_only_the_last_flush_fails():
     assert without_reader("log", "diff", f"{CONTROLLER_DATA}@60", f"{CONTROLLER_DATA}@120") == (1, b"")
 
 
-def test_an_error_stays_an_error_without_a_reader_of_stderr(tmp_path):
+def test_a_failing_command_still_exits_2_if_its_stderr_pipe_is_closed(tmp_path):
     assert without_reader("log", "dump", tmp_path / "missing", with_stderr=True) == (2, None)
 
 
-def test_a_failed_suite_writes_its_report(tmp_path):
+def test_a_failed_conformance_run_writes_its_junit_report_despite_a_closed_pipe(tmp_path):
     with controller() as c:
         c.on("BrokerRegistration", error="UNKNOWN_SERVER_ERROR", times=None)
         target = ("--bootstrap-controller", c.address, "--case", "C-REG-01", "--junit", tmp_path / "junit.xml")
@@ -41,7 +41,7 @@ def test_a_failed_suite_writes_its_report(tmp_path):
     assert ET.parse(tmp_path / "junit.xml").findall(".//failure")
 
 
-def test_the_application_of_a_chaos_run_can_still_print(tmp_path):
+def test_a_chaos_runs_application_can_still_print_after_the_output_pipe_is_closed(tmp_path):
     application = f"import os; os.write(1, b'out'); os.write(2, b'err'); open({str(tmp_path / 'done')!r}, 'w')"
     without_reader("chaos", "--seed", 1, "--", sys.executable, "-c", application, with_stderr=True)
     assert (tmp_path / "done").exists()
@@ -58,7 +58,7 @@ def test_following_an_idle_journal_ends_when_the_output_pipe_is_closed(tmp_path)
     assert without_reader("journal", "follow", path) == (0, b"")
 
 
-def test_a_page_that_is_exported_to_a_pipe_may_lose_its_reader():
+def test_exporting_a_page_to_a_closed_pipe_exits_0_silently():
     assert without_reader("log", "view", CONTROLLER_DATA, "--export", "/dev/stdout") == (0, b"")
 
 

@@ -73,7 +73,7 @@ def test_clients_see_the_cluster_that_the_options_describe():
             until(lambda: "plain" not in admin.list_topics(timeout=WAIT_S).topics, "the ACL holds", deadline_s=WAIT_S)
 
 
-def test_a_topic_is_cleaned_over_http():
+def test_compaction_and_retention_can_be_triggered_over_http():
     with started(*CLUSTER, "--json", "--control", "127.0.0.1:0", "--brokers", "1") as running:
         ready = running.ready
         send(ready, "POST", "/topics", {"name": "t", "configs": {"cleanup.policy": "compact,delete"}})
@@ -146,7 +146,7 @@ def test_broker_faults_can_be_injected_over_http():
     assert {"event": "broker_fenced", "broker_id": 1} in map(json.loads, running.rest.splitlines())
 
 
-def test_the_fault_plan_the_journal_and_the_page_cover_clients(tmp_path):
+def test_client_requests_are_subject_to_the_fault_plan_and_appear_in_the_journal_and_the_ui(tmp_path):
     plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text('[[on]]\napi = "Produce"\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 2\n')
     with started(

@@ -52,7 +52,7 @@ def test_bash_completes_commands_options_and_paths(tmp_path: Path, capsys: pytes
         assert " ".join(sorted(done.stdout.split())) == expected, done.stderr
 
 
-def test_without_shtab_it_says_what_to_install(
+def test_print_completion_without_shtab_names_the_extra_to_install(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "shtab", None)

@@ -30,7 +30,7 @@ def on_full_disk(*words, room_bytes=500):
 @pytest.mark.parametrize(
     "words", ["edit LOG", "view LOG --export", "export LOG --parquet", "survey LOG --to", "recover LOG --to"]
 )
-def test_a_log_command_names_its_target_and_leaves_no_file(words, tmp_path):
+def test_a_log_command_on_a_full_disk_names_its_output_path_and_leaves_no_partial_file(words, tmp_path):
     if "--parquet" in words:
         pytest.importorskip("pyarrow")
     given = [CONTROLLER_DATA if word == "LOG" else word for word in words.split()]
@@ -40,7 +40,7 @@ def test_a_log_command_names_its_target_and_leaves_no_file(words, tmp_path):
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
 
-def test_a_page_names_the_directory_of_its_temporary_file(tmp_path):
+def test_a_page_export_on_a_full_disk_names_the_temporary_directory(tmp_path):
     (line,) = on_full_disk("log", "view", CONTROLLER_DATA, "--export", tmp_path / "page.html").splitlines()
     assert line.endswith(repr(tempfile.gettempdir()))
 
@@ -57,7 +57,7 @@ def test_an_anonymised_copy_is_removed_if_the_pseudonym_file_cannot_be_written(t
 
 
 @pytest.mark.parametrize("is_formatted", [False, True])
-def test_a_controller_that_cannot_start_names_its_directory(tmp_path, is_formatted):
+def test_a_controller_that_cannot_start_on_a_full_disk_names_its_data_directory(tmp_path, is_formatted):
     if is_formatted:
         with controller(data_directory=tmp_path):
             pass

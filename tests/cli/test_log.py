@@ -93,7 +93,7 @@ def test_dump_of_a_data_directory_covers_its_checkpoints_and_segments(
     assert "holds neither segments nor checkpoints" in capfd.readouterr().err
 
 
-def test_a_file_of_any_name_is_a_segment(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_segment_file_is_read_whatever_its_file_name(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     copy = tmp_path / "from-production"
     copy.write_bytes(CONTROLLER_LOG.read_bytes())
     for path in (CONTROLLER_LOG, copy):
@@ -124,7 +124,7 @@ def test_a_log_can_be_read_from_stdin(path: str) -> None:
 
 
 @pytest.mark.integration
-def test_a_closed_pipe_is_quiet(tmp_path: Path) -> None:
+def test_dump_exits_0_silently_when_its_output_pipe_is_closed(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(partitions_log(20, 1000)[0])
     command = [*PYKRAFT, "log", "dump", str(tmp_path / SEGMENT)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
@@ -176,7 +176,7 @@ def test_explain_takes_path_and_offset_in_either_order(tmp_path: Path, capsys, m
     assert "'six' is not an offset" in capsys.readouterr().err
 
 
-def test_bisect_takes_times(capsys) -> None:
+def test_bisect_accepts_timestamps_for_from_and_until(capsys) -> None:
     offset = StoredLog.at(CONTROLLER_DATA).image(MIDWAY).offset
     assert 0 < offset < 154
     assert main(["log", "bisect", str(CONTROLLER_DATA), "--until", MIDWAY, "--", "true"]) == 1

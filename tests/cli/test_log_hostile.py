@@ -209,7 +209,7 @@ def test_corruption_is_reported_with_its_byte_position_and_offset(
 @pytest.mark.parametrize(
     "content", [b"", bytes(100), CONTROLLER_LOG.read_bytes()[:40], CONTROLLER_LOG.read_bytes()[:70]]
 )
-def test_a_segment_without_a_whole_batch_holds_nothing(tmp_path: Path, content: bytes) -> None:
+def test_a_segment_without_a_complete_batch_is_treated_as_an_empty_log(tmp_path: Path, content: bytes) -> None:
     """A controller that is killed during its first append leaves a segment without a whole batch."""
     (tmp_path / SEGMENT).write_bytes(content)
     assert run("verify", str(tmp_path))[0] == bool(content)

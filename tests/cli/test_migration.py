@@ -414,7 +414,7 @@ def test_finalize_deletes_the_controller_znode_only_on_request(
 # -- zk ----------------------------------------------------------------------------------------------------------
 
 
-def test_dump_gives_each_znode_its_kind(run: Run, zookeeper: FakeZooKeeper) -> None:
+def test_zk_dump_labels_each_znode_with_its_kind(run: Run, zookeeper: FakeZooKeeper) -> None:
     load(zookeeper, tree("before"))
     make(zookeeper, {"/config/topics/broken": "["})
     code, printed = run("zk", "dump", "--zookeeper", "zk")

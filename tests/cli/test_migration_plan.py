@@ -117,7 +117,7 @@ def test_controller_properties_are_derived_from_the_brokers_properties(zookeeper
     assert "user_shop" not in written[4].read_text()
 
 
-def test_only_the_commands_are_edited_before_a_dry_run_passes(zookeeper, tmp_path, capfd):
+def test_a_generated_plan_passes_the_dry_run_once_its_shell_commands_are_filled_in(zookeeper, tmp_path, capfd):
     assert plan(*FILES) == 0
     path = tmp_path / "PLAN.toml"
     text = re.sub(r"(?m)^(restart|stop|check) = .*", r'\1 = "test {id} -lt 3000"', path.read_text())

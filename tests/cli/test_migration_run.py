@@ -174,7 +174,7 @@ def test_a_run_stops_at_an_unready_quorum_and_rollback_restores_the_files(operat
     assert operator.now() == operator.files
 
 
-def test_a_restart_that_failed_is_made_again(operator: Operator) -> None:
+def test_a_failed_node_restart_is_retried_by_the_next_run(operator: Operator) -> None:
     (operator.directory / "broken").touch()
     code, printed = operator("run", "--approve", "never")
     assert code == 2
@@ -219,7 +219,7 @@ def test_a_run_that_was_killed_before_it_changed_a_file_loses_nothing(
         ("stage", "yes\n", 1, ["restart 3000"]),
     ],
 )
-def test_nothing_is_done_that_was_not_approved(
+def test_a_step_runs_only_after_the_operator_confirms_it(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, approve: str, answer: str, code: int, done: Sequence[str]
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
@@ -281,7 +281,7 @@ def test_a_file_that_cannot_be_read_is_named(operator: Operator, name: str, text
     assert message in printed
 
 
-def test_the_file_of_another_node_is_refused(operator: Operator) -> None:
+def test_a_properties_file_with_another_nodes_id_is_refused(operator: Operator) -> None:
     (operator.directory / "broker-1.properties").write_text(BROKER.format(0, 0))
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (2, [])
@@ -325,7 +325,7 @@ async def test_an_orchestrator_that_lost_its_lock_starts_no_further_change(zooke
         await first.begin_change(port, 0, Mode.KRAFT, {}, is_new=False)
 
 
-def test_the_first_plan_has_the_brokers_of_the_cluster(
+def test_a_generated_plan_lists_the_brokers_registered_in_zookeeper(
     tmp_path: Path, zookeeper: FakeZooKeeper, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "PLAN.toml"
@@ -374,7 +374,7 @@ def test_a_plan_may_state_its_format() -> None:
 
 
 @pytest.mark.parametrize("action", ["run", "rollback", "rehearse"])
-def test_a_plan_of_a_newer_format_is_refused_for_its_format(operator: Operator, action: str) -> None:
+def test_a_plan_with_a_newer_format_version_is_refused_with_advice_to_upgrade(operator: Operator, action: str) -> None:
     (operator.directory / "PLAN.toml").write_text(f"format = 2\nnew_key = true\n{PLAN}")
     code, printed = operator(action)
     assert (code, operator.log) == (2, [])
@@ -428,7 +428,7 @@ def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Op
 
 
 @pytest.mark.integration
-def test_a_rehearsal_migrates_a_copy_and_only_reads_the_cluster(
+def test_a_rehearsal_leaves_the_real_zookeeper_and_properties_files_unchanged(
     operator: Operator, zookeeper: FakeZooKeeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.runner.POLL_INTERVAL_S", 0.01)
@@ -636,7 +636,7 @@ def test_warnings_and_min_isr_risks_are_reported_before_the_first_change(
     assert (code, printed.count("WARNING unmatched-accept"), "misspelt is accepted" in printed) == (0, 1, True)
 
 
-def test_fetch_makes_the_first_copy_and_keeps_an_edit_on_the_node(operator: Operator) -> None:
+def test_the_fetch_command_copies_a_nodes_properties_file_and_picks_up_later_edits(operator: Operator) -> None:
     (node := operator.directory / "node").mkdir()
     for broker in (0, 1):
         (operator.directory / f"broker-{broker}.properties").rename(node / str(broker))

@@ -74,7 +74,9 @@ def dry_run(capfd):
 
 
 @pytest.mark.parametrize(("release", "is_blocked"), [("3.8", True), ("3.9", False)])
-def test_running_controllers_that_ignore_unclean_elections_block(zookeeper, tmp_path, capfd, release, is_blocked):
+def test_the_dry_run_blocks_if_the_running_controllers_release_ignores_the_unclean_election_config(
+    zookeeper, tmp_path, capfd, release, is_blocked
+):
     set_dynamic(zookeeper, "<default>", {UNCLEAN: "true"})
     code, printed = dry_run(capfd)
     assert (code, "WARNING controller-release" in printed) == (0, True), printed
@@ -86,7 +88,9 @@ def test_running_controllers_that_ignore_unclean_elections_block(zookeeper, tmp_
 
 
 @pytest.mark.parametrize("begun", ["", "zookeeper.metadata.migration.enable=true\n"])
-def test_an_added_listener_blocks_before_and_during_the_migration(zookeeper, tmp_path, capfd, begun):
+def test_a_dynamically_added_listener_blocks_the_dry_run_before_and_during_the_migration(
+    zookeeper, tmp_path, capfd, begun
+):
     set_dynamic(
         zookeeper,
         1,
@@ -104,7 +108,7 @@ def test_an_added_listener_blocks_before_and_during_the_migration(zookeeper, tmp
     assert "id: dynamic-differs:listeners" in printed
 
 
-def test_a_new_plan_has_the_value_that_every_broker_runs_with(zookeeper, tmp_path):
+def test_generated_controller_properties_inherit_a_dynamic_config_that_all_brokers_share(zookeeper, tmp_path):
     for id_ in (0, 1):
         set_dynamic(zookeeper, id_, {UNCLEAN: "true"})
     options = [

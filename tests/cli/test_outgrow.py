@@ -74,7 +74,7 @@ def test_outgrow_hands_the_quorum_over_to_new_controllers(
     ("code", "outcome"),
     [(ErrorCode.INVALID_REQUEST, "was rejected"), (ErrorCode.REQUEST_TIMED_OUT, "kept failing for 0.2 s")],
 )
-def test_a_change_that_cannot_succeed_ends_the_command(monkeypatch, capsys, code, outcome) -> None:
+def test_outgrow_exits_1_with_the_reason_if_a_voter_cannot_be_added(monkeypatch, capsys, code, outcome) -> None:
     def reject(*_):
         raise voter_changes.VoterChangeError(code, "The reason.")
 
@@ -124,7 +124,7 @@ def test_suggested_commands_include_command_config_on_a_sasl_cluster(
 
 
 @pytest.mark.integration
-def test_a_controller_that_copies_the_log_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outgrow_waits_for_a_new_controller_to_catch_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     monkeypatch.setattr(outgrow, "LAG_MAX", -1)
     with controller(node_id=1, **QUICK) as first, join(2, first):
@@ -134,7 +134,7 @@ def test_a_controller_that_copies_the_log_is_waited_for(monkeypatch: pytest.Monk
     assert step.text.startswith("Controller 2 is catching up")
 
 
-def test_a_broker_that_has_not_found_the_new_leader_is_waited_for() -> None:
+def test_outgrow_waits_until_every_broker_fetches_from_the_new_leader() -> None:
     """A broker may be able to find the new leader only through the controllers that are leaving."""
     with controller(node_id=1, **QUICK) as first, simulated_brokers(first, 1):
         first.wait(lambda image: any(not broker.fenced for broker in image.brokers.values()))

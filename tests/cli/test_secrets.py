@@ -69,7 +69,7 @@ def test_passwords_and_unknown_keys_are_secret(resource, name, is_secret):
     assert is_secret_config(ResourceType[resource], name) is is_secret
 
 
-def test_a_diff_says_that_a_secret_differs(log, tmp_path, capsys):
+def test_log_diff_reports_a_changed_secret_without_showing_its_value(log, tmp_path, capsys):
     text = output(capsys, "log", "diff", f"{log}@1", log, code=1)
     assert '"log.cleaner.threads":"47"' in text
     assert '"plugin.basic.auth.user.info":"[hidden]"' in text
@@ -124,7 +124,7 @@ def test_an_anonymised_journal_has_no_secret_and_no_address():
 
 
 @pytest.mark.integration
-def test_copies_of_secrets_are_private(log, tmp_path, capsys):
+def test_files_written_by_log_edit_and_log_export_are_readable_only_by_their_owner(log, tmp_path, capsys):
     output(capsys, "log", "edit", log, tmp_path / "out/copy", code=0)
     output(capsys, "log", "edit", log / "__cluster_metadata-0" / SEGMENT, tmp_path / "out" / SEGMENT, code=0)
     (tmp_path / "out/config_record.parquet").touch(0o644)
@@ -134,7 +134,7 @@ def test_copies_of_secrets_are_private(log, tmp_path, capsys):
 
 
 @pytest.mark.parametrize("command", ["log dump", "log image", "log explain", "zk dump"])
-def test_a_command_that_prints_secrets_says_so(command, capsys):
+def test_the_help_warns_if_a_command_prints_unredacted_secrets(command, capsys):
     with pytest.raises(SystemExit):
         main([*command.split(), "--help"])
     assert "Secrets are not redacted" in " ".join(capsys.readouterr().out.split())

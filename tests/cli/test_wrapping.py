@@ -26,13 +26,13 @@ def width(text):
 
 
 @pytest.mark.parametrize("command", ["log diagnose incident/follower", "scenario list"])
-def test_a_terminal_gets_the_same_words_in_shorter_lines(printed, command):
+def test_output_is_wrapped_to_the_terminal_width_without_changing_its_words(printed, command):
     pipe, terminal = printed(command, is_terminal=False), printed(command, is_terminal=True)
     assert width(terminal) <= 80 < width(pipe)
     assert terminal.split() == pipe.split()
 
 
-def test_a_command_in_the_advice_is_never_broken(printed):
+def test_line_wrapping_does_not_split_a_suggested_command(printed):
     terminal = printed("log diagnose incident/follower", is_terminal=True, columns=30)
     assert "`kafka-leader-election --election-type unclean`" in terminal
 
