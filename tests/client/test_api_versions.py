@@ -21,7 +21,7 @@ def test_latest_usable_is_the_highest_version_that_both_sides_support(theirs, at
 
 
 @pytest.mark.parametrize(("error", "tried"), [(ProtocolError, [3, 2, 1, 0]), (OSError, [3])])
-async def test_only_an_undecodable_response_leads_to_an_older_version(error, tried):
+async def test_api_versions_is_retried_with_an_older_version_only_after_an_undecodable_response(error, tried):
     sent = []
 
     async def send(request, version):

@@ -78,13 +78,13 @@ async def test_no_address_after_a_healthy_leader_gets_a_request(network, autojum
 
 
 @pytest.mark.parametrize("silence", ["frozen", "drops packets"])
-async def test_a_silent_first_address_delays_only_the_first_search(silence, network, autojump_clock):
+async def test_an_unresponsive_first_address_delays_only_the_first_leader_search(silence, network, autojump_clock):
     network.roles = {A: silence, B: "follower", C: "leader"}
     search = LeaderSearch(ADDRESSES)
     assert [await timed(search), await timed(search)] == [(C, HEAD_START_S), (C, 0)]
 
 
-async def test_a_slow_leader_is_found_on_its_first_connection_and_the_wait_names_it(network, autojump_clock, caplog):
+async def test_a_slow_leader_is_awaited_on_one_connection_and_its_address_is_logged(network, autojump_clock, caplog):
     network.roles, network.delays_s = {A: "leader", B: "stopped", C: "stopped"}, {A: LIMIT_S - 1}
     assert await timed(LeaderSearch(ADDRESSES)) == (A, LIMIT_S - 1)
     assert network.attempts[A] == 1
@@ -102,7 +102,7 @@ async def test_the_successor_of_a_frozen_leader_is_found_as_soon_as_it_is_electe
 
 
 @pytest.mark.parametrize(("silence", "limit_s"), [("frozen", LIMIT_S), ("drops packets", 30)])
-async def test_with_a_stopped_majority_only_the_first_search_waits_for_the_full_timeout(
+async def test_only_the_first_leader_search_waits_the_full_timeout_if_most_voters_are_stopped(
     silence, limit_s, network, autojump_clock
 ):
     network.roles = {A: silence, B: "stopped", C: "stopped"}
@@ -116,7 +116,7 @@ async def test_with_a_stopped_majority_only_the_first_search_waits_for_the_full_
 
 
 @pytest.mark.parametrize("are_all_stopped", [False, True])
-async def test_a_silent_majority_gets_the_full_timeout_again_unless_it_is_known_to_be_stopped(
+async def test_unresponsive_voters_get_the_full_timeout_in_each_search_unless_known_to_be_stopped(
     are_all_stopped, network, autojump_clock
 ):
     network.roles = {A: "frozen", B: "frozen", C: "stopped"}
@@ -127,7 +127,7 @@ async def test_a_silent_majority_gets_the_full_timeout_again_unless_it_is_known_
 
 
 @pytest.mark.parametrize("voter_count", [None, 3])
-async def test_a_slow_leader_is_found_after_its_silence_if_only_some_voters_are_given(
+async def test_a_search_over_some_of_the_voters_finds_a_slow_leader_that_timed_out_before(
     voter_count, network, autojump_clock
 ):
     network.roles = {A: "frozen", B: "stopped"}
@@ -138,7 +138,7 @@ async def test_a_slow_leader_is_found_after_its_silence_if_only_some_voters_are_
     assert await timed(search) == (A, 2)
 
 
-async def test_a_controller_that_responds_disproves_that_all_are_stopped(network, autojump_clock):
+async def test_one_responding_controller_overrides_the_assumption_that_all_are_stopped(network, autojump_clock):
     network.roles = {A: "frozen", B: "follower", C: "stopped"}
     search = LeaderSearch(ADDRESSES)
     search.are_all_stopped = True
@@ -153,7 +153,7 @@ async def test_a_rejected_login_is_not_repeated_while_another_address_is_silent(
     assert network.attempts[B] == 1
 
 
-async def test_a_leader_that_falls_silent_is_named_by_the_error(network, autojump_clock):
+async def test_the_timeout_error_has_the_address_of_the_unresponsive_leader(network, autojump_clock):
     network.roles = {A: "leader"}
     with pytest.raises(NodeRequestError, match=A):
         async with LeaderSearch([A]).connected(LIMIT_S):

@@ -67,7 +67,7 @@ def test_follow_and_view_miss_and_repeat_nothing_in_a_failover(tmp_path):
     assert any(each["kind"] == "controller-election" for each in changes)
 
 
-def test_follow_begins_at_the_end_and_discards_what_it_has_read(monkeypatch, capsys):
+def test_follow_starts_at_the_log_end_and_deletes_the_local_segments_that_it_has_read(monkeypatch, capsys):
     monkeypatch.setattr(log_copy, "SEGMENT_BYTES", 1)
     printed, segments = [], []
 
@@ -91,7 +91,7 @@ def test_follow_begins_at_the_end_and_discards_what_it_has_read(monkeypatch, cap
     assert all(segments)
 
 
-def test_the_epoch_of_an_isolated_candidate_does_not_hide_the_leader(tmp_path):
+def test_the_leader_is_found_even_if_an_isolated_candidate_reports_a_higher_epoch(tmp_path):
     def stand_for_election(request, response):
         partition = response.responses[0].partitions[0]
         is_known = request.message.topics[0].partitions[0].current_leader_epoch == 99
@@ -105,7 +105,7 @@ def test_the_epoch_of_an_isolated_candidate_does_not_hide_the_leader(tmp_path):
     assert live.leader == leader.address
 
 
-def test_each_command_reads_the_quorum_as_it_reads_the_disk(tmp_path, capsys):
+def test_log_commands_give_the_same_output_for_a_live_quorum_and_its_data_directory(tmp_path, capsys):
     with controller(metadata_max_idle_interval_ms=0) as c:
         c.wait(lambda image: image.controllers)
         set_quota([c.address], "alice")
@@ -148,7 +148,7 @@ def test_fetch_saves_the_history_before_the_newest_snapshot(voters, tmp_path, ca
     assert "not an empty" in run(capsys, "fetch", "--bootstrap-controller", c.address, "--to", tmp_path, code=2).err
 
 
-def test_a_copy_continues_behind_a_snapshot_of_a_later_epoch(tmp_path):
+def test_a_log_copy_resumes_without_fetch_snapshot_after_a_snapshot_in_a_later_epoch(tmp_path):
     with controller() as c:
         live = LiveLog([c.address], None, LogCopy(tmp_path, has_history=False))
         caught_up(live)

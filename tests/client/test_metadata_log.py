@@ -15,7 +15,7 @@ async def download(data, size):
     return chunks
 
 
-async def test_each_chunk_begins_where_the_previous_one_ended():
+async def test_a_snapshot_is_downloaded_in_consecutive_chunks():
     assert await download(b"abcdefg", 7) == [b"abc", b"def", b"g"]
 
 
