@@ -39,7 +39,7 @@ def patient(monkeypatch):
 
 @own_cluster()
 @pytest.mark.usefixtures("patient")
-def test_all_brokers_have_a_change_when_it_is_acknowledged(target, name):
+def test_create_topics_responds_only_after_a_slow_broker_has_the_new_topic(target, name):
     target.handle.leader.on("Fetch", client_id="raft-client-3", delay_s=0.2)
     for topic in (f"{name}a", f"{name}b"):
         target.send(1, CreateTopicsRequestData([CreatableTopic(topic, 1, 1)], 30_000), 7)
@@ -48,7 +48,7 @@ def test_all_brokers_have_a_change_when_it_is_acknowledged(target, name):
 
 @own_cluster()
 @pytest.mark.usefixtures("patient")
-def test_the_first_request_finds_a_coordinator_and_a_cut_off_broker_delays_nothing(target, name):
+def test_the_first_find_coordinator_succeeds_and_create_topics_does_not_wait_for_a_cut_off_broker(target, name):
     assert target.send(1, FindCoordinatorRequestData(key=name), 3).node_id in target.broker_ids
     target.broker(3).cut_off()
     assert not target.send(1, CreateTopicsRequestData([CreatableTopic(name, 1, 1)], 30_000), 7).topics[0].error_code
@@ -65,7 +65,7 @@ def test_the_log_says_once_why_there_is_no_coordinator(target, caplog):
 
 
 @own_cluster(offsets_commit_timeout_ms=100)
-def test_kafka_3_forgets_a_commit_that_has_timed_out(target, name):
+def test_release_3_does_not_apply_an_offset_commit_that_timed_out(target, name):
     topic, group = target.create_topic(), RawGroup(target, name)
     follower = target.broker(next(each for each in target.broker_ids if each != group.coordinator))
     follower.pause_replication()

@@ -105,7 +105,7 @@ def test_a_broker_does_not_describe_controllers(target):
     assert response.error_message.endswith("of type BROKER, but we wanted an endpoint of type CONTROLLER")
 
 
-def test_topic_partitions_come_in_pages(target, name):
+def test_describe_topic_partitions_paginates_with_a_cursor(target, name):
     a, b, c = f"{name}a", f"{name}b", f"{name}c"
     target.create_topic(partitions=4, name=a)
     target.create_topic(name=c)
@@ -169,7 +169,7 @@ def test_a_broker_checks_configs_before_it_forwards_them(target, changed, messag
         ("message.max.bytes", APPEND, "1", E.INVALID_CONFIG),
     ],
 )
-def test_a_broker_checks_the_value_that_a_change_results_in(target, name, operation, value, error):
+def test_a_broker_validates_the_resulting_value_of_an_incremental_config_change(target, name, operation, value, error):
     changed = resource(BROKER, "1", (name, value), operation=operation)
     response = target.send(1, configs.IncrementalAlterConfigsRequestData([changed], validate_only=True), 1)
     assert response.responses[0].error_code == error
@@ -186,7 +186,7 @@ def test_incremental_alter_configs_returns_a_separate_result_for_each_resource(t
     assert name in [each.name for each in listed]
 
 
-def test_a_default_of_the_cluster_reaches_the_topics(target):
+def test_a_topic_inherits_a_cluster_wide_dynamic_broker_config(target):
     topic, change = target.create_topic(), ("log.flush.interval.messages", "1000000")
     assert alter(target, resource(BROKER, "", change))[0][0] == E.NONE
     try:

@@ -121,7 +121,7 @@ def test_an_unclean_election_loses_records_and_the_old_leader_truncates(target, 
     assert read(client, topic, 2) == [b"kept", b"new"]
 
 
-def test_a_leader_that_is_cut_off_is_fenced_and_loses_what_only_it_acknowledged(target, clients, client):
+def test_a_cut_off_leader_is_fenced_and_truncates_its_unreplicated_records_on_reconnect(target, clients, client):
     topic = target.create_topic(assignment=[[1, 2, 3]])
     write(clients, topic, b"a")
     target.broker(1).cut_off()

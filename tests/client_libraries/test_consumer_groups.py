@@ -136,7 +136,7 @@ def test_a_regex_subscription_picks_up_new_topics(target, clients, name, consume
     ("conf", "pattern", "words"),
     [({}, "^a{1001}", "regular expression"), ({"group.remote.assignor": "x"}, "t", "assignor")],
 )
-def test_the_client_reports_a_wrong_subscription(conf, pattern, words, clients, group):
+def test_poll_returns_an_error_for_an_invalid_subscription(conf, pattern, words, clients, group):
     consumer = clients.confluent_consumer({"group.protocol": "consumer"} | conf)
     consumer.subscribe([pattern])
     assert words in consumer.poll(DEADLINE_S).error().str()
@@ -189,7 +189,7 @@ def test_a_member_that_keeps_a_revoked_partition_is_removed(group, topic):
     assert [each.member_id for each in group.state().members] == ["waiting"]
 
 
-def test_a_session_ends_by_the_groups_own_timeout(target, group, topic):
+def test_a_member_expires_after_the_session_timeout_in_its_group_config(target, group, topic):
     configs = [{"name": "consumer.session.timeout.ms", "value": str(2 * HEARTBEAT_MS)}]
     resources = [{"resource_type": 32, "resource_name": group.id, "configs": configs}]
     assert not group.send(message(ApiKey.INCREMENTAL_ALTER_CONFIGS, resources=resources), 1).responses[0].error_code
@@ -220,7 +220,7 @@ def test_a_group_survives_the_shutdown_of_its_coordinator(target, clients, group
 
 @pytest.mark.pykraft_only
 @pytest.mark.parametrize("error", ["FENCED_MEMBER_EPOCH", "UNKNOWN_MEMBER_ID"])
-def test_an_injected_error_removes_the_member_which_joins_again(error, target, group, consume):
+def test_a_member_is_removed_and_rejoins_after_an_injected_heartbeat_error(error, target, group, consume):
     consumer = consume()
     epoch = group.wait_stable(1).group_epoch
     target.handle.on("ConsumerGroupHeartbeat", error=error, times=1)

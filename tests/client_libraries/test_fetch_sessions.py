@@ -101,7 +101,7 @@ def test_an_incremental_response_has_only_partitions_with_new_data(target, topic
     assert values(session.send({1: 1})[1]) == [b"b"]
 
 
-def test_a_write_ends_the_wait_of_a_request_that_does_not_list_the_partition(target, topic, session):
+def test_a_write_to_a_session_partition_completes_an_incremental_fetch_that_omits_it(target, topic, session):
     with connect(target) as connection:
         request = session.request(max_wait_ms=LONG_MS)
         connection.send(request, 12)
@@ -128,7 +128,7 @@ def test_a_wrong_epoch_a_switch_to_topic_ids_and_a_closed_session_get_session_er
     assert error() == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
 
-def test_a_version_that_cannot_report_a_divergence_is_unsupported(target, topic):
+def test_a_version_11_fetch_on_a_session_with_a_diverged_partition_gets_unsupported_version(target, topic):
     write(target, topic, 0, b"a")
     session = Session(target, topic)
     request = session.request({0: 5})
@@ -141,7 +141,7 @@ def test_a_version_that_cannot_report_a_divergence_is_unsupported(target, topic)
     ]
 
 
-def test_a_session_ends_with_its_last_partition(session):
+def test_a_fetch_session_is_closed_when_all_its_partitions_are_forgotten(session):
     assert session.send(forget=[0, 1, 2]) == {}
     assert session.id == 0
 

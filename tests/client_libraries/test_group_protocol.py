@@ -80,7 +80,7 @@ def test_a_member_joins_in_every_version(group, version):
         ({"protocols": ()}, E.INCONSISTENT_GROUP_PROTOCOL),
     ],
 )
-def test_a_bad_join_leaves_the_group_alone(group, fields, error):
+def test_an_invalid_join_group_is_rejected_without_starting_a_rebalance(group, fields, error):
     member = group.join_alone()
     assert group.join(**fields).error_code == error
     assert group.heartbeat(member.member_id, 1) == E.NONE

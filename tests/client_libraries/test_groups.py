@@ -93,7 +93,7 @@ def test_a_static_member_returns_without_a_rebalance(kind, group, consume):
     assert group.heartbeat(before.member_id, generation, "one") == E.FENCED_INSTANCE_ID
 
 
-def test_confluent_administers_a_group(clients, group, topic, consume):
+def test_confluent_describes_and_deletes_a_group_and_manages_its_offsets(clients, group, topic, consume):
     from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, TopicPartition
 
     admin, member = clients.confluent_admin(), consume("confluent", client_id="me")
@@ -123,7 +123,7 @@ def test_confluent_administers_a_group(clients, group, topic, consume):
     assert group.offsets() == {}
 
 
-def test_kafka_python_administers_a_group(target, clients, group, topic, consume):
+def test_kafka_python_removes_group_members_and_deletes_offsets_and_the_group(target, clients, group, topic, consume):
     from kafka import TopicPartition
     from kafka.admin import MemberToRemove
     from kafka.structs import OffsetAndMetadata

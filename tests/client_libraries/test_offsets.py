@@ -47,7 +47,7 @@ def test_an_offset_is_unstable_until_its_transaction_ends(target, clients, group
     eventually(lambda: stable_offset(group, topic), expected)
 
 
-def test_a_later_commit_outlasts_an_earlier_transaction(target, clients, group, name):
+def test_committing_a_transaction_does_not_overwrite_a_later_plain_offset_commit(target, clients, group, name):
     topic = target.create_topic()
     producer = begin_with_offset(clients, name, topic, 7)
     assert group.commit(topic, 3) is E.NONE
@@ -68,7 +68,7 @@ def test_a_former_member_cannot_commit_in_a_transaction(target, clients, group, 
 
 
 @pytest.mark.faults
-def test_the_next_coordinator_ends_an_open_transaction(target, clients, group, name):
+def test_an_open_transactions_offsets_are_committed_after_a_group_coordinator_change(target, clients, group, name):
     topic = target.create_topic()
     producer = begin_with_offset(clients, name, topic, 7)
     target.broker(group.coordinator).shut_down()

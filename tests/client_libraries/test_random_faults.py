@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.integration, *map(pytest.mark.filterwarnings, CLIENTS_
 
 @pytest.mark.expiry
 @pytest.mark.parametrize("seed", [each + 1 for each in seeds(1, nightly=50)])
-def test_nothing_acknowledged_is_lost_duplicated_or_reordered(seed):
+def test_random_faults_do_not_lose_duplicate_or_reorder_acknowledged_records(seed):
     shape = {"brokers": 4, "controllers": 1 + 2 * (seed % 2 == 0), "log_dirs": 2, "min_insync_replicas": 2}
     with cluster(**shape) as c, closing(Clients(c.bootstrap_servers, "load")) as clients:
         c.create_topic("t", PARTITIONS + 1, 3)  # The last partition stays idle.

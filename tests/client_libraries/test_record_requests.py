@@ -239,7 +239,7 @@ def delete(target, topic, offset, via=1):
     return target.send(via, deletion.DeleteRecordsRequestData([wanted], LONG_MS), 2).topics[0].partitions[0]
 
 
-def test_a_deletion_is_complete_when_the_follower_has_it(target, topic):
+def test_delete_records_responds_after_the_follower_has_deleted_the_records_too(target, topic):
     produce(target, topic, batch(b"a", b"b"))
     assert delete(target, topic, -1).low_watermark == 2
     assert [fetch(target, topic, 1, via=each).error_code for each in (1, 2)] == [ErrorCode.OFFSET_OUT_OF_RANGE] * 2

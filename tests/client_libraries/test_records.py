@@ -48,7 +48,7 @@ def test_keys_headers_timestamps_and_tombstones_come_back(target, client):
 
 
 @pytest.mark.parametrize("acks", [0, 1])
-def test_records_arrive_in_order_without_full_acknowledgement(target, client, acks):
+def test_records_arrive_in_order_without_acks_all(target, client, acks):
     topic = target.create_topic()
     offsets = client.produce(topic, numbered(20), acks=acks)
     assert not acks or offsets == list(range(20))

@@ -21,7 +21,7 @@ def test_each_python_client_can_produce_to_the_test_cluster(target, clients, cli
 
 
 @pytest.mark.faults
-def test_healing_ends_all_faults(target, clients):
+def test_heal_restores_the_full_isr_after_paused_cut_off_and_killed_brokers(target, clients):
     topic = target.create_topic(assignment=[[1, 2, 3]])
     target.broker(2).pause_replication()
     producer = clients.kafka_python_producer(acks=1, enable_idempotence=False)
