@@ -88,7 +88,7 @@ def test_reserved_names_are_rejected_as_attributes(name: str) -> None:
     ("arguments", "instead"),
     [([], "tools/generate"), (["write"], "tools/generate"), (["check"], "tools/generate --check")],
 )
-def test_a_former_command_names_its_replacement(arguments, instead, capsys):
+def test_a_removed_generator_command_fails_and_names_its_replacement(arguments, instead, capsys):
     with pytest.raises(SystemExit, match="2"):
         main(arguments)
     assert f"run `{instead}`" in capsys.readouterr().err

@@ -27,7 +27,7 @@ def field(name: str, versions: str, kind: str = "int32", **more: Any) -> dict[st
     return {"name": name, "type": kind, "versions": versions, **more}
 
 
-def test_later_versions_are_added() -> None:
+def test_merging_adds_the_newer_schemas_versions_and_fields() -> None:
     first = message("0-2", field("A", "0+"), field("B", "0-1"), field("C", "1+"))
     second = message("1-3", field("A", "0+"), field("B", "0-1"), field("New", "3+"), field("C", "1-2"))
     merged = merge(first, second)
@@ -84,7 +84,7 @@ def test_merging_fails_if_the_releases_disagree_about_a_version(second: Message)
         merge(first, second)
 
 
-def test_unstable_versions_may_differ() -> None:
+def test_merged_schemas_may_disagree_about_an_unstable_version() -> None:
     first = message("0", field("A", "0+"))
     second = message("0-1", field("A", "0+", "int64"))
     with pytest.raises(SchemaError, match=r"disagree about versions \[0\]"):

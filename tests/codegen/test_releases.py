@@ -17,7 +17,7 @@ def test_the_releases_are_known_in_their_order() -> None:
 
 
 @pytest.mark.parametrize("name", RELEASES)
-def test_a_release_has_its_apis_and_records(name: str) -> None:
+def test_the_generated_api_and_record_versions_match_each_releases_definition(name: str) -> None:
     release = RELEASES[name]
     found = api.release_apis(name)
     assert list(found) == sorted(release.apis)

@@ -113,7 +113,7 @@ def test_a_file_that_is_not_a_json_object_is_rejected(tmp_path: Path, text: str)
 
 
 @pytest.mark.integration
-def test_every_schema_is_written_as_it_was_read() -> None:
+def test_every_schema_file_round_trips_through_parsing_and_formatting() -> None:
     messages = load_all(ROOT)
     assert len(messages) > 200
     for message in messages:
