@@ -24,7 +24,9 @@ def freeze(monkeypatch):
     ("phase", "generation", "survivors", "is_frozen"),
     [("stop", 2, 50_000, True), ("stop", 2, 49_999, False), ("stop", 1, 50_000, False), ("start", 2, 50_000, False)],
 )
-def test_many_survivors_of_a_full_collection_are_frozen(freeze, phase, generation, survivors, is_frozen):
+def test_gc_freeze_is_called_only_if_many_objects_survive_a_full_collection(
+    freeze, phase, generation, survivors, is_frozen
+):
     with patch.object(sys, "getallocatedblocks", lambda: 1_000_000 + survivors):
         collector.freeze_survivors(phase, {"generation": generation})
     assert freeze.called == is_frozen

@@ -32,7 +32,7 @@ def damaged(data, count):
         yield bytes(copy)
 
 
-def test_settings_are_kept_byte_for_byte_or_rejected():
+def test_a_damaged_properties_file_round_trips_or_raises_config_error():
     accepted = 0
     for data in damaged(SETTINGS, 200):
         with suppress(ConfigError):

@@ -50,7 +50,7 @@ def test_depth_and_digit_limits_are_exact_and_ignore_string_contents(seed, monke
 
 
 @pytest.mark.parametrize("quotes", ["#", "'", '"', "'''", '"""'])
-def test_dots_in_strings_and_comments_are_no_keys(quotes):
+def test_dots_in_toml_strings_and_comments_do_not_count_towards_the_key_depth_limit(quotes):
     text = f"a = 1 # {'b.' * 99}" if quotes == "#" else f"a = {quotes}{'b.' * 99}{quotes}"
     assert decode_toml(text) == tomllib.loads(text)
 

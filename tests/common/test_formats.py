@@ -3,7 +3,7 @@ import pytest
 from pykraft.common.formats import FormatVersionError, check_format_version
 
 
-def test_no_version_means_version_1():
+def test_a_missing_format_version_defaults_to_1():
     assert [check_format_version(found, 2, "plan.toml") for found in (None, 1, 2)] == [1, 1, 2]
 
 
@@ -13,6 +13,6 @@ def test_a_newer_version_is_rejected():
 
 
 @pytest.mark.parametrize("found", [0, -1, True, "1", 1.0, []])
-def test_a_value_that_is_no_version_is_rejected(found):
+def test_a_format_version_that_is_not_a_whole_number_is_rejected(found):
     with pytest.raises(FormatVersionError, match="expected a whole number"):
         check_format_version(found, 2, "plan.toml")

@@ -11,7 +11,7 @@ KNOWN = ["Fetch", "FetchSnapshot", "NOT_CONTROLLER", "--until"]
     ("word", "meant"),
     [("Fetsh", "Fetch"), ("not_controler", "NOT_CONTROLLER"), ("untill", "--until"), ("--x", None), ("", None)],
 )
-def test_the_known_spelling_is_returned_whatever_the_case_and_dashes(word, meant):
+def test_a_spelling_suggestion_ignores_case_and_dashes(word, meant):
     assert nearest(word, KNOWN) == meant
 
 

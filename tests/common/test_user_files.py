@@ -27,7 +27,7 @@ def test_every_encoding_gives_the_same_text_and_lines(tmp_path, encoding, line_e
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 @pytest.mark.parametrize("is_pipe", [False, True])
 @pytest.mark.parametrize("size", [2048, 2049])
-def test_the_limit_is_exact_for_files_and_pipes(tmp_path, monkeypatch, pack, is_pipe, size):
+def test_a_file_or_pipe_is_read_at_the_size_limit_and_rejected_above_it(tmp_path, monkeypatch, pack, is_pipe, size):
     monkeypatch.setattr(user_files, "TEXT_BYTES_MAX", 1)  # Makes 2 KiB a high limit.
     path = tmp_path / "file"
     if is_pipe:
@@ -56,7 +56,7 @@ def test_oversized_gzip_content_is_rejected_without_being_held_in_memory(tmp_pat
         tracemalloc.stop()
 
 
-def test_a_long_line_is_skipped(monkeypatch):
+def test_read_lines_yields_none_for_a_line_over_the_length_limit(monkeypatch):
     monkeypatch.setattr(user_files, "_CHUNK_BYTES", 4)
     stream = io.BytesIO(b"first\n" + b"x" * 9 + b"\n" + b"y" * 30 + b"\nlast")
     assert list(read_lines(stream, 10, first_bytes_max=5)) == [None, b"x" * 9 + b"\n", None, b"last"]

@@ -13,6 +13,6 @@ def test_the_last_item_of_a_list_is_joined_with_and(items, text):
     assert listed(items) == text
 
 
-def test_the_items_beyond_the_limit_are_counted():
+def test_a_long_list_is_shortened_and_ends_with_the_number_of_omitted_items():
     assert [some(range(count), 2) for count in (2, 3, 1202)] == ["0, 1", "0, 1 and 1 more", "0, 1 and 1,200 more"]
     assert [some_lines(lines, 2) for lines in ("ab", "abc")] == [["a", "b"], ["a", "b", "and 1 more"]]
