@@ -69,7 +69,7 @@ def test_a_read_only_http_route_ignores_an_unused_query_parameter(tmp_path):
             assert json.load(response)["cluster_id"] == ready["cluster_id"]
 
 
-def test_the_argument_of_inject_is_importable():
+def test_fault_types_can_be_imported_from_the_fake_zookeeper_module():
     from pykraft.testing.fake_zookeeper import FakeZooKeeper, Fault, FaultKind, On
 
     FakeZooKeeper().inject(Fault(next(iter(FaultKind)), on=next(iter(On))))
@@ -81,7 +81,7 @@ def test_a_string_for_racks_gives_one_letter_to_each_broker_with_a_warning(kraft
     assert any(each.levelno == logging.WARNING and "racks=" in each.message for each in caplog.records)
 
 
-def test_a_brokers_properties_may_have_the_controllers_id(kraft_controller, caplog):
+def test_broker_properties_accepts_the_controllers_node_id_with_a_warning(kraft_controller, caplog):
     assert kraft_controller.broker_properties(node_id=1)["node.id"] == "1"
     assert any(each.levelno == logging.WARNING and "id of a controller" in each.message for each in caplog.records)
 

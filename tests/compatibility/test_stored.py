@@ -259,7 +259,7 @@ def test_stored_fetched_and_recovered_logs_are_read_and_verified(stored, name):
 @pytest.mark.integration
 @since("0.2.0")
 @pytest.mark.parametrize(("start", "name"), [(controller, "recovered"), (quorum, "quorum")])
-def test_controllers_continue_on_their_directories(stored, start, name):
+def test_controllers_start_on_data_directories_from_earlier_releases_with_their_metadata(stored, start, name):
     with start(data_directory=stored / name) as handle:
         assert handle.cluster_id == CLUSTER_ID
         handle.read(lambda image: assert_is_the_sample_cluster(image, "broker"))

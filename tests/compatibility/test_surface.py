@@ -49,7 +49,7 @@ NOW_NONE = dict.fromkeys(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("part", PARTS)
-def test_nothing_released_is_gone_or_narrower(part, tmp_path):
+def test_no_released_public_api_has_been_removed_or_narrowed(part, tmp_path):
     subprocess.run([sys.executable, "-m", "tools.public_api", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
     found = []

@@ -25,13 +25,13 @@ def test_every_release_has_frozen_tests():
         ("<testcase/><testcase><skipped/></testcase>", 0, "PASSED"),
     ],
 )
-def test_the_check_passes_only_if_a_test_has_run_and_none_has_failed(tmp_path, cases, exit_code, expected):
+def test_the_upgrade_check_passes_only_if_a_test_has_run_and_none_has_failed(tmp_path, cases, exit_code, expected):
     report = tmp_path / "junit.xml"
     report.write_text(f"<testsuites><testsuite>{cases}</testsuite></testsuites>")
     assert verdict("tests", exit_code, report).startswith(expected)
 
 
-def test_left_out_tests_are_counted_apart(tmp_path):
+def test_the_summary_counts_excluded_tests_separately_from_skipped_ones(tmp_path):
     left_out = f'<testcase><skipped message="{LEFT_OUT_PREFIX}wording"/></testcase>'
     report = tmp_path / "junit.xml"
     report.write_text(f"<testsuite><testcase/><testcase><skipped/></testcase>{left_out * 2}</testsuite>")
