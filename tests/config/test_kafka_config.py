@@ -78,7 +78,7 @@ def test_providers_read_at_most_100_files(secrets):
     assert ["more than 100 files" in config.unknown[key] for key in ("99", "100")] == [False, True]
 
 
-def test_a_provider_that_is_not_configured_leaves_the_text_with_a_warning(caplog):
+def test_a_placeholder_with_an_unconfigured_provider_stays_literal_and_logs_a_warning(caplog):
     assert KafkaConfig.of({"key": "${env:NAME}"}, ENVIRONMENT)["key"] == "${env:NAME}"
     assert caplog.messages == ["key has a placeholder whose provider is not in config.providers: its text is the value"]
 
@@ -113,7 +113,7 @@ def test_node_id_and_log_directories_fall_back_to_their_synonyms():
     assert (config | {"log.dirs": "c", "metadata.log.dir": "d "}).metadata_log_directory == "d"
 
 
-def test_the_most_specific_prefix_applies():
+def test_the_config_key_with_the_most_specific_listener_prefix_takes_precedence():
     keys = ["listener.name.ctl.plain.key", "listener.name.ctl.key", "key"]
     for at, key in enumerate(keys):
         config = KafkaConfig.of(dict.fromkeys([*keys[at:], "listener.name.CTL.key", "listener.name.other.key"], ""))

@@ -13,7 +13,7 @@ from pykraft.controller.configs.topic_values import topic_integer
     ("text", "for_controller", "for_broker"),
     [("TRUE", True, True), ("true ", False, True), ("true\u00a0", False, False), ("yes", False, False)],
 )
-def test_only_a_broker_trims_a_boolean(text, for_controller, for_broker):
+def test_a_broker_trims_whitespace_around_a_boolean_config_and_a_controller_does_not(text, for_controller, for_broker):
     assert (is_true(text), is_enabled(text)) == (for_controller, for_broker)
 
 

@@ -39,7 +39,7 @@ def test_test_clusters_reject_a_dict_value_and_a_config_keyword(start):
     assert "config_providers" not in str(error.value)
 
 
-def test_a_broker_gets_each_directory_of_a_list_and_none_unsets(tmp_path):
+def test_broker_properties_accepts_a_list_of_log_dirs_and_omits_settings_given_as_none(tmp_path):
     with controller(broker_rack=None) as c:
         properties = c.broker_properties(node_id=2, log_dirs=[tmp_path / "a", tmp_path / "b"], broker_rack=None)
     assert (sorted(each.name for each in tmp_path.iterdir()), "broker.rack" in properties) == (["a", "b"], False)

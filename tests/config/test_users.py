@@ -123,7 +123,7 @@ def test_an_out_of_range_value_is_an_error_in_a_file_and_a_warning_in_the_api(ke
     assert reason in caplog.text
 
 
-def test_a_listener_that_is_not_opened_is_named(caplog):
+def test_a_listener_missing_from_controller_listener_names_gets_a_warning(caplog):
     configure(CONTROLLER | {"listeners": "CONTROLLER://:1,PLAINTEXT://:2"})
     assert "listeners has PLAINTEXT, which is not in controller.listener.names" in caplog.text
 
@@ -137,7 +137,7 @@ def test_an_unsupported_config_provider_is_an_error_only_if_the_value_is_needed(
 
 
 @pytest.mark.integration
-def test_a_password_from_a_provider_logs_in_and_its_placeholder_does_not():
+def test_a_password_from_a_config_provider_authenticates_and_its_literal_placeholder_does_not():
     Path("secrets").write_text("admin=tulip\n")
     placeholder = "${file:secrets:admin}"
     login = f'{PLAIN} username="admin" password="{placeholder}"'
