@@ -180,7 +180,7 @@ async def test_an_altered_controller_response_fails_the_matching_cases(
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
-def test_a_wrong_start_of_the_log_is_found(has_snapshot: bool) -> None:
+def test_a_log_start_offset_beyond_the_log_end_fails_the_fetch_case(has_snapshot: bool) -> None:
     between = 1 if has_snapshot else 2**30
     with pykraft.testing.controller(metadata_log_max_record_bytes_between_snapshots=between) as c:
         if has_snapshot:
@@ -192,7 +192,9 @@ def test_a_wrong_start_of_the_log_is_found(has_snapshot: bool) -> None:
         assert trio.run(failed, c.address, rules, ["C-FET-01", UNRELATED]) == {"C-FET-01"}
 
 
-async def test_one_batch_of_a_later_epoch_fails_one_case(controller: pykraft.testing.Controller) -> None:
+async def test_a_single_batch_with_a_too_high_leader_epoch_fails_only_one_case(
+    controller: pykraft.testing.Controller,
+) -> None:
     rules = Rules()
     request_rule(rules, "Fetch", change=in_partitions(first_batch_of_a_later_epoch))
     assert len(await failed(controller.address, rules, ["C-REG-17", "C-HB-09", "C-TOP-01"])) == 1

@@ -27,7 +27,7 @@ from tests.conformance.simulated import SimulatedProcess
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
 
-def test_a_simulated_broker_passes_and_is_asked_for_the_declared_apis(tmp_path: Path) -> None:
+def test_a_simulated_broker_passes_every_case_and_each_case_uses_exactly_its_declared_apis(tmp_path: Path) -> None:
     outcomes = at_once(partial(run_cases, tmp_path / group.id, group.id) for group in GROUPS)
     # The runs share the GIL, so on a busy machine the simulated brokers' own timeouts expire. Those groups run alone.
     outcomes = [
@@ -59,7 +59,7 @@ async def test_a_broker_without_produce_skips_the_cases_that_need_it(tmp_path, m
     assert [each.title for each in causes(results)] == ["Produce is missing"]
 
 
-async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
+async def test_a_cases_rules_ignore_requests_for_the_topic_of_an_earlier_case(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     async with Broker.started(Settings(SimulatedProcess(nursery, str(RELEASE)), tmp_path, RELEASE)) as target:
@@ -73,7 +73,7 @@ async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
                 assert len(rule.requests) == len(target.requests.sent("AlterPartition")) == (topic is not past)
 
 
-async def test_a_broker_can_be_killed_before_the_takeover(tmp_path, nursery):
+async def test_a_zookeeper_mode_broker_can_be_killed_before_the_kraft_controller_takes_over(tmp_path, nursery):
     zookeeper = FakeZooKeeper()
     process = SimulatedProcess(nursery, str(RELEASE), zookeeper=zookeeper, quiet_s=3)
     async with ZkBroker.started(Settings(process, tmp_path, RELEASE, zookeeper=zookeeper)) as target, target.case():
@@ -107,7 +107,9 @@ def test_every_mutant_is_found_with_the_defaults_of_the_command_and_the_controll
         ("throttle", "starting", False, "in the set-up"),
     ],
 )
-def test_a_mutant_counts_as_found_only_for_its_own_reason(tmp_path, monkeypatch, field, step, always, problem):
+def test_a_mutant_counts_as_detected_only_if_its_case_fails_with_the_expected_symptom(
+    tmp_path, monkeypatch, field, step, always, problem
+):
     group, mutant = Group[Broker]("B-TMP", "of a test"), on("BrokerHeartbeat", change={"throttle_time_ms": 0})
 
     @group.case("B-TMP-01", Level.MUST, "misses its mutant", source="", mutant=mutant, symptom="throttle")

@@ -25,7 +25,7 @@ async def finds_it_dead(broker):
     await broker.registering()
 
 
-async def test_an_exit_is_reported_with_the_case_before(tmp_path, capsys):
+async def test_an_unexpected_broker_exit_is_reported_with_the_current_and_the_previous_case(tmp_path, capsys):
     group, path = Group[Broker]("B-END", "exits"), tmp_path / "report.json"
     for number, check in enumerate([exits_as_expected, Broker.registering, finds_it_dead, Broker.registering], 1):
         group.case(f"B-END-0{number}", Level.MUST, "", rule="", source="", apis="", mutant=defect(""))(check)

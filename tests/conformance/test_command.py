@@ -61,7 +61,7 @@ def test_a_client_listener_is_refused_before_any_case(controller, capsys):
 
 
 @pytest.mark.integration
-def test_a_failover_is_not_claimed_without_an_election(controller, capsys):
+def test_failover_is_reported_as_undecided_if_no_election_could_be_forced(controller, capsys):
     words = "--bootstrap-controller", controller.address, "--disruptive", "--case", "C-TIM-05", "--json"
     assert conformance("controller", *words) == 2
     [ability] = json.loads(capsys.readouterr().out)["abilities"]
@@ -96,7 +96,7 @@ def test_replaying_a_case_that_waits_for_session_expiry_shows_no_difference(tmp_
         assert conformance("replay", path, "--case", "C-TIM-01") == 0
 
 
-def test_the_replay_of_a_cut_recording_removes_what_it_has_created(
+def test_replaying_a_truncated_recording_removes_the_topics_and_brokers_that_it_created(
     controller: pykraft.testing.Controller, tmp_path: Path
 ) -> None:
     path = tmp_path / "report.json"
@@ -111,7 +111,7 @@ def test_the_replay_of_a_cut_recording_removes_what_it_has_created(
     assert controller.read(lambda image: {*image.brokers, *image.topics_by_name}) == before
 
 
-def test_reports_become_a_table_or_pages(
+def test_the_matrix_command_renders_reports_as_a_table_html_or_json(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = str(tmp_path / "mine.json")
@@ -167,7 +167,7 @@ def test_a_broker_that_does_not_start_exits_2_with_the_end_of_its_log(capsys: py
 
 
 @pytest.mark.integration
-def test_a_broker_command_that_cannot_be_run_has_the_error_of_the_system(tmp_path, capsys):
+def test_a_broker_command_that_cannot_be_executed_exits_2_with_the_os_error(tmp_path, capsys):
     assert conformance("broker", "--", str(tmp_path / "mybroker"), "{properties}") == 2
     assert "No such file or directory" in capsys.readouterr().err
     (tmp_path / "mybroker").touch()
@@ -175,7 +175,7 @@ def test_a_broker_command_that_cannot_be_run_has_the_error_of_the_system(tmp_pat
     assert "Permission denied" in capsys.readouterr().err
 
 
-def test_a_terminal_gets_colour(controller, capsys, monkeypatch):
+def test_output_is_coloured_only_on_a_terminal(controller, capsys, monkeypatch):
     command_line = "controller", "--bootstrap-controller", controller.address, "--case", "C-REG-01"
     conformance(*command_line)
     assert "\x1b" not in capsys.readouterr().out
@@ -187,7 +187,7 @@ def test_a_terminal_gets_colour(controller, capsys, monkeypatch):
 
 
 @pytest.mark.parametrize("command", ["controller --bootstrap-controller 127.0.0.1:9093", "broker --folder data"])
-def test_the_released_flags_are_aliases(command):
+def test_flags_of_earlier_releases_work_as_aliases_of_the_current_flags(command):
     old = f"conformance {command} --run A --case B --like-kafka 3.9 --patience 7 --silence 2"
     options = main.parse(old.split())
     assert (options.case, options.release, options.timeout, options.quiet_period) == (["A", "B"], "3.9", 7, 2)
@@ -210,7 +210,7 @@ def test_a_run_that_skips_every_case_does_not_pass(controller, capsys, cases, co
 
 
 @pytest.mark.integration
-def test_no_known_failure_excuses_a_controller_that_ends_in_the_last_case(tmp_path, monkeypatch, capsys):
+def test_a_controller_that_dies_in_the_last_case_fails_the_run_even_as_a_known_failure(tmp_path, monkeypatch, capsys):
     (known := tmp_path / "known.txt").write_text("C-REG-01  # a wrong epoch\n")
     send = Controller.send
 
@@ -229,7 +229,7 @@ def test_no_known_failure_excuses_a_controller_that_ends_in_the_last_case(tmp_pa
     assert "C-REG-01  # a wrong epoch" in known.read_text()
 
 
-def test_the_list_has_all_flags_that_a_case_needs(capsys):
+def test_conformance_list_shows_every_flag_that_a_case_requires(capsys):
     assert conformance("list", "--json") == 0
     cases = {each["id"]: each for each in map(json.loads, capsys.readouterr().out.splitlines())}
     assert (cases["C-MIG-53"]["option"], cases["C-MIG-53"]["options"]) == (

@@ -66,7 +66,7 @@ def test_each_controller_case_fails_with_its_mutant(
 @pytest.mark.nightly
 @pytest.mark.expiry
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
-def test_the_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(case, monkeypatch):
+def test_each_mutant_is_detected_with_the_default_timeouts(case, monkeypatch):
     monkeypatch.setattr(controller_runs, "SESSION_MS", SESSION_S * 1000)
     monkeypatch.setitem(controller_runs.OPTIONS, "C-TIM", {})
     release = RELEASE if case.applies_to(RELEASE) else controller_runs.releases(case)[0]

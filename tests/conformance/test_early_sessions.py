@@ -47,7 +47,7 @@ async def wait_for_requests(controller, api, count):
     await async_until(lambda: len(controller.requests(api)) >= count, deadline_s=60)
 
 
-def test_the_scenarios_run_during_an_earlier_case_and_remove_their_brokers(controller):
+def test_session_scenarios_run_in_the_background_of_an_earlier_case_and_clean_up_afterwards(controller):
     result = run_after(controller, lambda _: wait_for_requests(controller, "UnregisterBroker", BROKERS))
     assert result.verdict is Verdict.PASS
     assert controller.read(lambda image: [*image.brokers, *image.topics_by_name]) == []
@@ -59,14 +59,14 @@ def test_a_protocol_violation_seen_in_the_background_run_fails_its_case(controll
     assert result.verdict is Verdict.FAIL
 
 
-def test_a_disturbed_early_run_is_repeated(controller):
+def test_a_background_session_scenario_is_rerun_after_a_closed_connection(controller):
     controller.on("BrokerHeartbeat", nth=BROKERS + 1, close=True)
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
     assert result.verdict is Verdict.PASS
     assert len(controller.requests("UnregisterBroker")) >= 2 * BROKERS
 
 
-def test_the_report_names_a_fault_that_only_the_early_run_has_seen(controller):
+def test_the_report_mentions_a_failure_seen_only_in_the_background_run(controller):
     def accept(_request, response):
         if not controller.requests("UnregisterBroker"):
             response.error_code = 0
@@ -78,7 +78,7 @@ def test_the_report_names_a_fault_that_only_the_early_run_has_seen(controller):
     assert "registration of a new incarnation" in result.reason
 
 
-def test_the_report_names_a_failed_set_up_of_the_early_run(controller):
+def test_the_report_mentions_a_set_up_error_in_the_background_run(controller):
     controller.on("BrokerRegistration", nth=3, error="UNKNOWN_SERVER_ERROR")
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", 3))
     assert result.verdict is Verdict.PASS
@@ -101,7 +101,7 @@ def test_the_report_names_a_session_that_could_not_be_checked(controller):
 
 
 @pytest.mark.parametrize(("omitted_by", "runs"), [(None, 1), ("set-up", 2), ("check", 2)])
-async def test_a_passed_early_run_is_repeated_only_if_it_omitted_a_part(controller, nursery, omitted_by, runs):
+async def test_a_passed_background_scenario_is_rerun_only_if_it_skipped_a_part(controller, nursery, omitted_by, runs):
     clients = []
 
     async def scenario(client, omissions):
@@ -125,16 +125,16 @@ async def sees_no_broker(controller, target):
     assert not controller.requests("BrokerRegistration")
 
 
-def test_nothing_runs_beside_cases_that_may_depose_the_leader(controller):
+def test_no_background_scenario_runs_during_disruptive_cases(controller):
     assert run_after(controller, partial(sees_no_broker, controller), Option.DISRUPTIVE).verdict is Verdict.PASS
 
 
 @pytest.mark.parametrize("case_id", ["C-TIM-03", "C-TIM-04"])
-def test_nothing_runs_for_a_case_that_lacks_its_flag(controller, case_id):
+def test_no_background_scenario_runs_for_a_case_skipped_for_a_missing_flag(controller, case_id):
     assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id).verdict is Verdict.SKIP
 
 
-def test_nothing_runs_for_a_case_that_lacks_its_api(controller):
+def test_no_background_scenario_runs_for_a_case_skipped_for_a_missing_api(controller):
     def hide_fetch(_request, response):
         response.api_keys = [api for api in response.api_keys if api.api_key != ApiKey.FETCH]
 

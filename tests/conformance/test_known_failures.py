@@ -38,7 +38,7 @@ async def test_a_known_failure_does_not_fail_the_run(tmp_path: Path) -> None:
     )
 
 
-async def test_a_listed_case_that_passes_is_a_failure(tmp_path: Path) -> None:
+async def test_a_known_failure_that_now_passes_fails_the_run(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\nC-MUP-02\n")
     code, results = await run_cases(tmp_path, known_failures=path)
@@ -55,7 +55,7 @@ def test_a_listed_case_that_passes_since_its_rule_was_relaxed_is_a_warning(case_
 
 
 @pytest.mark.parametrize("strict", [False, True])
-async def test_no_run_fails_for_a_listed_case_that_passes_since_its_rule_was_relaxed(tmp_path, monkeypatch, strict):
+async def test_a_known_failure_that_passes_under_a_relaxed_rule_does_not_fail_the_run(tmp_path, monkeypatch, strict):
     monkeypatch.setattr(known, "RELAXED", {"C-MUP-01"})
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\n")
@@ -63,7 +63,7 @@ async def test_no_run_fails_for_a_listed_case_that_passes_since_its_rule_was_rel
     assert await run_suite([GROUP], Nothing("other"), selection, Output(known_failures=path), []) == 0
 
 
-async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:
+async def test_an_unknown_case_id_in_the_known_failures_file_is_rejected_with_a_suggestion(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-2\n")
     with pytest.raises(SelectionError, match="did you mean C-MUP-02"):
@@ -100,7 +100,7 @@ def test_the_bundled_list_names_only_existing_cases() -> None:
     Selection().require(controller.groups(), KnownFailures.of_file(known.KNOWN / "controller.txt").listed)
 
 
-def test_a_case_with_an_error_stays_in_the_list(tmp_path: Path) -> None:
+def test_rewriting_known_failures_keeps_a_case_that_ended_with_a_suite_error(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01  # why\n")
     known_failures = KnownFailures.of_file(path, rewrite=True)
@@ -140,14 +140,14 @@ async def test_a_run_that_cannot_begin_leaves_the_report_files_as_they_were(tmp_
     assert {path: path.read_text() for path in tmp_path.iterdir()} == {earlier: "<testsuites/>"}
 
 
-def test_checking_the_files_creates_neither_the_list_nor_the_target_of_a_link(tmp_path):
+def test_checking_the_output_paths_creates_no_files_even_through_a_symlink(tmp_path):
     link = tmp_path / "latest.json"
     link.symlink_to("report.json")
     Output(report=link, known_failures=tmp_path / "known.txt", rewrite_known=True).check_files()
     assert list(tmp_path.iterdir()) == [link]
 
 
-def test_a_note_of_several_lines_is_written_as_one(tmp_path):
+def test_a_multi_line_failure_note_is_saved_on_one_line(tmp_path):
     path = tmp_path / "known.txt"
     KnownFailures().write(path, [result(GROUP.cases[0], Verdict.KNOWN, expected="a request", got="an exit:\nits log")])
     assert KnownFailures.of_file(path).listed == {"C-MUP-01": "expected a request, got an exit: its log"}

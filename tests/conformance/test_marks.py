@@ -10,7 +10,7 @@ def response(*codes):
     return "CreateTopicsResponse", {"topics": [{"errorCode": code} for code in codes]}
 
 
-def test_a_path_is_marked_in_the_last_message_that_has_the_actual_value():
+def test_a_differing_field_is_highlighted_in_the_last_message_with_the_reported_value():
     row = compared(PATH, 36, 42)
     messages = [response(42), response(0, 42), response(0), ("OtherResponse", {"topics": [{"errorCode": 42}]})]
     assert marks(messages, [row]) == {(1, "topics", 1, "errorCode"): row}
@@ -25,5 +25,5 @@ def test_rows_for_the_same_field_are_matched_to_messages_in_order():
     assert marks([response(0), response(38)], rows) == {}
 
 
-def test_equal_rows_and_descriptions_are_not_marked():
+def test_matching_values_and_comparisons_without_a_field_path_are_not_highlighted():
     assert marks([response(0)], [compared(PATH, 0, 0), compared("number of topics", 1, 0)]) == {}

@@ -87,7 +87,7 @@ def test_pykraft_passes_every_migration_case(release: Release, monkeypatch) -> N
 @pytest.mark.parametrize(
     "hidden", [pytest.param(None, marks=pytest.mark.nightly), ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str
 )
-def test_the_declared_apis_are_enough_and_a_missing_one_only_skips(hidden) -> None:
+def test_migration_cases_pass_with_only_their_declared_apis_and_are_skipped_if_one_is_missing(hidden) -> None:
     zookeeper, listed = FakeZooKeeper(), {}
     for case in GROUP:
         for key, versions in declared_versions(case, RELEASE, oldest=True).items():
@@ -171,7 +171,7 @@ def test_each_migration_case_fails_with_its_mutant(case_id: str, mutant: Mutant)
 @pytest.mark.nightly
 @pytest.mark.expiry
 @each_mutant
-def test_the_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(case_id, mutant):
+def test_each_migration_mutant_is_detected_with_the_default_timeouts(case_id, mutant):
     zookeeper = FakeZooKeeper()
     with only_steps([case_id]), mutated(mutant, zookeeper) as c:
         (result,) = run_cases(
@@ -180,7 +180,7 @@ def test_the_mutant_is_found_with_the_defaults_of_the_command_and_the_controller
     assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
 
 
-def test_a_wait_that_ends_because_a_broker_was_fenced_is_no_pass(monkeypatch):
+def test_a_case_does_not_pass_just_because_the_awaited_broker_was_fenced(monkeypatch):
     monkeypatch.setattr(renewals, "INTERVAL_S", 3600)
     zookeeper = FakeZooKeeper()
     with (
@@ -192,7 +192,7 @@ def test_a_wait_that_ends_because_a_broker_was_fenced_is_no_pass(monkeypatch):
     assert result.verdict is Verdict.FAIL
 
 
-def test_the_offset_is_checked_after_an_election_too():
+def test_a_stale_offset_in_the_migration_znode_after_an_election_fails_its_case():
     ids, mutant = ["C-MIG-49", "C-MIG-52"], defect("keeps_first_offset_after_an_election")
     offset, _ = with_mutant(mutant, ids, *QUICK_WITH_SESSIONS)
     assert offset.verdict is Verdict.FAIL
@@ -209,7 +209,7 @@ def test_a_claim_may_add_more_than_one_to_the_controller_epoch():
     assert int(trio.run(get_data, zookeeper.connect(), "/controller_epoch").data) > CONTROLLER_EPOCH + 1
 
 
-def test_the_elections_go_on_until_a_voter_leads_again(monkeypatch):
+def test_the_reclaim_case_forces_failovers_until_a_voter_becomes_leader_a_second_time(monkeypatch):
     """The winners are scripted, because those of real elections repeat by chance."""
     quorum, winners = SimpleNamespace(leader_id=1, leader_epoch=1), [2, 3, 2, 1]
 
@@ -224,7 +224,7 @@ def test_the_elections_go_on_until_a_voter_leads_again(monkeypatch):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
-def test_a_case_passes_alone_without_its_mutant(case: Case[Controller]) -> None:
+def test_each_migration_case_passes_when_run_alone_against_a_correct_controller(case: Case[Controller]) -> None:
     (result,) = with_mutant({}, [case.id], PATIENT[0], QUICK[1])
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
 
@@ -311,7 +311,7 @@ def test_no_election_is_forced_for_a_case_that_is_not_selected():
         assert (result.verdict, [each for each in c.journal if each.api == "Vote"]) == (Verdict.PASS, [])
 
 
-def test_without_disruptive_no_election_is_forced_and_the_ability_is_not_claimed():
+def test_migration_cases_that_need_an_election_are_skipped_without_the_disruptive_flag():
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, RELEASE) as c:
         results = run_cases(c, zookeeper, RELEASE, ["C-MIG"], RESPONSE_TIMEOUT_S, [Option.ZOOKEEPER])

@@ -41,7 +41,7 @@ def problems(controllers, case, release, *, oldest):
 
 @pytest.mark.parametrize("oldest", [True, False] if NIGHTLY else [True])
 @pytest.mark.parametrize("group", [each for each in GROUPS if NIGHTLY or each != "C-TIM"])
-def test_the_declared_apis_are_enough(group, oldest):
+def test_each_case_runs_with_only_the_apis_that_it_declares(group, oldest):
     with shared_controllers() as controllers:
         found = [
             line
@@ -77,7 +77,7 @@ def test_no_declared_api_or_version_is_superfluous(group):
         assert [each for case in cases for each in superfluous(controllers, case)] == []
 
 
-def test_wrong_declarations_are_noticed():
+def test_missing_and_superfluous_api_declarations_of_a_case_are_detected():
     group = Group("C-TMP", "of a test")
 
     async def check(controller):

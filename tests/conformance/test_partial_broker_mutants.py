@@ -160,14 +160,14 @@ def test_a_broker_that_registers_as_another_incarnation_at_the_next_leader_fails
     assert [row.field for row in result.rows] == ["BrokerRegistrationRequest.incarnationId"]
 
 
-def test_a_broker_that_serves_only_first_partitions_passes_the_other_rules(tmp_path):
+def test_a_broker_that_serves_only_each_topics_first_partition_passes_the_stop_replica_case(tmp_path):
     mutant = on("LeaderAndIsr", change_request=first_partitions)
     (result,) = trio.run(run_cases, tmp_path, "Z-STP-01", mutant, 5.0, 1.0).results
     assert result.verdict == "pass"
     assert result.reason.startswith("ran without further partitions")
 
 
-def test_the_delay_of_a_response_does_not_count_against_the_broker(tmp_path):
+def test_an_injected_response_delay_does_not_count_towards_the_brokers_timeout(tmp_path):
     """The longest delay, of 3.5 quiet periods, is longer than the timeout."""
     (result,) = trio.run(run_cases, tmp_path, "B-FLT-03", None, 2.0, 0.6).results
     assert result.verdict == "pass"

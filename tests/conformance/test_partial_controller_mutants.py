@@ -120,7 +120,7 @@ def test_a_controller_that_empties_an_isr_when_sessions_expire_fails(monkeypatch
         ("BrokerRegistration", when(lambda sent: bool(sent.rack)), "the varied set-up"),
     ],
 )
-def test_a_case_runs_without_a_part_of_the_set_up_that_fails_and_says_so(controller, api, options, part):
+def test_a_case_passes_and_notes_the_omission_if_an_optional_set_up_step_fails(controller, api, options, part):
     controller.on(api, error="UNKNOWN_SERVER_ERROR", times=None, **options)
     result = run_case([controller], RELEASE, BY_ID["C-ISR-11"])
     assert result.verdict is Verdict.PASS

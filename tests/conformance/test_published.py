@@ -7,7 +7,7 @@ from pykraft.conformance.report import SUITE
 from tools.manual.conformance_matrix import PUBLISHED, TABLES, page, published
 
 
-def test_the_page_is_generated_from_the_reports():
+def test_the_published_readme_is_up_to_date_with_the_reports():
     assert (PUBLISHED / "README.md").read_text("utf-8") == page(), "run tools/generate"
 
 
@@ -20,7 +20,7 @@ def test_every_published_case_keeps_its_id_and_level():
         assert cases[result.id].level == result.level, result.id
 
 
-def test_no_case_declares_an_api_that_a_release_lacks_which_passed_it():
+def test_published_reports_ran_no_case_whose_declared_apis_the_target_lacks():
     cases = {case.id: case for group in all_groups() for case in group}
     for report in (each for name, each in published().items() if name.startswith("controllers/")):
         versions = NodeApiVersions(report.target.api_versions)

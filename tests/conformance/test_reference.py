@@ -69,7 +69,7 @@ def test_a_comparison_that_cannot_be_made_is_refused(tmp_path, capsys, files, ag
     assert message in capsys.readouterr().err
 
 
-def test_a_report_without_rows_has_its_field_marked():
+def test_the_differing_field_is_highlighted_for_a_stored_result_without_comparison_rows():
     report = reference.load_reference("controllers", "kafka-3.4.1")
     (result,) = (replace(each, rows=[]) for each in report.cases if each.id == "C-SNP-06")
     assert (

@@ -30,7 +30,7 @@ class Target:
         await self.renewals.watch(request, 0, partial(self.handle, request))
 
 
-async def test_only_brokers_that_should_stay_unfenced_are_renewed_also_after_errors(autojump_clock):
+async def test_background_heartbeats_continue_after_errors_only_for_brokers_that_should_stay_unfenced(autojump_clock):
     target = Target()
     async with target.renewals.running():
         for broker_id in range(4):
@@ -44,7 +44,7 @@ async def test_only_brokers_that_should_stay_unfenced_are_renewed_also_after_err
 
 
 @pytest.mark.parametrize(("renewal_s", "own_s"), [(5, 0), (0, 5)])
-async def test_a_renewal_does_not_follow_a_request_for_fencing(autojump_clock, renewal_s, own_s):
+async def test_no_background_heartbeat_is_handled_after_a_heartbeat_with_want_fence(autojump_clock, renewal_s, own_s):
     target = Target()
     async with target.renewals.running():
         await target.heartbeat(0)
@@ -56,7 +56,7 @@ async def test_a_renewal_does_not_follow_a_request_for_fencing(autojump_clock, r
     assert target.handled[-1] == (0, True)
 
 
-async def test_the_failure_of_a_case_is_not_wrapped():
+async def test_a_case_failure_during_background_heartbeats_is_not_wrapped_in_an_exception_group():
     with pytest.raises(FailedError):
         async with Target().renewals.running():
             raise FailedError(1, 2)

@@ -36,7 +36,7 @@ async def report_to(folder: Path, selection: Selection | None = None, **output: 
     return path
 
 
-async def test_the_terminal_has_failures_in_full_and_passed_cases_on_demand(
+async def test_terminal_output_details_failures_and_lists_passed_cases_only_when_verbose(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     await report_to(tmp_path)
@@ -66,7 +66,9 @@ async def test_a_terminal_shows_which_case_runs(tmp_path: Path, monkeypatch: pyt
 
 @pytest.mark.parametrize(("failures", "exit_code", "noted"), [(0, 0, 0), (2, 0, 2), (3, 1, 0)])
 @pytest.mark.parametrize("why", ["the leader changed", "the machine stalled", "it took longer"])
-async def test_a_discarded_failure_is_noted(tmp_path, capsys, autojump_clock, why, failures, exit_code, noted):
+async def test_the_report_notes_the_first_failure_of_a_case_that_was_retried(
+    tmp_path, capsys, autojump_clock, why, failures, exit_code, noted
+):
     group = Group[Nothing]("C-TMP", "of a test")
 
     @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
@@ -157,7 +159,7 @@ class Page(HTMLParser):
         self.text += data
 
 
-async def test_pages_need_nothing_from_elsewhere_and_escape_everything(tmp_path: Path) -> None:
+async def test_html_reports_are_self_contained_and_escape_markup(tmp_path: Path) -> None:
     report = load(await report_to(tmp_path))
     write_pages(Matrix({"mine": report, "<u>": report}), tmp_path / "pages")
     pages = {path.name: Page(path) for path in (tmp_path / "pages").glob("*.html")}

@@ -17,12 +17,12 @@ from tools.generators.conformance_rules import DIRECTORY, pages
 CASES = [case for group in all_groups() for case in group]
 
 
-def test_the_pages_are_generated_from_the_cases():
+def test_the_generated_rule_pages_are_up_to_date():
     stored = {path.name: path.read_text("utf-8") for path in DIRECTORY.iterdir()}
     assert stored == pages(), "run tools/generate"
 
 
-def test_every_rule_is_there_once_with_its_facts():
+def test_the_rule_pages_document_every_case_exactly_once_with_its_details():
     pages_now = pages().values()
     blocks = re.findall(r'<div class="rule" id="(.+?)" markdown>(.+?)</div>', "".join(pages_now), re.DOTALL)
     assert sorted(id_ for id_, _ in blocks) == sorted(case.id for case in CASES)
@@ -36,7 +36,7 @@ def test_every_rule_is_there_once_with_its_facts():
         assert command(case) in texts[case.id] or command(case).replace(case.id, "ID") + "\n" in page, case.id
 
 
-def test_a_new_group_needs_a_topic(monkeypatch):
+def test_page_generation_fails_for_a_case_group_missing_from_conformance_topics_toml(monkeypatch):
     monkeypatch.setattr(conformance_rules, "all_groups", lambda: [*all_groups(), Group("C-NEW", "new")])
     with pytest.raises(SystemExit, match=r"conformance_topics\.toml must have each group .*: C-NEW$"):
         pages()

@@ -127,7 +127,7 @@ async def test_a_case_that_fails_after_outlasting_broker_sessions_is_retried(
     assert (result.verdict, len(target.tested)) == (Verdict.PASS, 2)
 
 
-async def test_a_defect_of_the_suite_is_no_failure_of_the_target() -> None:
+async def test_an_unexpected_exception_in_a_case_gives_the_verdict_error_and_not_fail() -> None:
     (result,) = await run_cases(ZeroDivisionError("oh"))
     assert result.verdict is Verdict.ERROR
     assert "ZeroDivisionError: oh" in str(result.reason)
@@ -158,7 +158,7 @@ async def test_remaining_cases_are_skipped_once_the_target_is_unreachable() -> N
     assert results[2].reason == NO_CONNECTION
 
 
-async def test_a_target_that_is_gone_is_reported_with_the_case_that_ran_before() -> None:
+async def test_an_unreachable_target_is_reported_with_the_current_and_the_previous_case() -> None:
     results = await run_cases(None, None, ConnectionRefusedError("refused"), None)
     assert results[2].cause == results[3].cause
     assert re.findall(r"C-TMP-\d", results[2].cause) == ["C-TMP-2", "C-TMP-1"]
@@ -174,7 +174,7 @@ async def test_a_failure_is_not_blamed_on_a_mutant_that_has_changed_nothing() ->
     assert changes.wrongly_blamed(results) == []
 
 
-async def test_no_known_failure_excuses_a_target_that_is_gone() -> None:
+async def test_an_unreachable_target_fails_a_case_even_if_it_is_a_known_failure() -> None:
     async def refused(_):
         raise ConnectionRefusedError("refused")
 

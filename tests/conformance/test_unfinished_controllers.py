@@ -106,7 +106,7 @@ def test_an_older_version_only_skips_the_cases_that_need_a_newer_one(api, versio
     assert all(name.startswith(f"{api} v") for each in results for name in each.missing)
 
 
-def test_with_only_api_versions_and_fetch_the_log_is_tested_and_the_rest_is_named(tmp_path, capsys):
+def test_a_controller_with_only_api_versions_and_fetch_gets_log_cases_and_a_list_of_missing_apis(tmp_path, capsys):
     path = tmp_path / "report.json"
     with controller({key: RELEASE.apis[key] for key in (ApiKey.API_VERSIONS, ApiKey.FETCH)}) as c:
         assert main.main(["conformance", "controller", "--bootstrap-controller", c.address, "--report", str(path)]) == 1
@@ -122,7 +122,7 @@ def test_with_only_api_versions_and_fetch_the_log_is_tested_and_the_rest_is_name
     assert all(api in summary for api in ("BrokerRegistration", "AlterPartition", "Envelope", "DescribeQuorum"))
 
 
-def test_the_first_screen_has_a_fault_of_the_log_and_two_missing_apis(capsys):
+def test_the_summary_shows_a_log_defect_and_two_missing_apis_on_the_first_screen(capsys):
     with controller(without("Envelope", "AlterPartition")) as c:
         c.on("Fetch", change=without_offset_deltas, times=None)
         command = [
@@ -156,7 +156,7 @@ STUBBED = [(api, stub) for api in APIS if api != "ApiVersions" for stub in STUBS
 
 
 @pytest.mark.parametrize(("api", "stub"), STUBBED if NIGHTLY else [("AlterPartition", "is empty")])
-def test_a_stub_of_an_api_causes_no_error_of_the_suite(api, stub):
+def test_a_stubbed_controller_api_causes_no_internal_error_in_the_suite(api, stub):
     def is_supported(request):  # C-ENV-04 forwards v99, in which no rule can respond.
         return request.version <= RELEASE.apis[api_key(api)][1]
 
@@ -179,7 +179,7 @@ def test_a_stub_of_an_api_causes_no_error_of_the_suite(api, stub):
         ),
     ],
 )
-def test_the_cases_that_meet_one_fault_have_one_cause(fault, title):
+def test_cases_that_fail_on_the_same_registration_fault_are_grouped_under_one_cause(fault, title):
     chosen = [f"C-HB-{number:02}" for number in range(2, 10)]
     with controller() as c:
         c.on("BrokerRegistration", times=None, **fault)

@@ -29,7 +29,7 @@ def failed(case_id, check, *arguments, step=None, **fields):
     return result(CASES[case_id], Verdict.FAIL, rows=raised.value.rows, step=step)
 
 
-def test_a_row_names_the_message_and_only_differing_rows_are_shown():
+def test_failure_details_show_only_the_differing_fields_with_their_full_paths():
     wanted = {"error_code": one_of(ErrorCode.NONE, ErrorCode.INVALID_REQUEST), "leader_id": 3, "isr": [3]}
     found = failed("C-ISR-02", expect, PartitionData(error_code=41, leader_id=3, isr=[3, 4]), **wanted)
     assert [row.differs for row in found.rows] == [True, False, True]
@@ -40,7 +40,7 @@ def test_a_row_names_the_message_and_only_differing_rows_are_shown():
     ]
 
 
-def test_each_request_of_a_case_has_a_row():
+def test_a_failure_has_one_comparison_row_for_each_request_with_an_unexpected_error_code():
     found = failed("C-REG-14", expect_errors, dict.fromkeys("abc", 119), {"a": 0, "b": 119})
     assert [str(row) for row in differences(found)] == [
         "a: errorCode: expected 119 INVALID_REGISTRATION, got 0 NONE",
@@ -57,7 +57,7 @@ def test_values_fit_into_json_and_have_no_secrets():
     }
 
 
-def test_a_stored_report_of_the_last_release_has_rows_and_causes():
+def test_a_report_from_an_earlier_release_loads_with_its_differences_and_causes():
     report = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
     (failure,) = (each for each in report.cases if each.verdict is Verdict.FAIL)
     assert [str(row) for row in differences(failure)] == ["errorCode: expected 0 NONE, got -1 UNKNOWN_SERVER_ERROR"]
@@ -83,7 +83,7 @@ def test_html_for_a_report_with_invalid_hex_fails_without_a_traceback(not_hex, t
     assert not (tmp_path / "pages").exists()
 
 
-def test_advice_and_missing_apis_survive_a_rewording(monkeypatch):
+def test_advice_and_the_list_of_missing_apis_do_not_depend_on_a_causes_title(monkeypatch):
     monkeypatch.setattr("pykraft.conformance.causes._missing_title", "no {} here".format)
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["CreateTopics"])]
     [cause] = causes(results)
@@ -113,7 +113,7 @@ def test_a_pass_with_incomplete_set_up_says_so_in_the_terminal_and_in_junit():
     assert re.findall("<system-out>(.*)</system-out>", junit_xml(report).decode()) == [reason]
 
 
-def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
+def test_failures_with_the_same_wrong_error_code_are_grouped_but_missing_validations_are_not():
     results = [
         failed("C-ISR-06", expect, PartitionData(), error_code=42),
         failed("C-ISR-16", expect, PartitionData(), error_code=42),
@@ -161,7 +161,7 @@ def test_an_ability_is_claimed_only_if_its_main_case_passes_and_lists_other_fail
         ("shrink and expand an ISR", {"Z-STP-06": Verdict.PASS}, True),
     ],
 )
-def test_an_ability_of_0_2_0_works_if_all_its_parts_do(name, verdicts, works):
+def test_an_ability_from_release_0_2_0_is_reported_as_working_if_all_its_successors_work(name, verdicts, works):
     found = abilities([result(CASES[id_], verdict) for id_, verdict in verdicts.items()])
     assert {each.name: each.works for each in found}[name] is works
 
@@ -169,14 +169,14 @@ def test_an_ability_of_0_2_0_works_if_all_its_parts_do(name, verdicts, works):
 @pytest.mark.parametrize(
     ("dual_write", "works"), [([Verdict.PASS], True), ([Verdict.FAIL], False), ([Verdict.SKIP], None), ([], None)]
 )
-def test_a_migration_is_claimed_only_when_all_its_parts_have_passed(dual_write, works):
+def test_migration_is_reported_as_working_only_if_all_its_required_cases_pass(dual_write, works):
     others = [id_ for id_ in CASES if id_.startswith("C-MIG") and id_ != "C-MIG-35"]
     results = [result(CASES[id_], Verdict.PASS) for id_ in others]
     found = abilities([*results, *(result(CASES["C-MIG-35"], verdict) for verdict in dual_write)])
     assert {each.name: each.works for each in found}["migrate from ZooKeeper"] is works
 
 
-def test_cases_that_fail_at_one_step_share_a_cause_whatever_their_rows():
+def test_cases_that_fail_at_the_same_step_share_a_cause_even_if_different_fields_differ():
     results = [failed(f"C-HB-0{n}", require, False, field, 1, 2, step="reading") for n, field in ((1, "a"), (2, "b"))]
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]
 
@@ -185,7 +185,7 @@ def test_abilities_depend_only_on_must_cases():
     assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 
-def test_each_case_has_a_rule_in_the_words_of_its_level_and_a_method_as_its_source():
+def test_each_cases_rule_text_matches_its_level_and_cites_a_kafka_method_as_its_source():
     for case in CASES.values():
         assert re.fullmatch(r"[A-Z].{40,}\.", case.rule), case.id
         word = {Level.MUST: r"\bmust\b", Level.SHOULD: r"\bshould\b", Level.KAFKA: "Kafka"}[case.level]

@@ -29,7 +29,7 @@ def produce(topic="own-t", records=None, transactional_id=None, **header):
     return message(K.PRODUCE, transactional_id=transactional_id, topic_data=data), 9
 
 
-def test_requests_about_own_names_pass_and_are_remembered(allowed):
+def test_requests_for_the_suites_own_resources_are_allowed_and_those_resources_are_tracked(allowed):
     allowed.check(*produce())
     allowed.check(*produce(transactional_id="own-tx", attributes=16, producer=(7, 2, 0)))
     assert allowed.touched == {"topic": {"own-t"}, "group": set(), "transactional id": {"own-tx"}}
@@ -66,7 +66,7 @@ def test_a_request_that_could_harm_other_users_is_refused(allowed, name):
         allowed.check(*REFUSED[name])
 
 
-def test_offsets_are_committed_only_while_the_transaction_covers_the_group(allowed):
+def test_txn_offset_commit_is_allowed_only_between_add_offsets_to_txn_and_end_txn(allowed):
     commit = message(K.TXN_OFFSET_COMMIT, group_id="own-g", **PRODUCER)
     with pytest.raises(RefusedError):
         allowed.check(commit, 3)
@@ -77,7 +77,7 @@ def test_offsets_are_committed_only_while_the_transaction_covers_the_group(allow
         allowed.check(commit, 3)
 
 
-def test_no_malformed_batch_passes(allowed):
+def test_the_allow_list_refuses_to_send_any_malformed_batch(allowed):
     rng, passed = Random(0), set()
     for _ in range(600):
         records, note = batches.generate(rng, 10**12, (-1, -1, -1))

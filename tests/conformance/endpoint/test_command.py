@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 QUICK = (*SHORT, "--settle-time", "0.1")
 
 
-def test_a_cause_is_reported_repeated_and_accepted(tmp_path, capsys):
+def test_a_failure_is_reported_with_a_rerun_command_and_can_be_saved_as_a_known_failure(tmp_path, capsys):
     known, junit = tmp_path / "known.txt", tmp_path / "junit.xml"
     with mutated(MUTANTS["has no offset out of range"]) as address:
         code, report = run(tmp_path, address, *QUICK, "--case", "E-REC", "--skip", "E-TXN", "--junit-xml", junit)
@@ -49,7 +49,7 @@ def test_a_target_that_omits_an_error_for_an_unknown_topic_gets_a_warning(tmp_pa
     assert (code, report.summary["warn"]) == (0, 1)
 
 
-def test_a_difference_that_does_not_repeat_is_only_a_note(tmp_path):
+def test_a_difference_that_cannot_be_reproduced_is_noted_but_does_not_fail_the_run(tmp_path):
     once = iter([1000])
     mutant = writes(K.PRODUCE, "base_offset", lambda offset: next(once, offset) if offset > 0 else offset)
     with mutated(mutant) as address:
@@ -59,7 +59,7 @@ def test_a_difference_that_does_not_repeat_is_only_a_note(tmp_path):
     assert [each.verdict for each in report.cases if each.id == "E-REC-Produce"] == ["skip"]
 
 
-def test_a_target_that_ends_during_the_run_fails(tmp_path, monkeypatch):
+def test_a_target_that_dies_during_the_run_is_reported_as_unreachable(tmp_path, monkeypatch):
     prepare = Search.prepare
     with cluster(1) as target:
         monkeypatch.setattr(Search, "prepare", lambda *given: (prepare(*given), target.broker(1).kill()))
@@ -75,7 +75,7 @@ def test_a_controller_as_target_is_refused_with_the_right_command(capsys):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
-def test_what_differs_between_releases_is_allowed(tmp_path):
+def test_a_difference_between_kafka_releases_does_not_fail_a_strict_run(tmp_path):
     with cluster(1, release="3.9") as target:
         code, report = run(tmp_path, target.bootstrap_servers, "--release", "4.4", "--strict")
     assert code == 0

@@ -69,6 +69,8 @@ def test_fetch_may_return_other_batches_or_fewer_records_but_not_none(actual, fi
         (K.DESCRIBE_TOPIC_PARTITIONS, 0, "topics", {"eligible_leader_replicas": None, "last_known_elr": []}, True),
     ],
 )
-def test_null_fails_only_where_a_client_rejects_it(key, version, topics, partition, is_failure):
+def test_a_null_response_field_is_a_failure_only_if_a_real_client_rejects_it(
+    key, version, topics, partition, is_failure
+):
     response = Fields(response_class(key), {topics: [{"partitions": [partition]}]}).new()
     assert [symptom(key, null).level for null in rejected_nulls(response, version)] == ["MUST"] * is_failure

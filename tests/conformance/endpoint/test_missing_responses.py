@@ -34,7 +34,9 @@ def stalls_after_acks_0():
         ended.set()
 
 
-def test_only_one_repetition_of_a_missing_response_takes_the_timeout(stalls_after_acks_0, tmp_path, monkeypatch):
+def test_shrinking_a_missing_response_failure_waits_for_the_full_timeout_only_once(
+    stalls_after_acks_0, tmp_path, monkeypatch
+):
     statuses, timed_out, poll = [], [], Connection.poll
 
     def noting_poll(connection, timeout_s):

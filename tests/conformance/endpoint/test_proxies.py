@@ -114,12 +114,12 @@ def run_with(secured, tmp_path):
     return run_with
 
 
-def test_pykraft_passes_each_case_of_the_connection(run_with):
+def test_pykraft_passes_every_connection_level_case(run_with):
     code, report = run_with(None, "--case", "E-NET")
     assert (code, {case.verdict for case in report.cases}) == (0, {"pass"})
 
 
-def test_a_fault_that_the_first_burst_of_writes_misses_is_found(run_with):
+def test_the_pipelining_case_detects_a_fault_that_begins_after_the_first_burst_of_writes(run_with):
     def is_in_a_later_burst(call):
         return call.link.answered.count(K.PRODUCE) >= 5 and is_behind(K.PRODUCE)(call)
 
@@ -158,7 +158,7 @@ def test_a_fault_that_stops_one_client_fails_and_names_that_client(run_with, mon
     assert (client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True)
 
 
-def test_a_target_to_which_no_client_can_connect_has_no_ability(run_with, monkeypatch):
+def test_no_ability_is_reported_as_working_if_no_client_can_connect(run_with, monkeypatch):
     def is_of_a_real_client(call):
         return any(client.consumer_client_id.encode() in call.frame for client in CLIENTS.values())
 
@@ -221,7 +221,7 @@ def test_a_known_failure_id_covers_its_variants_but_hides_no_other_difference(ru
 
 
 @pytest.mark.parametrize("is_part_listed", [False, True])
-def test_a_rewrite_keeps_a_known_failure_whose_part_or_whole_is_skipped(
+def test_rewrite_known_keeps_a_failure_if_its_parent_case_or_variant_is_skipped(
     run_with, monkeypatch, tmp_path, is_part_listed
 ):
     whole = Symptom("E-REC-8C34F", Level.MUST, "ListOffsets has another value in offset")
@@ -257,7 +257,7 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
 
 
 @pytest.mark.parametrize("selection", [(), ("--case", "E-OFF", "--skip", "E-OFF-34D84")])
-def test_an_unselected_failure_leaves_its_ability_undecided(run_with, monkeypatch, selection):
+def test_an_ability_is_reported_as_undecided_if_its_failing_case_was_not_selected(run_with, monkeypatch, selection):
     monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(names_the_brokers_port(K.FIND_COORDINATOR), *SHORT, "--case", "E-GRP", *selection)
     [ability] = [ability for ability in report.abilities if ability.name == "run classic groups"]

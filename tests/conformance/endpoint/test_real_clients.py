@@ -38,14 +38,14 @@ def test_every_run_sends_each_field_and_value_of_the_recorded_clients(tmp_path, 
 @pytest.mark.parametrize(
     "client", ["librdkafka", "java", pytest.param("kafka-go", marks=[pytest.mark.nightly, needs_go])]
 )
-def test_the_recording_has_each_api_and_field_of_a_client(tmp_path, client):
+def test_the_stored_recording_covers_every_api_and_field_that_each_real_client_uses(tmp_path, client):
     known = {(use.api, use.path) for name, use in real_clients.recorded() if name == client}
     used = {(use.api, use.path) for use in real_clients.record(client, tmp_path)}
     # Timing decides whether a consumer removes a partition from its fetch session. A fixed case does that.
     assert [(api, path) for api, path in used - known if not path.startswith("forgotten_topics_data.")] == []
 
 
-def test_a_drawn_fault_changes_a_field_that_the_response_has_by_default():
+def test_a_generated_fault_can_change_a_response_field_that_was_left_at_its_default():
     response = Fields(response_class(K.FETCH), {"responses": [{"partitions": [{}]}]}).new()
     call = Call(None, b"", K.FETCH, 16, response=response)
     use = Use("Fetch", "16", "responses.partitions.current_leader.leader_id", "-")

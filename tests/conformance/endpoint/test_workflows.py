@@ -50,7 +50,7 @@ def run_fixed(tmp_path, monkeypatch):
 
 
 @pytest.mark.integration
-def test_each_workflow_reaches_its_end_and_pykraft_passes_it_and_each_case_of_groups(tmp_path, monkeypatch):
+def test_pykraft_completes_every_workflow_and_passes_every_consumer_group_case(tmp_path, monkeypatch):
     def noting_its_end(theme):
         return theme._replace(workflow=lambda app: (theme.workflow(app), ended.append(theme)))
 
@@ -105,7 +105,7 @@ OF_WORKFLOWS = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("cause", OF_WORKFLOWS)
-def test_a_workflow_finds_a_mutant(run_workflow, cause):
+def test_each_workflow_detects_the_defect_injected_for_it(run_workflow, cause):
     mutant, workflow = OF_WORKFLOWS[cause]
     with mutated(mutant) as address:
         assert cause in run_workflow(address, workflow)
@@ -159,7 +159,7 @@ OF_FIXED_CASES = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("id_", OF_FIXED_CASES)
-def test_a_fixed_case_finds_a_mutant(run_fixed, id_):
+def test_each_fixed_case_detects_the_defect_injected_for_it(run_fixed, id_):
     mutant, verdict = OF_FIXED_CASES[id_]
     with mutated(mutant) as address:
         assert run_fixed(address, id_).verdict == verdict
@@ -167,7 +167,7 @@ def test_a_fixed_case_finds_a_mutant(run_fixed, id_):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("release", ["4.0", "4.1"])
-def test_a_release_that_does_not_let_a_fenced_member_rejoin_passes_the_case_of_recovery(run_fixed, release):
+def test_the_member_recovery_case_passes_on_releases_where_a_fenced_member_cannot_rejoin(run_fixed, release):
     with cluster(1, release=release) as target:
         assert run_fixed(target.bootstrap_servers, "E-CON-00003").verdict == "pass"
 
@@ -180,7 +180,7 @@ def test_a_coordinator_that_accepts_a_protocol_of_only_one_member_fails(run_fixe
 
 
 @pytest.mark.integration
-def test_a_partition_with_two_owners_fails(run_fixed, monkeypatch):
+def test_a_coordinator_that_assigns_a_partition_to_two_members_fails_the_case(run_fixed, monkeypatch):
     monkeypatch.setattr(State, "unowned", lambda _, partitions: set(partitions))
     with cluster(1, release="4.1") as target:
         case = run_fixed(target.bootstrap_servers, "E-CON-00001")
@@ -188,20 +188,20 @@ def test_a_partition_with_two_owners_fails(run_fixed, monkeypatch):
 
 
 @pytest.mark.integration
-def test_a_partition_without_an_owner_fails_although_each_assignment_is_an_allowed_difference(tmp_path):
+def test_a_coordinator_that_assigns_no_partitions_fails_the_consumer_group_case(tmp_path):
     with mutated(writes(K.CONSUMER_GROUP_HEARTBEAT, "topic_partitions", lambda _: [])) as address:
         code, report = run(tmp_path, address, "--case", "E-CON-00001", "--timeout", "5")
     assert (code, [case.got for case in report.cases]) == (1, ["none within the timeout"])
 
 
-def test_a_higher_producer_epoch_is_allowed_and_one_that_does_not_rise_fails():
+def test_a_target_may_skip_producer_epochs_but_fails_if_the_epoch_does_not_increase():
     higher, stuck = (symptom(K.INIT_PRODUCER_ID, Difference("producer_epoch", 2, epoch, "")) for epoch in (3, 1))
     assert (higher.level, higher.wider_ids) == ("KAFKA", ("E-TXN-39133",))
     assert (stuck.level, stuck.id) == ("MUST", "E-TXN-39133")
 
 
 @pytest.mark.parametrize("pattern", [".*", "own-a|orders", "own-?.*"])
-def test_a_pattern_that_could_match_the_topics_of_others_is_refused(pattern):
+def test_the_allow_list_refuses_a_regex_that_could_match_other_users_topics(pattern):
     with pytest.raises(RefusedError, match="Regex"):
         AllowList("own-").check(
             message(K.CONSUMER_GROUP_HEARTBEAT, group_id="own-g", subscribed_topic_regex=pattern), 1
