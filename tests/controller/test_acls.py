@@ -104,7 +104,7 @@ def test_create_acls_validates_each_acl_separately(cluster: Cluster, fields: dic
     assert len(cluster.image.acls) == (2 if code is NONE else 1)
 
 
-def test_an_acl_that_was_created_has_an_empty_message(cluster: Cluster) -> None:
+def test_a_successful_create_acls_result_has_an_empty_error_message(cluster: Cluster) -> None:
     """Kafka leaves the error message at its default, the empty string, and does not send null."""
     created = cluster.run(lambda ctx: create_acls(ctx, CreateAclsRequestData([acl()])))
     assert [(result.error_code, result.error_message) for result in created.results] == [(0, "")]
@@ -132,7 +132,7 @@ def test_a_filter_only_code_in_create_acls_fails_the_whole_request(cluster: Clus
     assert refused.value.code is SERVER_ERROR
 
 
-def test_an_acl_is_written_once(cluster: Cluster) -> None:
+def test_creating_a_duplicate_acl_succeeds_without_writing_another_record(cluster: Cluster) -> None:
     assert create(cluster, acl(), acl(), acl("u")) == [NONE] * 3
     assert len(cluster.messages) == 2
     assert create(cluster, acl()) == [NONE]
@@ -254,7 +254,7 @@ def test_acl_requests_without_an_authorizer_get_security_disabled() -> None:
 
 
 @pytest.mark.integration
-def test_too_many_records_are_refused_as_a_whole(cluster: Cluster) -> None:
+def test_an_acl_request_that_needs_over_10_000_records_gets_policy_violation(cluster: Cluster) -> None:
     creations = [acl(f"t{number}") for number in range(10_001)]
     with pytest.raises(ApiError) as refused:
         create(cluster, *creations)
@@ -359,7 +359,7 @@ def random_acls(rng: Random, count: int) -> dict[bytes, Acl]:
 
 @pytest.mark.reaches("a filter matches several ACLs, but not all", "a filter matches nothing")
 @pytest.mark.parametrize("seed", range(5))
-def test_many_filters_match_what_each_matches_by_itself(seed: int) -> None:
+def test_matching_many_acl_filters_at_once_equals_matching_each_separately(seed: int) -> None:
     rng = Random(seed)
     acls, filters = random_acls(rng, 100), random_filters(rng, 200)
     matches = AclMatches(acls.values())
@@ -387,7 +387,7 @@ def test_filters_are_not_compared_with_each_acl() -> None:
     assert matches.kinds == 3
 
 
-def test_the_filters_of_a_request_match_a_limited_number_of_acls(
+def test_delete_acls_fails_if_its_filters_together_match_too_many_acls(
     stocked: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A repeated filter counts against the limit each time, because the response repeats its matches."""
@@ -400,7 +400,9 @@ def test_the_filters_of_a_request_match_a_limited_number_of_acls(
     assert not stocked.image.acls
 
 
-def test_acls_that_are_gone_meanwhile_are_not_removed_again(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_time_sliced_deletion_skips_acls_that_another_request_has_removed(
+    stocked: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(time_slices, "PART_US", 1)
     first = delete_acls(stocked.ctx(), DeleteAclsRequestData([one_filter()]))
     assert first.rest is not None
@@ -412,7 +414,9 @@ def test_acls_that_are_gone_meanwhile_are_not_removed_again(stocked: Cluster, mo
     assert not stocked.image.acls
 
 
-def test_one_filter_matches_a_limited_number_of_acls(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_delete_acls_fails_if_one_filter_matches_too_many_acls(
+    stocked: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     count = len(stocked.image.acls)
     monkeypatch.setattr(acl_filters, "MATCHES_MAX", count - 1)
     with pytest.raises(TooManyRecordsError):

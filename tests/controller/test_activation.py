@@ -234,7 +234,7 @@ def test_no_op_records_are_written_from_3_3_iv1_on(version: MetadataVersion, rec
     assert cluster.messages == records
 
 
-def test_the_repair_of_a_quota_keeps_the_names_that_are_right() -> None:
+def test_repairing_migrated_quotas_leaves_default_and_client_id_names_unchanged() -> None:
     copied = [quota(1.0, ("users", None)), quota(2.0, ("users", "a%40b"), ("client-id", "c%40d"))]
     cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), state(Z.MIGRATION), *copied)
     activate(cluster)

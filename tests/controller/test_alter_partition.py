@@ -149,7 +149,7 @@ def test_replicas_that_are_not_up_cannot_be_in_sync(why: str, version: int) -> N
         assert answer.error_code == (E.INELIGIBLE_REPLICA if version >= 2 else E.OPERATION_NOT_ATTEMPTED)
 
 
-def test_an_unknown_broker_epoch_is_not_checked() -> None:
+def test_an_isr_member_with_broker_epoch_minus_1_is_accepted() -> None:
     assert send(ready(), [1, 2, 3], epochs={3: -1}).error_code == E.NONE
 
 

@@ -227,7 +227,9 @@ ENTRIES = st.builds(
 @pytest.mark.reaches("an entry is replaced", "an entry is removed", "the entries allow", "the entries deny")
 @pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), ENTRIES | st.none()), max_size=6), max_size=6), st.booleans())
-def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None]]], default: bool) -> None:
+def test_indexed_authorization_matches_a_linear_scan_after_random_acl_changes(
+    commits: list[list[tuple[int, Acl | None]]], default: bool
+) -> None:
     """After ACLs are added, replaced and removed, each decision equals that of a linear scan of all ACLs."""
     image = MetadataImage()
     made = Authorizer(config(allow_everyone_if_no_acl_found=default))
@@ -467,5 +469,5 @@ def test_cidr_hosts_match_from_4_4_on(host: str, wanted: str, allowed: bool) -> 
 
 
 @pytest.mark.parametrize(("text", "expected"), [("10.0.0.0/8", True), ("10.0.0.1", False), ("host/8", False)])
-def test_only_an_address_with_a_prefix_length_is_a_range(text: str, expected: bool) -> None:
+def test_an_acl_host_is_treated_as_a_cidr_range_only_with_a_valid_prefix_length(text: str, expected: bool) -> None:
     assert is_in_range("10.0.0.1", text) is expected

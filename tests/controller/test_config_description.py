@@ -127,13 +127,13 @@ def recorded_cluster() -> Cluster:
     return cluster
 
 
-def test_a_topic_shows_every_config_by_name(cluster: Cluster) -> None:
+def test_describing_a_topic_lists_all_its_configs_sorted_by_name(cluster: Cluster) -> None:
     names = [found.name for found in describe(cluster, TOPIC, "t").configs]
     assert len(names) == 36
     assert names == sorted(names)
 
 
-def test_internal_configs_show_only_where_they_are_set() -> None:
+def test_an_internal_topic_config_is_described_only_if_it_is_set() -> None:
     """TopicConfig.INTERNAL_SEGMENT_BYTES_CONFIG, from 4.1 on."""
     cluster = Cluster(MetadataVersion.IBP_4_1_IV1)
     cluster.start(1)
@@ -207,7 +207,7 @@ def test_an_unparsable_log_roll_hours_gives_a_new_topic_segment_ms_0(cluster: Cl
     assert next(found.value for found in described if found.name == "segment.ms") == "0"
 
 
-def test_unclean_election_goes_by_the_effective_config() -> None:
+def test_unclean_leader_election_follows_the_most_specific_config_source() -> None:
     cluster = Cluster()
     for resource_type, name, text, enabled in (
         (BROKER, "", "true", True),
@@ -238,7 +238,7 @@ def test_the_controller_describes_its_own_static_dynamic_and_default_configs(clu
     assert (shown["ssl.key.password"].value, shown["ssl.key.password"].is_sensitive) == (None, True)
 
 
-def test_a_dynamic_config_hides_the_static_values_of_its_synonyms(cluster: Cluster) -> None:
+def test_a_dynamic_config_does_not_change_the_described_value_of_its_synonym(cluster: Cluster) -> None:
     put(cluster, BROKER, "", log_retention_ms="5")
     shown = {found.name: found.value for found in describe(cluster, BROKER, "3000").configs}
     assert (shown["log.retention.ms"], shown["log.retention.hours"]) == ("5", "168")
@@ -293,7 +293,7 @@ def test_an_unexpected_resource_type_fails_the_whole_request(cluster: Cluster, r
     assert refused.value.code is ErrorCode.INVALID_REQUEST
 
 
-def test_client_metrics_show_what_was_set(cluster: Cluster) -> None:
+def test_describing_client_metrics_returns_the_configs_that_were_set(cluster: Cluster) -> None:
     put(cluster, CLIENT_METRICS, "m", interval_ms="200")
     [found] = describe(cluster, CLIENT_METRICS, "m", ["other"]).configs
     assert (found.name, value_of(found)) == ("interval.ms", ("200", ConfigSource.CLIENT_METRICS_CONFIG))

@@ -115,7 +115,7 @@ def test_the_configs_of_a_controller_id_may_be_altered(cluster: Cluster) -> None
     assert incremental_alter_configs(ctx, request).response.responses[0].error_code == NONE
 
 
-def test_values_are_checked_before_existence(cluster: Cluster) -> None:
+def test_an_invalid_config_value_is_reported_before_a_missing_topic(cluster: Cluster) -> None:
     bad = [("retention.ms", SET, "x")]
     assert incremental(cluster, (TOPIC, "missing", bad)) == [(TOPIC, "missing", BAD_CONFIG)]
     assert incremental(cluster, (TOPIC, "a b", bad)) == [(TOPIC, "a b", ErrorCode.INVALID_TOPIC_EXCEPTION)]
@@ -246,7 +246,9 @@ def test_validate_only_writes_no_records(cluster: Cluster) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("validate_only", [False, True])
-def test_too_many_records_are_refused_as_a_whole(cluster: Cluster, validate_only: bool) -> None:
+def test_a_config_request_that_needs_over_10_000_records_gets_policy_violation(
+    cluster: Cluster, validate_only: bool
+) -> None:
     changes = [(f"key.{number}", SET, "1") for number in range(10_001)]
     with pytest.raises(ApiError) as refused:
         incremental(cluster, (BROKER, "", changes), validate_only=validate_only)
@@ -313,7 +315,9 @@ def test_client_metrics_configs_are_validated(cluster: Cluster, key: str, value:
         (V.IBP_4_2_IV1, "metrics", "a,b", NONE),
     ],
 )
-def test_client_metrics_have_types_from_4_0_on(level: V, key: str, value: str, code: ErrorCode) -> None:
+def test_client_metrics_config_values_are_type_checked_from_4_0_on(
+    level: V, key: str, value: str, code: ErrorCode
+) -> None:
     cluster = Cluster(level)
     assert incremental(cluster, (CLIENT_METRICS, "m", [(key, SET, value)])) == [(CLIENT_METRICS, "m", code)]
 
@@ -325,7 +329,7 @@ def test_the_default_of_metric_reporters_is_jmx_from_4_0_on() -> None:
         assert cluster.image.configs[ConfigResource(BROKER, "")]["metric.reporters"] == value
 
 
-def test_new_topics_get_checked_configs(cluster: Cluster) -> None:
+def test_the_configs_of_a_new_topic_are_validated_and_become_config_records(cluster: Cluster) -> None:
     records = create_topic_configs(cluster.ctx(), "new", {"retention.ms": "5", "flush.ms": "6"})
     assert [record.message for record in records] == [
         ConfigRecord(TOPIC, "new", "retention.ms", "5"),
@@ -342,7 +346,7 @@ def test_new_topics_get_checked_configs(cluster: Cluster) -> None:
         assert refused.value.code is code
 
 
-def test_only_the_unknown_configs_of_a_topic_are_dropped_at_a_start() -> None:
+def test_unknown_configs_are_dropped_from_topics_but_not_from_brokers() -> None:
     cluster = Cluster()
     configs = [(4, "", "custom"), (2, "t", "custom"), (2, "t", "retention.ms")]
     cluster.apply([ApiMessageAndVersion(ConfigRecord(*config, "1"), 0) for config in configs])

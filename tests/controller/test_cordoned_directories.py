@@ -70,7 +70,7 @@ def test_cordoned_directories_survive_a_snapshot(cluster: Cluster) -> None:
     assert loaded.brokers[1].cordoned_directories == (TWO,)
 
 
-def test_a_broker_gets_replicas_as_long_as_one_directory_is_left(cluster: Cluster) -> None:
+def test_a_broker_gets_new_replicas_until_all_its_directories_are_cordoned(cluster: Cluster) -> None:
     cluster.start(2)
     report(cluster, TWO)
     assert {broker.id for broker in usable_brokers(cluster.ctx())} == {1, 2}

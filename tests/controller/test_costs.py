@@ -50,7 +50,7 @@ def test_fencing_costs_in_proportion_to_the_broker_s_partitions() -> None:
     assert costs[1] < 10 * 3 * costs[0], f"{costs[0]:.1f} ms for {PARTITIONS}, {costs[1]:.1f} ms for ten times as many"
 
 
-def test_a_broker_in_no_isr_costs_no_scan() -> None:
+def test_looking_up_a_broker_that_is_in_no_isr_scans_no_partitions() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3, 4)
     cluster.create("a", [1, 2], [2, 3], [1, 2])

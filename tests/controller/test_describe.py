@@ -47,7 +47,7 @@ def ask(
     return DescribeClusterResponseData.decode(answer.encode(version), version)
 
 
-def test_controllers_with_the_listener_are_described() -> None:
+def test_describe_cluster_lists_only_controllers_that_have_the_requests_listener() -> None:
     answer = ask(registered((1, "CONTROLLER"), (2, "OTHER"), (3, "CONTROLLER")))
     assert (answer.cluster_id, answer.controller_id, answer.endpoint_type) == (CLUSTER_ID, 1, CONTROLLERS)
     assert [(node.broker_id, node.host, node.port, node.rack) for node in answer.brokers] == [

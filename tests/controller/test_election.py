@@ -113,7 +113,9 @@ def test_leader_balancing_restores_available_preferred_replicas(monkeypatch: pyt
     assert cluster.messages == []
 
 
-def test_leaderless_partitions_of_unclean_topics_are_led_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_periodic_unclean_election_elects_leaders_only_for_topics_that_enable_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     cluster.create("clean", [1, 2])
@@ -137,7 +139,7 @@ def turn_on(cluster: Cluster, topic: str) -> None:
     cluster.apply([ApiMessageAndVersion(record, 0)])
 
 
-def test_an_empty_list_of_partitions_is_not_all_partitions() -> None:
+def test_elect_leaders_with_an_empty_partition_list_elects_nothing() -> None:
     cluster = Cluster()
     cluster.start(1, 2)
     cluster.create("t", [1, 2])

@@ -70,7 +70,7 @@ def test_an_elr_member_is_elected_after_a_clean_restart() -> None:
     assert cluster.partition("a").leader_recovery_state == 0, "nothing was lost"
 
 
-def test_a_broker_that_was_killed_is_no_eligible_leader() -> None:
+def test_a_broker_that_registers_after_an_unclean_shutdown_is_removed_from_the_elr() -> None:
     cluster = elr_cluster(1, 2)
     cluster.create("a", [1, 2], configs={MIN_ISR: "2"})
     cluster.expire(2)
@@ -89,7 +89,7 @@ def test_a_broker_that_was_killed_is_no_eligible_leader() -> None:
     assert cluster.partition("a").leader_recovery_state == 1, "the last leader, who may have lost records"
 
 
-def test_an_incarnation_that_takes_over_is_taken_out_of_every_isr_first() -> None:
+def test_a_broker_is_removed_from_every_isr_before_its_new_incarnation_is_registered() -> None:
     cluster = elr_cluster(1, 2)
     cluster.create("a", [1, 2])
     cluster.monotonic_ms += SESSION_MS + 1
@@ -101,7 +101,7 @@ def test_an_incarnation_that_takes_over_is_taken_out_of_every_isr_first() -> Non
     assert [type(message) for message in cluster.messages] == [PartitionChangeRecord, RegisterBrokerRecord]
 
 
-def test_without_the_feature_the_last_member_stays_in_the_isr() -> None:
+def test_without_elr_the_last_fenced_replica_stays_in_the_isr() -> None:
     cluster = Cluster(V.IBP_4_1_IV1)
     for broker_id in (1, 2):
         back(cluster, broker_id)
@@ -206,7 +206,7 @@ def test_enabling_elr_requires_metadata_version_4_0_iv1() -> None:
     assert cluster.image.metadata_version is V.IBP_4_0_IV1
 
 
-def test_an_unregistration_holds_an_election_only_where_the_broker_was_eligible() -> None:
+def test_unregistering_a_broker_triggers_elections_only_where_it_was_an_eligible_leader() -> None:
     cluster = elr_cluster(1, 2, 3)
     cluster.create("a", [1, 3], [2, 3])
     cluster.expire(3)
@@ -217,7 +217,7 @@ def test_an_unregistration_holds_an_election_only_where_the_broker_was_eligible(
     assert [cluster.partition("a", number).leader for number in (0, 1)] == [3, -1]
 
 
-def test_a_repeated_registration_is_no_unclean_shutdown() -> None:
+def test_a_retried_registration_is_not_treated_as_an_unclean_shutdown() -> None:
     cluster = elr_cluster(1, 2)
     cluster.create("a", [1, 2], configs=TWO)
     before = cluster.image.brokers[1]

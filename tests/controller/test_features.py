@@ -109,7 +109,7 @@ def test_every_broker_must_support_a_level_fenced_ones_too() -> None:
     ]
 
 
-def test_every_controller_must_have_registered_its_support() -> None:
+def test_a_feature_upgrade_requires_every_controller_to_have_registered_support_for_it() -> None:
     """The check applies from metadata.version 15 on, because controllers do not register before that."""
     for version, code in ((V37, REFUSED), (V34, NONE)):
         cluster = Cluster(version)
@@ -169,7 +169,7 @@ def test_release_3_9_supports_metadata_version_1_to_21_and_kraft_version_0_to_1(
 
 
 @pytest.mark.parametrize(("api_version", "listed"), [(1, [FEATURE_NAME]), (2, [])])
-def test_version_2_has_no_result_for_each_feature(api_version: int, listed: list[str]) -> None:
+def test_update_features_version_2_omits_the_per_feature_results(api_version: int, listed: list[str]) -> None:
     cluster = Cluster(V34)
     cluster.stand_for("4.0")
     request = UpdateFeaturesRequestData(feature_updates=[FeatureUpdateKey(FEATURE_NAME, V39.value, upgrade_type=UP)])

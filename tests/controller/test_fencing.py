@@ -124,7 +124,7 @@ def test_a_session_left_over_from_aborted_records_expires_without_writing_record
     assert not cluster.heartbeat(3).is_fenced, "and one that is gone is started anew"
 
 
-def test_unfencing_elects_for_partitions_that_wait_for_this_broker_only() -> None:
+def test_unfencing_a_broker_elects_it_only_for_leaderless_partitions_with_it_in_the_isr() -> None:
     cluster = three_brokers()
     cluster.create("other", [2])
     cluster.expire(1, 2)
@@ -150,7 +150,7 @@ def test_unclean_election_picks_the_first_replica_that_is_unfenced() -> None:
     assert cluster.partition("unclean").leader_recovery_state == 1
 
 
-def test_until_3_8_an_unclean_topic_waits_for_its_last_leader() -> None:
+def test_release_3_8_does_not_elect_an_unclean_leader_when_a_broker_is_unfenced() -> None:
     cluster = three_brokers(V.IBP_3_8_IV0)
     cluster.stand_for("3.8")
     cluster.create("unclean", [1, 2], configs={"unclean.leader.election.enable": "true"})
@@ -321,7 +321,7 @@ def _placed(cluster: Cluster, number: int, directory: bytes) -> ApiMessageAndVer
     return ApiMessageAndVersion(record, 1)
 
 
-def test_a_lost_directory_takes_its_replicas_out_of_sync() -> None:
+def test_an_offline_log_directory_removes_its_replicas_from_the_isr() -> None:
     cluster = two_directories()
 
     cluster.heartbeat(1, offline=[directory_of(1), directory_of(7)])
@@ -336,7 +336,7 @@ def test_a_lost_directory_takes_its_replicas_out_of_sync() -> None:
     assert cluster.messages == [], "what is known to be lost is not lost again"
 
 
-def test_a_broker_that_is_fenced_and_loses_a_directory_leaves_its_isrs_twice() -> None:
+def test_a_heartbeat_that_fences_a_broker_and_fails_a_directory_bumps_the_partition_epoch_twice() -> None:
     cluster = two_directories()
     before = cluster.partition("a").partition_epoch
     cluster.heartbeat(1, fence=True, offline=[directory_of(1)])

@@ -92,7 +92,7 @@ def test_group_config_values_are_validated_according_to_the_release(
         assert alter(Cluster(version), "g", change) is ErrorCode.INVALID_CONFIG, change
 
 
-def test_bounds_come_from_the_controllers_own_configs() -> None:
+def test_group_config_limits_come_from_the_controllers_static_configs() -> None:
     cluster = Cluster(
         V_4_1, group_consumer_max_session_timeout_ms=46_000, group_consumer_max_heartbeat_interval_ms=90_000
     )
@@ -102,7 +102,7 @@ def test_bounds_come_from_the_controllers_own_configs() -> None:
     assert alter(cluster, "g", ("consumer.heartbeat.interval.ms", "46000")) is ErrorCode.INVALID_CONFIG
 
 
-def test_a_group_keeps_all_its_configs_when_one_is_bad() -> None:
+def test_an_update_with_one_invalid_group_config_changes_nothing() -> None:
     cluster = Cluster(V_4_1)
     resource = ConfigResource(GROUP, "g")
     assert alter(cluster, "g", ("consumer.session.timeout.ms", "50000"), (RESET, "earliest")) is ErrorCode.NONE

@@ -103,7 +103,7 @@ def test_a_controlled_shutdown_ends_once_leaderships_moved_and_other_brokers_cau
     assert states == (CONTROLLED_SHUTDOWN, next_state)
 
 
-def test_fenced_brokers_and_others_that_shut_down_are_not_waited_for() -> None:
+def test_a_controlled_shutdown_does_not_wait_for_brokers_that_are_fenced_or_shutting_down() -> None:
     heartbeats = manager(1, 2)
     heartbeats.apply(SessionStarted(3, fenced=True), 0)
     for broker_id in (1, 2):

@@ -75,14 +75,14 @@ def harness() -> Harness:
     return harness
 
 
-def test_without_any_quota_nothing_is_counted() -> None:
+def test_mutations_are_unlimited_if_no_quota_is_configured() -> None:
     quotas = ControllerMutationQuotas(10, 1_000)
     assert quotas.quota_for("User:alice", "c", strict=True) is UNBOUNDED
     UNBOUNDED.record(1_000_000, NOW_MS)
     assert UNBOUNDED.throttle_time_ms(NOW_MS) == 0
 
 
-def test_a_strict_quota_refuses_from_the_moment_on_that_its_bucket_is_overdrawn(harness: Harness) -> None:
+def test_a_strict_quota_rejects_requests_while_its_token_bucket_is_negative(harness: Harness) -> None:
     assert harness.draw(60) is None  # ten more than there were
     assert harness.draw(1) == 2_000
     harness.now_ms += 1_999
@@ -92,7 +92,7 @@ def test_a_strict_quota_refuses_from_the_moment_on_that_its_bucket_is_overdrawn(
     assert harness.draw(1) == 200
 
 
-def test_a_bucket_holds_no_more_than_its_burst(harness: Harness) -> None:
+def test_an_idle_token_bucket_refills_only_up_to_its_burst_size(harness: Harness) -> None:
     assert harness.draw(BURST) is None
     harness.now_ms += 3_000_000
     assert harness.draw(BURST) is None
@@ -210,13 +210,13 @@ def test_a_removed_quota_no_longer_throttles(harness: Harness) -> None:
     assert harness.draw(1) == 200
 
 
-def test_quotas_of_other_keys_are_no_mutation_quotas() -> None:
+def test_a_byte_rate_quota_does_not_limit_controller_mutations() -> None:
     harness = Harness()
     harness.set(1.0, {"user": "alice"}, "producer_byte_rate")
     assert harness.quotas.quota_for("User:alice", "c", strict=True) is UNBOUNDED
 
 
-def test_a_new_leader_takes_the_quotas_of_its_image(harness: Harness) -> None:
+def test_loading_an_image_replaces_the_mutation_quotas(harness: Harness) -> None:
     other = ControllerMutationQuotas(10, 1_000)
     other.load(harness.image)
     quota = other.quota_for("User:alice", None, strict=False)
@@ -235,7 +235,7 @@ def test_a_bucket_that_nobody_uses_for_an_hour_is_forgotten(harness: Harness) ->
 
 
 @pytest.mark.integration
-def test_buckets_do_not_pile_up() -> None:
+def test_the_number_of_token_buckets_stays_bounded_as_users_come_and_go() -> None:
     harness = Harness()
     harness.set(RATE, {"user": None})
     for number in range(10 * SWEEP_FROM_BUCKETS):

@@ -118,12 +118,12 @@ def test_c29_a_shrinking_isr_starts_a_leader_epoch_only_where_brokers_need_it(
     assert change(state(isr=(1, 2)), cluster=cluster, isr=(1, 2, 3)) == {"isr": [1, 2, 3]}
 
 
-def test_an_isr_in_another_order_is_a_change_and_an_empty_one_is_not_written() -> None:
+def test_a_reordered_isr_is_written_and_an_empty_isr_only_removes_the_leader() -> None:
     assert change(state(), isr=(2, 1, 3)) == {"isr": [2, 1, 3]}
     assert change(state(isr=(1,)), isr=()) == {"leader": -1}
 
 
-def test_recovery_ends_when_the_leader_says_so() -> None:
+def test_the_leader_recovery_state_is_written_only_when_it_changes() -> None:
     partition = state(isr=(1,), leader_recovery_state=1)
     assert change(partition, leader_recovery_state=0) == {"leader_recovery_state": 0}
     assert change(partition, leader_recovery_state=1) is None
@@ -167,7 +167,7 @@ def test_removing_replicas_bumps_the_leader_epoch() -> None:
     )
 
 
-def test_new_replicas_get_the_directory_their_broker_would_choose() -> None:
+def test_a_new_replica_gets_its_brokers_only_directory_or_else_stays_unassigned() -> None:
     cluster = cluster_of(1)
     cluster.register(2)
     cluster.register(3, log_dirs=[directory_of(3), directory_of(3, 1)])
@@ -251,7 +251,7 @@ EVERY_STEP = [
         (V.IBP_3_4_IV0, False, False),
     ],
 )
-def test_c48_brokers_that_ignore_equal_leader_epochs_get_a_new_one_with_every_step(
+def test_c48_a_partition_change_bumps_the_leader_epoch_for_zookeeper_brokers_that_need_it(
     version: MetadataVersion, zk_broker: bool, bumps: bool, targets: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     cluster = Cluster(version, migration=True, state=ZkMigrationState.MIGRATION)

@@ -60,13 +60,13 @@ def test_leaders_and_replicas_are_spread_over_all_brokers(count: int, racks: int
     assert max(load.values()) <= 1.35 * min(load.values()), load
 
 
-def test_fenced_brokers_of_a_rack_come_last() -> None:
+def test_a_fenced_broker_gets_a_replica_only_if_the_replication_factor_requires_it() -> None:
     placements = StripedReplicaPlacer(Random(3), brokers(4, fenced=(3,))).place(20, 3)
     assert all(3 not in replicas for replicas in placements)
     assert all(3 in replicas for replicas in StripedReplicaPlacer(Random(3), brokers(4, fenced=(3,))).place(5, 4))
 
 
-def test_each_partition_starts_one_rack_and_one_broker_further() -> None:
+def test_consecutive_partitions_rotate_through_racks_and_brokers() -> None:
     class First(Random):
         def randrange(self, *args: int) -> int:  # type: ignore[override]  # all that the placer calls
             return 0

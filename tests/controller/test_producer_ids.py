@@ -27,7 +27,7 @@ def allocate(cluster: Cluster, broker_id: int, epoch: int) -> int:
     return response.producer_id_start
 
 
-def test_blocks_follow_one_another(cluster: Cluster) -> None:
+def test_producer_id_blocks_are_allocated_consecutively_across_brokers(cluster: Cluster) -> None:
     first, second = cluster.image.brokers[1].epoch, cluster.image.brokers[2].epoch
     assert [allocate(cluster, 1, first), allocate(cluster, 2, second), allocate(cluster, 1, first)] == [0, 1000, 2000]
     assert cluster.messages == [ProducerIdsRecord(1, first, 3000)]

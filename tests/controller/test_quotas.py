@@ -110,7 +110,7 @@ def test_an_ip_connection_rate_must_be_a_whole_int32(value: float, code: ErrorCo
     assert alter(Cluster(), ([("ip", "::1")], [("connection_creation_rate", value)]))[0][1] is code
 
 
-def test_only_changes_are_written() -> None:
+def test_only_changed_quota_values_produce_records() -> None:
     cluster = Cluster()
     steps: list[tuple[Ops, int, dict[str, float]]] = [
         (
@@ -143,7 +143,7 @@ def test_a_nan_quota_is_accepted_and_not_written_twice() -> None:
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf])
-def test_4_3_takes_finite_numbers_only(value: float) -> None:
+def test_release_4_3_rejects_a_non_finite_quota_value(value: float) -> None:
     cluster = Cluster()
     cluster.stand_for("4.3")
     assert alter(cluster, (USER, [("consumer_byte_rate", value)])) == [(list(USER), BAD_REQUEST)]
@@ -173,7 +173,7 @@ def test_validate_only_writes_no_records() -> None:
 
 
 @pytest.mark.integration
-def test_too_many_records_are_refused_as_a_whole() -> None:
+def test_a_quota_request_that_needs_over_10_000_records_gets_policy_violation() -> None:
     entries = [([("user", f"u{number}")], RATE) for number in range(10_001)]
     with pytest.raises(ApiError) as refused:
         alter(Cluster(), *entries)

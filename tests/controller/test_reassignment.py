@@ -54,7 +54,9 @@ def move(cluster: Cluster, replicas: list[int] | None, *, topic: str = "a", numb
         ([1, 2, 3, 4], E.INVALID_REPLICATION_FACTOR),
     ],
 )
-def test_a_request_may_forbid_another_replication_factor(target: list[int], code: ErrorCode) -> None:
+def test_a_reassignment_that_changes_the_replication_factor_fails_if_the_request_disallows_it(
+    target: list[int], code: ErrorCode
+) -> None:
     cluster = ready()
     # A move to other replicas is under way: it is its end that counts.
     assert move(cluster, [2, 3, 4]) is E.NONE
@@ -224,7 +226,9 @@ def test_from_4_3_on_a_reassignment_completes_once_the_added_replicas_are_in_syn
 @pytest.mark.parametrize(
     ("release", "isr", "replicas"), [("3.7", (1, 3), (1, 2)), ("4.3", (1, 3), (1, 2, 3)), ("4.3", (1, 2), (1, 2))]
 )
-def test_a_smaller_replica_set_waits_for_the_replicas_that_stay(release, isr, replicas) -> None:
+def test_reducing_the_replica_set_completes_only_when_the_remaining_replicas_are_in_sync(
+    release, isr, replicas
+) -> None:
     cluster = ready()
     cluster.stand_for(release)
     in_sync(cluster, *isr)

@@ -271,7 +271,7 @@ def test_the_metadata_version_determines_the_version_and_fields_of_the_record(
 
 @pytest.mark.parametrize("migrating", [True, False])
 @pytest.mark.parametrize("version", [V.IBP_3_4_IV0, V.IBP_3_7_IV1, V.IBP_3_9_IV0])
-def test_c1_request_and_record_say_that_a_broker_is_in_zookeeper_mode(version: V, migrating: bool) -> None:
+def test_c1_is_migrating_zk_broker_is_copied_from_the_request_to_the_record(version: V, migrating: bool) -> None:
     """KAFKA-14304: the flag exists from request version 1 and record version 2 on.
 
     The broker epoch comes from the log, not from ZooKeeper.

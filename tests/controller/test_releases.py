@@ -324,7 +324,7 @@ def test_releases_4_x_reject_zookeeper_brokers_and_missing_or_unsupported_featur
     assert refusal(cluster, features=[own, Feature("x", 0, 2)]) is ErrorCode.NONE
 
 
-def test_a_broker_has_to_know_the_kraft_version_of_the_quorum() -> None:
+def test_a_broker_without_support_for_the_quorums_kraft_version_cannot_register() -> None:
     cluster = cluster_of("3.9")
     config = replace(cluster.ctx().config, controller_quorum_bootstrap_servers="localhost:9093")
     ctx = replace(cluster.ctx(), kraft_version=1, config=config)
@@ -399,7 +399,7 @@ def test_release_ranges_in_docs_and_source_end_at_the_newest_release() -> None:
     assert {key: path for key, path in found.items() if key[1] != str(RELEASES[-1])} == {}
 
 
-def test_a_feature_may_be_known_before_a_level_of_it_is_supported() -> None:
+def test_feature_names_are_checked_from_4_0_on_and_streams_version_is_known_from_4_1_on() -> None:
     assert [str(release) for release in RELEASES if not release.knows_feature(STREAMS_VERSION)] == ["4.0"]
     assert [str(release) for release in RELEASES if release.knows_feature("nonsense")] == [
         "3.4",

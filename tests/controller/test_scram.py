@@ -156,7 +156,7 @@ def test_scram_is_unsupported_before_3_5_iv2() -> None:
 
 
 @pytest.mark.integration
-def test_too_many_records_are_refused_as_a_whole() -> None:
+def test_a_scram_request_that_needs_over_10_000_records_gets_policy_violation() -> None:
     with pytest.raises(ApiError) as refused:
         alter(Cluster(), upsertions=[(f"u{number}", 1, 4096) for number in range(10_001)])
     assert refused.value.code is ErrorCode.POLICY_VIOLATION

@@ -186,7 +186,7 @@ def test_renewing_a_token_sets_its_new_expiry_time(
     assert only_token(cluster).expiration_timestamp_ms == NOW_MS + expiry_ms
 
 
-def test_a_token_never_outlives_its_maximum(cluster: Cluster) -> None:
+def test_a_token_cannot_be_extended_beyond_its_max_lifetime(cluster: Cluster) -> None:
     token = create(cluster, lifetime_ms=1200)
     assert renew(cluster, token.hmac, after_ms=500) == (NONE, NOW_MS + 1200)
     assert expire(cluster, token.hmac, period_ms=5000, after_ms=500) == (NONE, NOW_MS + 1200)

@@ -37,7 +37,7 @@ COUNTS = {
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_every_default_is_allowed(release: Release) -> None:
+def test_every_topic_config_default_passes_validation(release: Release) -> None:
     definitions = topic_configs(release)
     assert len([*listed_topic_configs(release, {})]) == COUNTS[str(release)]
     assert list(definitions) == sorted(definitions)
@@ -113,7 +113,7 @@ def test_values_within_the_limits_are_accepted_and_others_rejected(name: str, al
         check({name: refused})
 
 
-def test_unknown_names_are_refused_first() -> None:
+def test_an_unknown_topic_config_name_is_reported_before_an_invalid_value() -> None:
     with pytest.raises(ConfigValueError, match="Unknown topic config name: retention"):
         check({"segment.bytes": "x", "retention": "1"})
 
@@ -176,7 +176,7 @@ def test_conflicting_topic_configs_are_rejected(
             check(configs, existing, remote=remote)
 
 
-def test_defaults_of_the_node_apply() -> None:
+def test_topic_configs_are_validated_against_the_nodes_defaults() -> None:
     rules = TopicConfigRules({"max.compaction.lag.ms": "5"}, remote_storage_system_enabled=False)
     rules.check({"min.compaction.lag.ms": "5"}, {})
     with pytest.raises(ConfigValueError, match=r"min\.compaction\.lag\.ms"):

@@ -129,7 +129,7 @@ def test_a_duplicate_topic_name_is_rejected_and_other_topics_are_created() -> No
     assert "y" in cluster.image.topics_by_name
 
 
-def test_the_records_of_a_topic_come_in_order() -> None:
+def test_create_topics_writes_topic_then_config_then_partition_records() -> None:
     cluster = ready()
     request = CreateTopicsRequestData(
         topics=[topic("x", 2, 2, [("retention.ms", "1"), ("retention.bytes", "2")]), topic("y")]
@@ -297,7 +297,7 @@ def test_topics_are_deleted_by_id_and_ambiguous_or_duplicate_entries_are_rejecte
 
 
 @pytest.mark.parametrize(("api_version", "code"), [(2, E.INVALID_REQUEST), (3, E.TOPIC_DELETION_DISABLED)])
-def test_deletion_can_be_switched_off(api_version: int, code: ErrorCode) -> None:
+def test_delete_topics_is_rejected_if_delete_topic_enable_is_false(api_version: int, code: ErrorCode) -> None:
     cluster = ready(delete_topic_enable=False)
     with pytest.raises(ApiError) as caught:
         delete_topics(cluster.ctx(), DeleteTopicsRequestData(topic_names=["old"]), api_version)
@@ -345,7 +345,7 @@ def test_create_partitions_adds_partitions_only_for_valid_requests(
         assert all(len(p.replicas) == 3 and p.leader == p.isr[0] for p in partitions.values())
 
 
-def test_new_partitions_have_as_many_replicas_as_the_first_one_in_kafkas_hash_table() -> None:
+def test_create_partitions_takes_the_replication_factor_from_the_same_partition_as_kafka() -> None:
     cluster = ready()
     grow(cluster, CreatePartitionsTopic("old", 3, placed([1, 2, 3], [1, 2, 3])))
     cluster.run(lambda ctx: alter_partition_reassignments(ctx, admin.reassign("old", 2, [1, 2])))

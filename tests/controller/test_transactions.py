@@ -86,7 +86,7 @@ def test_without_a_transaction_there_is_nothing_to_abort() -> None:
         abort_transaction(Cluster().ctx(), "why")
 
 
-def test_an_abort_writes_nothing_for_a_broker_that_came_and_went() -> None:
+def test_aborting_a_transaction_does_not_restore_a_broker_registered_and_unregistered_within_it() -> None:
     cluster = Cluster()
     cluster.apply([ApiMessageAndVersion(BeginTransactionRecord(), 0)])
     cluster.apply([ApiMessageAndVersion(UnregisterBrokerRecord(1, cluster.register(1)), 0)])
