@@ -11,7 +11,7 @@ from .checkout import Checkout, blocks
 pytestmark = pytest.mark.integration
 
 
-def test_the_steps_of_the_page_add_a_case(tmp_path: Path) -> None:
+def test_following_the_guide_adds_a_passing_conformance_case(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     code, command, _ = blocks("internals/adding-a-case.md")
     assert code.file is not None

@@ -11,7 +11,7 @@ from .checkout import Checkout, blocks
 pytestmark = pytest.mark.integration
 
 
-def test_the_steps_of_the_page_add_a_record(tmp_path: Path) -> None:
+def test_following_the_guide_adds_a_working_metadata_record_type(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     printed = []
     for block in blocks("internals/adding-a-record.md"):

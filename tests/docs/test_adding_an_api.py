@@ -11,7 +11,7 @@ from .checkout import Checkout, blocks
 pytestmark = pytest.mark.integration
 
 
-def test_the_steps_of_the_page_add_an_api(tmp_path: Path) -> None:
+def test_following_the_guide_adds_a_working_api(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     for block in blocks("internals/adding-an-api.md"):
         if block.file is not None:

@@ -22,7 +22,7 @@ def test_the_documented_table_of_settings_matches_the_code():
     assert table() in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put this table into {PAGE}:\n{table()}"
 
 
-def test_the_page_has_the_limits_of_older_controllers():
+def test_the_documented_limitations_of_older_controllers_match_the_code():
     rows = "\n".join(f"| `{each.name}` | {each.since} | {each.effect} |" for each in (*IGNORED, *MISCOPIED))
     assert rows in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put these rows into {PAGE}:\n{rows}"
 

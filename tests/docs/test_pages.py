@@ -195,7 +195,7 @@ def test_the_fault_rules_can_be_loaded(tmp_path: Path) -> None:
     load_plan(tmp_path / "plan.toml", Rules())
 
 
-def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
+def test_the_documented_chaos_schedule_can_be_loaded(tmp_path: Path) -> None:
     [block] = blocks(PAGES["docs/reference/chaos.md"], "toml")
     (tmp_path / "schedule.toml").write_text(block)
     assert len(load_schedule(tmp_path / "schedule.toml").steps) == 2
@@ -238,7 +238,7 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("language", ["go", "java"])
-def test_go_and_java_blocks_are_parts_of_the_examples_that_run(language: str) -> None:
+def test_go_and_java_code_blocks_are_excerpts_of_the_tested_example_files(language: str) -> None:
     sources = [path.read_text("utf-8") for path in (ROOT / "docs/examples").rglob(f"*.{language}")]
     found = [block for page in PAGES.values() for block in blocks(page, language)]
     assert found
@@ -318,7 +318,7 @@ def test_every_dependency_and_extra_is_explained() -> None:
     assert [extra for extra in with_packages if f"`{extra}`" not in ALL["README.md"]] == []
 
 
-def test_the_modules_of_the_architecture_exist() -> None:
+def test_every_module_named_in_the_architecture_page_exists() -> None:
     named = re.findall(r"`((?!pykraft/|tests/)[\w/]+(?:\.py|/))`", ALL["docs/internals/architecture.md"])
     assert len(named) > 50
     assert [path for path in named if not (ROOT / "pykraft" / path).exists()] == []
@@ -349,7 +349,7 @@ def test_the_source_points_only_to_pages_that_exist() -> None:
 
 
 @pytest.mark.parametrize("page", ALL)
-def test_every_link_leads_somewhere(page: str) -> None:
+def test_every_relative_link_points_to_an_existing_file_and_anchor(page: str) -> None:
     folder = (ROOT / page).parent
     for link in re.findall(r"\]\(([^)\s]+)\)", prose(ALL[page])):
         file, _, anchor = link.partition("#")

@@ -21,7 +21,7 @@ OWNERS = {
 }
 
 
-def test_the_table_has_the_defaults_of_the_code():
+def test_the_documented_default_timeouts_match_the_code():
     section = (Path(__file__).parents[2] / "docs/reference/testing.md").read_text().partition("### Default timeouts")[2]
     shown = {
         getattr(getattr(testing, owner), call).__qualname__: int(seconds) if seconds.isdigit() else None

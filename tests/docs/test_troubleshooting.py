@@ -5,7 +5,7 @@ import re
 from tests.docs.checkout import ROOT
 
 
-def test_the_quoted_messages_exist():
+def test_every_message_quoted_in_the_troubleshooting_guide_exists_in_the_source():
     sources = (path.read_text("utf-8") for path in (ROOT / "pykraft").rglob("*.py") if "protocol" not in path.parts)
     text = re.sub(r'"\n\s*f?"', "", "".join(sources))  # joins the parts of a string that spans lines
     messages = re.findall(r"^\| `([^`]+)` \|", (ROOT / "docs/troubleshooting.md").read_text("utf-8"), re.MULTILINE)
