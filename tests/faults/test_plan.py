@@ -217,7 +217,7 @@ hold = true
 
 
 @pytest.mark.integration
-def test_a_process_is_killed_where_a_plan_says_so(tmp_path: Path) -> None:
+def test_a_crash_rule_in_a_fault_plan_ends_the_process_with_sigkill(tmp_path: Path) -> None:
     text = """
 [[crash]]
 at = "reply"

@@ -53,7 +53,7 @@ def test_the_response_is_recorded_when_wait_returns(c: Controller) -> None:
         assert c.requests("BrokerHeartbeat")[0].response.error_code == USUAL
 
 
-def test_a_wait_ends_when_the_rule_holds_the_request(c: Controller) -> None:
+def test_waiting_for_a_hold_rule_returns_as_soon_as_a_request_is_held(c: Controller) -> None:
     held = c.on("BrokerHeartbeat", hold=True)
     with connect(c) as connection:
         connection.send(Heartbeat(broker_id=2, broker_epoch=9), 1)
@@ -254,7 +254,7 @@ def test_a_changed_request_that_cannot_be_written_fails_the_test(c: Controller) 
     rule.remove()
 
 
-async def test_nothing_is_held_after_a_release_at_the_same_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_request_is_not_held_if_its_rule_is_released_concurrently(monkeypatch: pytest.MonkeyPatch) -> None:
     """The test releases the rule in its own thread while the controller is about to hold a request."""
     rules = Rules()
     rule = request_rule(rules, "BrokerHeartbeat", hold=True)
@@ -269,7 +269,7 @@ async def test_nothing_is_held_after_a_release_at_the_same_time(monkeypatch: pyt
     assert not rule.held
 
 
-def test_a_rule_is_shown_with_every_number_that_was_given() -> None:
+def test_a_rules_description_includes_zero_and_false_options_but_omits_defaults() -> None:
     rule = request_rule(Rules(), "BrokerHeartbeat", broker=0, version=0, truncate=0, times=None, want_fence=False)
     assert rule.description == ("on('BrokerHeartbeat', broker=0, version=0, truncate=0, times=None, want_fence=False)")
     assert request_rule(Rules(), "Fetch", drop=True, times=1, delay_s=0.0).description == "on('Fetch', drop=True)"
@@ -288,7 +288,7 @@ def test_a_corrupt_rule_skips_fetches_without_records(c: Controller) -> None:
     assert c.requests("Fetch")[1].faults == [rule.description]
 
 
-def test_a_wait_looks_once_at_each_request(c: Controller, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_request_examines_each_request_only_once(c: Controller, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rescanning would be slow, because hundreds of brokers keep adding to thousands of requests."""
     looked: Counter[int] = Counter()
     usual = Match.__call__

@@ -14,7 +14,7 @@ __all__ = ["c"]
 @pytest.mark.parametrize(
     "action", [{"respond": lambda _: CreateTopicsResponseData()}, {"change_request": lambda _: None}], ids="".join
 )
-def test_the_envelope_is_rejected_and_the_rule_waits_for_the_next_request(c, action):
+def test_a_forwarded_request_with_an_unknown_version_is_rejected_without_using_up_a_rule(c, action):
     rule = c.on("CreateTopics", **action)
     known = envelope(create("orders"), 7)
     unknown = envelope(create("orders"), 7, request_data=known.request_data[:2] + b"\0\x63" + known.request_data[4:])
