@@ -188,7 +188,7 @@ def test_every_partition_record_version_takes_the_fast_path_and_shares_equal_lis
     assert first.directories is second.directories
 
 
-def test_partitions_that_are_made_and_changed_by_messages_share_their_lists_too() -> None:
+def test_applying_decoded_records_shares_equal_replica_isr_and_directory_tuples() -> None:
     image = MetadataImage()
     created = [msgspec.structs.replace(PLAIN, partition_id=number) for number in range(2)]
     changed = [PartitionChangeRecord(partition_id=number, topic_id=TOPIC_ID, isr=[2, 3]) for number in range(2)]
@@ -226,7 +226,7 @@ def test_fast_replay_handles_a_partition_that_is_changed_and_then_replaced() -> 
     assert_same([TOPIC, encode_record(PLAIN, 1), change, encode_record(PLAIN, 1)])
 
 
-def test_a_run_of_partitions_may_alternate_between_topics() -> None:
+def test_bulk_replay_handles_partition_records_that_alternate_between_topics() -> None:
     other = b"another topic id"
     records = [
         msgspec.structs.replace(PLAIN, topic_id=topic_id, partition_id=number)
@@ -238,7 +238,7 @@ def test_a_run_of_partitions_may_alternate_between_topics() -> None:
     assert contents(short_cut(values)) == contents(long_way(values))
 
 
-def test_a_run_of_partitions_ends_at_a_record_of_the_same_size_and_another_shape() -> None:
+def test_bulk_replay_distinguishes_equal_sized_partition_records_with_different_array_lengths() -> None:
     shapes = [([1, 2], [1, 2]), ([1, 2], [1, 2]), ([1, 2, 3], [1])]
     values = [TOPIC] + [
         encode_record(PartitionRecord(partition_id=index, topic_id=TOPIC_ID, replicas=replicas, isr=isr, leader=1), 0)

@@ -37,7 +37,7 @@ def test_a_detached_copy_is_not_affected_by_later_changes(wrap, unwrap):
     assert list(unwrap(copied)) == [1]
 
 
-def test_a_part_that_occurs_twice_is_copied_once():
+def test_a_detached_copy_preserves_shared_references():
     shared = {1}
     first, second = detached([shared, shared])
     shared.add(2)

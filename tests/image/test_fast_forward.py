@@ -53,7 +53,7 @@ def random_record(rng):
 @pytest.mark.reaches("an empty batch", "a partition is replaced after a change")
 @pytest.mark.parametrize("cache_max", [1, 1000])
 @pytest.mark.parametrize("seed", seeds(1, nightly=20))
-def test_the_image_is_that_of_a_plain_replay(seed, cache_max, monkeypatch):
+def test_fast_forward_gives_the_same_image_as_record_by_record_replay(seed, cache_max, monkeypatch):
     monkeypatch.setattr(fast_forward, "_PLACES_MAX", cache_max)
     monkeypatch.setattr(fast_forward, "SHARED_MAX", cache_max)
     rng, records = Random(seed), topic(A)
@@ -133,7 +133,7 @@ def test_a_damaged_change_fails_after_the_changes_before_it(damaged, error):
     assert (image.offset, contents(image)) == (3, contents(replayed([*topic(A), shrink])))
 
 
-def test_each_step_has_the_partition_before_and_after_its_record():
+def test_fast_forward_reports_the_partition_state_before_and_after_each_change():
     records = [PartitionChangeRecord(1, A, leader=2), NoOpRecord(), PartitionChangeRecord(1, A, leader=-1)]
     rows = ((offset, offset * 100, encode_record(record, 0)) for offset, record in enumerate(records, 3))
     steps = []

@@ -23,7 +23,7 @@ def test_every_metadata_version_is_parsed_from_its_name(version: MetadataVersion
     ("text", "level"),
     [("3.0", 1), ("3.3", 7), ("3.4", 8), ("3.5", 11), ("3.6", 14), ("3.7", 19), ("3.8", 20), ("3.9", 21)],
 )
-def test_a_release_means_its_highest_level(text: str, level: int) -> None:
+def test_a_release_name_without_an_iv_suffix_parses_to_its_highest_metadata_version(text: str, level: int) -> None:
     assert metadata_version_from_text(text) == level
 
 

@@ -79,7 +79,7 @@ def with_topic(*more: Any) -> MetadataImage:
     return image_with(TopicRecord(name="a", topic_id=T1), partition(0), partition(1), *more)
 
 
-def test_offsets_and_epochs_follow_the_records() -> None:
+def test_applying_a_record_advances_the_images_offset_and_epoch() -> None:
     image = MetadataImage()
     assert (image.offset, image.epoch, image.is_blank) == (-1, 0, True)
     apply(image, FeatureLevelRecord(name=FEATURE_NAME, feature_level=21))
@@ -116,7 +116,9 @@ REFUSED: list[tuple[list[Any], Any, str]] = [
 
 
 @pytest.mark.parametrize(("before", "record", "reason"), REFUSED)
-def test_a_record_that_does_not_fit_is_refused_and_changes_nothing(before: list[Any], record: Any, reason: str) -> None:
+def test_a_record_that_conflicts_with_the_image_raises_and_leaves_the_image_unchanged(
+    before: list[Any], record: Any, reason: str
+) -> None:
     image = MetadataImage()
     apply(image, *before)
     held, offset = contents(image), image.offset
@@ -128,7 +130,7 @@ def test_a_record_that_does_not_fit_is_refused_and_changes_nothing(before: list[
     assert image.offset == offset
 
 
-def test_a_broker_registration_changes_field_by_field() -> None:
+def test_a_broker_registration_change_updates_only_the_fields_that_it_sets() -> None:
     image = image_with(broker(log_dirs=[D1, D2]))
     assert image.brokers[1].registration_offset == 0
 
@@ -157,7 +159,7 @@ def test_a_broker_registration_changes_field_by_field() -> None:
         ([], PartitionChangeRecord(0, T1, replicas=[3], directories=[DIRECTORY_UNASSIGNED]), (DIRECTORY_UNASSIGNED,)),
     ],
 )
-def test_replicas_keep_their_directories(
+def test_a_partition_change_keeps_each_replicas_directory(
     directories: list[bytes], change: PartitionChangeRecord, expected: tuple[bytes, ...]
 ) -> None:
     image = image_with(TopicRecord(name="a", topic_id=T1), partition(directories=directories), change)
@@ -178,7 +180,7 @@ def test_the_leaderless_not_preferred_and_reassigning_indexes_follow_changes() -
     assert recounted(image)["leader_counts"] == {}
 
 
-def test_a_removed_topic_takes_its_configs_along() -> None:
+def test_removing_a_topic_removes_its_configs() -> None:
     image = with_topic(ConfigRecord(2, "a", "retention.ms", "1"), ConfigRecord(4, "a", "x", "1"))
     delta = delta_of(image, RemoveTopicRecord(topic_id=T1))
     assert image.configs == {ConfigResource(ResourceType.BROKER, "a"): {"x": "1"}}
@@ -217,7 +219,7 @@ def test_a_delta_holds_the_previous_values() -> None:
     assert image.take_delta() is None
 
 
-def test_a_topic_created_and_deleted_is_no_change() -> None:
+def test_creating_and_then_deleting_a_topic_produces_no_delta() -> None:
     image = MetadataImage()
     apply(image, TopicRecord(name="a", topic_id=T1), partition(), RemoveTopicRecord(topic_id=T1))
     assert image.take_delta() is None
@@ -238,7 +240,7 @@ def test_the_delta_of_a_removed_topic_has_all_its_partitions() -> None:
     assert not delta.topics[T2].existed
 
 
-def test_a_topic_created_again_under_its_id_is_a_change_of_its_partitions() -> None:
+def test_recreating_a_topic_with_the_same_id_appears_in_the_delta_as_a_partition_change() -> None:
     image = with_topic()
     before = contents(image)
     was = dict(image.topics_by_name["a"].partitions)
@@ -278,7 +280,7 @@ def test_merged_deltas_hold_the_oldest_values() -> None:
     assert contents(image) == before
 
 
-def test_a_transaction_is_one_change_at_its_end() -> None:
+def test_a_transactions_changes_appear_in_the_delta_only_when_it_ends() -> None:
     image = with_topic()
     apply(image, broker(1), BeginTransactionRecord(name="t"), broker(2))
     assert (image.in_transaction, image.transaction_name, image.last_stable_offset) == (True, "t", image.offset - 2)
