@@ -74,7 +74,9 @@ def test_a_truncated_journal_can_be_read_and_appended_to(tmp_path: Path) -> None
         assert len(gaps) <= 1
 
 
-def test_requests_keep_their_order_until_one_waits_too_long(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_requests_are_written_in_arrival_order_until_a_slow_one_overflows_the_buffer(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     path = tmp_path / "journal"
     slow = request(1)
     with closing(JournalFile(path, "a test")) as file:
@@ -88,7 +90,9 @@ def test_requests_keep_their_order_until_one_waits_too_long(monkeypatch: pytest.
     assert [each.number for each in read(path)[0]] == [2, 3, 4, 1, 5]
 
 
-def test_a_slow_disk_leaves_requests_out_and_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_requests_dropped_because_of_a_slow_disk_are_recorded_as_a_gap(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.setattr(module, "QUEUED_BYTES_MAX", 3 * len(HEARTBEAT.frame))
     disk, go_on = tmp_path / "journal", threading.Event()
 

@@ -75,7 +75,7 @@ def structs(cls: type[AnyStruct]) -> list[type[AnyStruct]]:
     return [cls, *(each for field in layout(cls) if field.struct is not None for each in structs(field.struct))]
 
 
-def test_no_field_that_could_hold_a_secret_is_forgotten() -> None:
+def test_every_protocol_field_with_a_secret_sounding_name_is_classified() -> None:
     """Add each new field with a secret-sounding name to SECRET_FIELDS or to NOT_SECRET."""
     names = {field.attr for name in MODULES for cls in structs(message_class(name)) for field in layout(cls)}
     suspicious = {name for name in names if any(word in name for word in SUSPICIOUS)}
@@ -219,7 +219,7 @@ def test_secrets_in_fetched_metadata_records_are_blanked() -> None:
     assert SECRET not in blanked
 
 
-def test_what_cannot_be_decoded_is_blanked_if_it_could_hold_a_secret() -> None:
+def test_an_undecodable_frame_is_blanked_if_it_could_contain_a_secret() -> None:
     token = encode_request(header(39, 2), RenewDelegationTokenRequestData(hmac=SECRET))[:-9]
     login = encode_request(header(36, 2), SaslAuthenticateRequestData(auth_bytes=SECRET)) + b"?"
     unknown = b"GET /?password=" + SECRET
@@ -256,7 +256,7 @@ def test_blanking_arbitrary_bytes_never_raises(data: bytes, api: tuple[int, str]
         assert isinstance(kept_frame, bytes)
 
 
-def test_envelopes_within_envelopes_are_not_opened() -> None:
+def test_a_nested_envelope_is_blanked_without_being_decoded() -> None:
     frame = encode_request(header(18, 0), request_class(18)())
     for _ in range(2000):
         frame = encode_request(header(58, 0), EnvelopeRequestData(request_data=frame, client_host_address=SECRET))

@@ -64,7 +64,7 @@ def test_a_topic_id_gets_the_name_from_an_earlier_response():
 
 
 @pytest.mark.parametrize("key", ApiKey)
-def test_every_api_with_one_element_in_each_array_has_text_subjects(key):
+def test_the_subject_labels_of_every_apis_request_are_strings(key):
     def filled(struct):
         fields = [each for each in layout(struct) if each.struct and each.is_array and version in each.versions]
         return struct(**{each.attr: [filled(each.struct)] for each in fields})
