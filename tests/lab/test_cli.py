@@ -79,7 +79,7 @@ def test_up_passes_the_fault_plan_to_the_controller(
 
 
 @pytest.mark.integration
-def test_down_ends_what_was_left_running(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_lab_down_stops_all_processes_of_a_running_lab(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with Lab(tmp_path) as lab:
         start_sleepers(lab)
         pids = [node.process.pid for node in lab.nodes.values()]
@@ -137,7 +137,9 @@ def test_features_that_a_release_cannot_migrate_are_listed_as_left_out() -> None
     assert releases.left_out(["3.6.2"]) == {}
 
 
-def test_down_ends_the_others_when_one_ends_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lab_down_stops_the_remaining_processes_if_one_has_already_exited(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with Lab(tmp_path, "3.9.1") as lab:
         start_sleepers(lab)
         pids = {name: node.process.pid for name, node in lab.nodes.items()}

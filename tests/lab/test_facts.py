@@ -89,7 +89,7 @@ def test_a_change_of_the_isr_alone_keeps_the_leader_epoch() -> None:
     assert image.facts["topic/pay/0/isr"] == [2, 1]
 
 
-def test_a_deleted_topic_takes_its_configs_with_it_and_no_other_topic() -> None:
+def test_deleting_a_topic_removes_its_configs_and_leaves_other_topics_alone() -> None:
     image = LogImage.from_dump(
         dump(
             TOPIC,
@@ -102,7 +102,7 @@ def test_a_deleted_topic_takes_its_configs_with_it_and_no_other_topic() -> None:
     assert image.facts == {"topic/pay2/id": OTHER_ID}
 
 
-def test_a_transaction_counts_when_it_ends_and_not_when_it_is_aborted() -> None:
+def test_records_in_a_metadata_transaction_apply_only_once_it_commits() -> None:
     begin = ("BEGIN_TRANSACTION_RECORD", {"name": "ZK Migration"})
     assert LogImage.from_dump(dump(begin, TOPIC)).facts == {}
     assert LogImage.from_dump(dump(begin, TOPIC, ("ABORT_TRANSACTION_RECORD", {"reason": "x"}))).facts == {}
@@ -221,6 +221,6 @@ def test_acls_scram_tokens_and_producer_ids_read_the_same_from_zookeeper_and_the
     assert len(facts) == 8
 
 
-def test_a_difference_names_the_fact_and_both_sides() -> None:
+def test_a_metadata_difference_shows_its_key_and_both_values() -> None:
     found = differences({"a": 1, "b": [1]}, {"b": [2], "c": None}, "ZooKeeper", "image")
     assert found == ["a: ZooKeeper: 1, image: nothing", "b: ZooKeeper: [1], image: [2]"]

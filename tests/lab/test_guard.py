@@ -63,7 +63,7 @@ def test_killing_the_parent_ends_its_processes_but_not_released_ones(script, hel
             os.kill(released, signal.SIGKILL)
 
 
-def test_the_next_owner_of_a_pid_is_left_alone(script):
+def test_the_guard_does_not_kill_an_unrelated_process_that_reuses_a_pid(script):
     with subprocess.Popen(SLEEP) as other:
         subprocess.run([sys.executable, "-I", "-S", script], input=f"{other.pid} earlier\n", text=True, check=True)
         other.terminate()
@@ -80,7 +80,7 @@ def test_lab_down_finds_its_processes(script, tmp_path, monkeypatch):
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -signal.SIGTERM
 
 
-def test_a_guard_that_cannot_run_breaks_neither_start_nor_stop(tmp_path, monkeypatch, caplog):
+def test_processes_still_start_and_stop_if_the_guard_process_cannot_be_launched(tmp_path, monkeypatch, caplog):
     own = guard.Guard()
     monkeypatch.setattr(process, "_guard", own)
     first = Process("first", SLEEP, tmp_path).start()
@@ -95,7 +95,7 @@ def test_a_guard_that_cannot_run_breaks_neither_start_nor_stop(tmp_path, monkeyp
 
 
 @pytest.mark.parametrize("error", [BrokenPipeError, KeyboardInterrupt])
-def test_close_kills_every_process_whatever_one_raises(error, tmp_path):
+def test_closing_a_lab_kills_every_process_even_if_one_kill_raises(error, tmp_path):
     class Failing(Process):
         def kill(self):
             super().kill()

@@ -89,7 +89,7 @@ def udp_ports(monkeypatch):
 
 
 @pytest.mark.parametrize("threads", [1, 12])
-def test_the_latest_ports_stay_reserved(udp_ports, threads):
+def test_recently_allocated_ports_stay_reserved(udp_ports, threads):
     for _ in range(300):
         free_port()
     with ThreadPoolExecutor(threads) as pool:
@@ -98,7 +98,7 @@ def test_the_latest_ports_stay_reserved(udp_ports, threads):
 
 
 @pytest.mark.parametrize("reserved_by_others", [(), PORTS], ids=["alone", "all blocks reserved"])
-def test_every_port_is_handed_out_once_before_the_error(udp_ports, monkeypatch, reserved_by_others):
+def test_free_port_raises_only_after_every_port_has_been_used(udp_ports, monkeypatch, reserved_by_others):
     monkeypatch.setattr(ports, "PORTS", PORTS[:2000])
     udp_ports.update(reserved_by_others)
     usable = [port for port in ports.PORTS if port % 50]

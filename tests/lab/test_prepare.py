@@ -29,7 +29,9 @@ def archives(folder: Path, class_path: str) -> list[str]:
     return [option.partition("=")[2] for option in command if option.startswith("-XX:SharedArchiveFile=")]
 
 
-def test_an_archive_is_made_once_and_used(libs: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prepare_builds_the_class_archive_once_and_matching_class_paths_use_it(
+    libs: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     made: list[Path] = []
 
     def make(_: str, __: Path, archive: Path) -> None:

@@ -45,7 +45,7 @@ def state_of(pid: int) -> str:
 
 
 @pytest.mark.parametrize("channel", ["alter-partition", "forwarding"])
-def test_what_a_broker_logged_before_its_restart_does_not_count(tmp_path: Path, channel: str) -> None:
+def test_has_logged_ignores_lines_from_before_a_restart(tmp_path: Path, channel: str) -> None:
     thread = f"zk-broker-1-to-controller-{channel}-channel-manager"
     line = f"ERROR [{thread}]: Error due to (kafka.server.NodeToControllerRequestThread)"
     first = f"if not os.path.exists('once'): open('once', 'w'); print({line!r})"
@@ -73,7 +73,7 @@ def test_a_process_is_watched_paused_and_stopped(sleeper: Process) -> None:
     assert not sleeper.running
 
 
-def test_a_second_start_waits_for_lines_of_the_second_run(sleeper: Process) -> None:
+def test_wait_log_after_a_restart_waits_for_a_new_line(sleeper: Process) -> None:
     sleeper.start()
     sleeper.wait_log("up", DEADLINE_S)
     sleeper.kill()
@@ -116,7 +116,7 @@ def test_events_are_read_from_the_file_and_other_lines_go_to_the_log(tmp_path: P
         process.wait_event(lambda event: event["event"] == "never", "said never", DEADLINE_S)
 
 
-def test_lines_go_in_and_out_of_a_json_process(tmp_path: Path) -> None:
+def test_a_json_process_exchanges_json_lines_until_it_is_stopped(tmp_path: Path) -> None:
     code = "import sys\nfor line in sys.stdin: print(line, end='', flush=True)"
     process = JsonProcess("echo", python(code), tmp_path).start()
     process.send({"number": 7})
@@ -126,7 +126,7 @@ def test_lines_go_in_and_out_of_a_json_process(tmp_path: Path) -> None:
         process.send({"number": 8})
 
 
-def test_half_a_line_is_not_read(tmp_path: Path) -> None:
+def test_the_log_reader_returns_only_complete_lines(tmp_path: Path) -> None:
     path = tmp_path / "log"
     reader = LogReader(path)
     assert reader.new_lines() == []

@@ -17,7 +17,7 @@ def as_nodes(cluster):
 
 
 @pytest.mark.parametrize("incomplete", [{"brokers": []}, {"controller_id": -1}, {"topics": []}], ids=str)
-def test_the_wait_outlasts_incomplete_metadata(kraft_cluster, incomplete, caplog):
+def test_wait_usable_retries_while_the_metadata_is_incomplete(kraft_cluster, incomplete, caplog):
     kraft_cluster.create_topic("orders")
     rule = kraft_cluster.on("Metadata", change=incomplete, times=3)
     wait_usable(as_nodes(kraft_cluster), 60, ["orders"])

@@ -76,7 +76,7 @@ def test_a_report_passes_when_all_checks_do_and_nothing_failed() -> None:
     assert "FAILED: broker 1 is gone" in failed.to_text()
 
 
-def test_the_text_tells_stages_messages_and_problems() -> None:
+def test_the_text_report_lists_stages_message_counts_and_the_first_problems() -> None:
     problems = tuple(f"problem {number}" for number in range(DETAILS_SHOWN_MAX + 2))
     text = report(Check("ZooKeeper and the metadata log agree", problems)).to_text()
     assert "   1.5 s  first: detail" in text
@@ -90,7 +90,7 @@ def test_the_text_tells_stages_messages_and_problems() -> None:
     assert text.endswith("NOT passed; logs in /folder")
 
 
-def test_what_was_left_out_is_named_with_the_reason() -> None:
+def test_the_report_lists_each_skipped_feature_with_the_reason() -> None:
     made = report(Check("one"))
     made.left_out = {"ACLs": "brokers of 3.4 refuse any authorizer"}
     assert "  without ACLs: brokers of 3.4 refuse any authorizer\n" in made.to_text()

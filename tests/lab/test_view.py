@@ -42,7 +42,7 @@ class Run:
         return self.stream.getvalue()
 
 
-def test_before_the_takeover_zookeeper_has_the_metadata() -> None:
+def test_the_dashboard_shows_zookeeper_as_the_metadata_owner_before_the_migration() -> None:
     run = Run()
     run.dashboard.note("broker 0 has registered with the controller")
     run.report.left_out = {"ACLs": "brokers refuse them"}
@@ -76,7 +76,7 @@ def test_without_zookeeper_only_brokers_receive_changes() -> None:
     assert "──►" in text
 
 
-def test_stages_and_messages_share_one_time_line() -> None:
+def test_the_dashboard_aligns_stage_bars_with_the_message_rate() -> None:
     """The consumer gets 100 messages a second, except for a gap from 40 s to 60 s."""
     run = Run()
     for second in range(10, 101):
@@ -101,7 +101,7 @@ def test_stages_and_messages_share_one_time_line() -> None:
     assert abs(gap.end(1) - bar.end()) <= 1
 
 
-def test_the_end_shows_checks_and_figures_and_saves_a_picture_without_remote_fonts(tmp_path: Path) -> None:
+def test_the_final_dashboard_shows_the_results_and_is_saved_as_svg_without_remote_fonts(tmp_path: Path) -> None:
     run = Run(tmp_path / "run.svg")
     run.report.checks = [Check("all partitions are led and in sync", detail="50 partitions")]
     run.report.copied_records, run.report.copy_ms = 86, 146.0
@@ -129,7 +129,7 @@ def test_a_failed_run_ends_with_its_whole_report() -> None:
     assert "NOT passed; logs in /folder" in text
 
 
-def test_plain_lines_say_the_same_without_a_terminal() -> None:
+def test_the_plain_view_prints_migration_progress_as_lines_of_text() -> None:
     stream = io.StringIO()
     view = PlainView(stream)
     view.STATUS_INTERVAL_S = 0.0

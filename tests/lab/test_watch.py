@@ -55,13 +55,13 @@ def assert_same(status: Status, notes: list[str]) -> None:
     ]
 
 
-def test_the_log_of_kafkas_controller_is_read(tmp_path: Path) -> None:
+def test_migration_status_is_parsed_from_the_log_output_of_kafkas_controller(tmp_path: Path) -> None:
     process = Process("controller", ["true"], tmp_path)
     process.log.write_text(KAFKA_LOG)
     assert_same(*poll(Node(process, 1, tmp_path)))
 
 
-def test_the_events_of_pykraft_are_read(tmp_path: Path) -> None:
+def test_migration_status_is_derived_from_pykrafts_events(tmp_path: Path) -> None:
     code = f"for event in {PYKRAFT_EVENTS!r}:\n import json; print(json.dumps(event))"
     process = EventProcess("controller", [sys.executable, "-I", "-c", code], tmp_path).start()
     process.wait_exit()
@@ -69,7 +69,7 @@ def test_the_events_of_pykraft_are_read(tmp_path: Path) -> None:
     assert_same(*poll(PykraftNode(process, 1, tmp_path)))
 
 
-def test_the_end_of_the_log_follows_whole_batches_and_segments(tmp_path: Path) -> None:
+def test_the_watched_log_end_advances_by_complete_batches_and_across_segments(tmp_path: Path) -> None:
     folder = tmp_path / "__cluster_metadata-0"
     folder.mkdir()
     end = LogEnd(tmp_path)
@@ -91,7 +91,7 @@ def test_the_end_of_the_log_follows_whole_batches_and_segments(tmp_path: Path) -
     assert (end.offset, end.last_change) == (5, 4)
 
 
-def test_the_lag_counts_from_the_first_dual_write() -> None:
+def test_dual_write_lag_is_unknown_before_the_first_write_and_never_negative() -> None:
     assert Status(written_offset=-1, last_change_offset=9).lag is None
     assert Status(written_offset=7, last_change_offset=9).lag == 2
     assert Status(written_offset=9, last_change_offset=8).lag == 0
