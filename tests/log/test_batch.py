@@ -317,7 +317,7 @@ def test_a_randomly_corrupted_batch_decodes_or_raises_corrupt_batch_error(data: 
 
 
 @pytest.mark.parametrize("control", [False, True])
-def test_every_flipped_bit_behind_the_crc_is_found(control: bool) -> None:
+def test_flipping_any_bit_covered_by_the_crc_raises_corrupt_batch_error(control: bool) -> None:
     data = LEADER_CHANGE if control else BOOTSTRAP
     for at in range(17, len(data)):
         for bit in range(8):
@@ -359,7 +359,7 @@ def test_a_batch_that_is_cut_off_is_left_out(left: int) -> None:
         assert whole_batches(damaged) == damaged
 
 
-def test_many_records_are_split_at_the_limits() -> None:
+def test_records_are_split_into_batches_at_the_count_and_size_limits() -> None:
     values = [b"%d" % i for i in range(2 * BATCH_RECORDS_MAX + 1)]
     batches = [decode_batch(data) for data in encode_many(values)]
     assert [found.header.record_count for found in batches] == [BATCH_RECORDS_MAX, BATCH_RECORDS_MAX, 1]
@@ -389,7 +389,7 @@ def test_the_first_bad_batch_is_found_by_its_position():
 @pytest.mark.parametrize(
     ("size", "is_valid"), [(66, False), (67, True), (BATCH_BYTES_MAX, True), (BATCH_BYTES_MAX + 1, False)]
 )
-def test_the_size_in_a_header_is_between_that_of_an_empty_record_and_the_limit(size, is_valid):
+def test_a_batch_header_with_a_size_outside_the_valid_range_is_rejected(size, is_valid):
     header = read_header(batch(0, epoch=0))._replace(batch_length=size - 12)
     with contextlib.nullcontext() if is_valid else pytest.raises(CorruptBatchError):
         check_header(header)
@@ -427,7 +427,7 @@ def test_a_batch_that_is_cut_off_is_refused_wherever_it_begins():
 
 
 @pytest.mark.parametrize("is_control", [False, True])
-def test_a_change_of_any_byte_around_the_values_is_refused(is_control):
+def test_changing_any_record_framing_byte_raises_corrupt_batch_error(is_control):
     values = [b"a" * 3, b"b" * 70, b"c"]
     data = (
         encode_control_batch([(0x6161, each) for each in values], base_offset=0, leader_epoch=0, timestamp_ms=0)
@@ -459,7 +459,7 @@ def test_most_equal_sized_records_are_decoded_in_bulk(monkeypatch, size):
 
 
 @pytest.mark.parametrize("first_size", [1, 60, 199, 1000])
-def test_a_batch_is_read_and_cut_in_the_same_way_at_any_position(first_size):
+def test_decoding_and_trimming_batches_works_at_any_buffer_position(first_size):
     first = batch(0, [bytes(first_size)])
     for values in ([b"\0"], [bytes(120)], [bytes(8191), b"a", bytes(8192)], [b"a"] * 20 + [b"bb"] * 70 + [b"c"] * 3):
         second = batch(1, values)
@@ -484,7 +484,7 @@ def test_control_records_round_trip_at_varint_size_boundaries(size):
     assert (data, decode_batch(data).values) == (described_batch([bytes(size)], 0, 1, 0, control_type=2), [bytes(size)])
 
 
-def test_the_flags_of_a_batch_are_those_of_the_layout():
+def test_batch_attribute_constants_match_the_declarative_layout():
     for name in ("delete_horizon", "control", "transactional", "log_append_time"):
         flags = layout.attributes.parse(getattr(log_batch, f"{name.upper()}_ATTRIBUTE").to_bytes(2))
         assert [key for key, value in flags.items() if value and key != "_io"] == [name]

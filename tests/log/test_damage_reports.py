@@ -127,7 +127,7 @@ def test_a_control_record_may_have_a_value_of_any_size(size):
 
 
 @pytest.mark.parametrize("length", [5, 30, 48, 49])
-def test_a_length_below_that_of_a_header_is_damage_and_not_the_end_of_a_response(length):
+def test_a_batch_length_smaller_than_the_header_counts_as_corruption_and_not_as_truncation(length):
     short = bytearray(LARGE[: length + 12].ljust(21, b"\0"))
     struct.pack_into(">i", short, 8, length)
     struct.pack_into(">I", short, 17, crc32c(bytes(short[21:])))
@@ -222,7 +222,7 @@ def test_recovery_explains_why_a_damaged_tail_is_not_a_torn_write(tmp_path, befo
 
 
 @before_it
-def test_a_whole_batch_behind_the_damage_is_found_wherever_a_page_ends(tmp_path, monkeypatch, before):
+def test_recovery_finds_an_intact_batch_after_the_damage_across_read_page_boundaries(tmp_path, monkeypatch, before):
     monkeypatch.setattr(recovery, "_PAGE_BYTES", 37)
     for gap in range(1, 80):
         tail = b"\xff" * gap + batch(9) + b"!" * 70 * (gap % 2)
@@ -230,7 +230,7 @@ def test_a_whole_batch_behind_the_damage_is_found_wherever_a_page_ends(tmp_path,
 
 
 @before_it
-def test_a_batch_that_is_cut_off_inside_a_torn_batch_is_no_whole_batch(tmp_path, before):
+def test_a_torn_tail_that_contains_a_truncated_batch_still_counts_as_torn(tmp_path, before):
     for left in range(55, 72):
         assert why_not_torn(tmp_path, before, LARGE[:99] + batch(9)[:left]) is None
 
@@ -248,5 +248,5 @@ def test_corruption_in_an_open_log_is_reported_with_its_position_and_offset(tmp_
 
 
 @pytest.mark.parametrize("size", [3, 4])
-def test_a_batch_that_has_lost_its_first_byte_is_no_whole_batch_behind_the_damage(tmp_path, size):
+def test_recovery_does_not_count_a_batch_without_its_first_byte_as_intact(tmp_path, size):
     assert why_not_torn(tmp_path, batch(7, [bytes(size)]), LARGE[1:]) == [8 * 256]

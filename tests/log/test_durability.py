@@ -22,7 +22,7 @@ def test_a_state_file_is_synced_before_it_replaces_the_old_one_and_its_directory
     assert synced == [(path.stat().st_ino, "old"), (tmp_path.stat().st_ino, "new")]
 
 
-def test_a_new_log_is_synced_before_it_gets_its_name_and_replaces_nothing(tmp_path, monkeypatch):
+def test_a_new_log_directory_is_fsynced_before_its_rename_and_never_replaces_an_existing_one(tmp_path, monkeypatch):
     log, synced = tmp_path / "__cluster_metadata-0", []
     (tmp_path / "lost+found").mkdir()
     monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, log.exists())))

@@ -23,7 +23,7 @@ CONTROL, VALUE = 0x20, bytes(200)
     ],
     ids=lambda value: "+".join(value) if isinstance(value, list) else "",
 )
-def test_the_record_is_read_with_its_irregularities(attributes, body, noted):
+def test_an_irregular_record_is_decoded_and_each_irregularity_is_reported(attributes, body, noted):
     found, header = [], read_header(batch_of(body, 1, 0, attributes=attributes))
     batch = decode_irregular(header, body, lambda kind, where: found.append(kind.name))
     assert (batch.values, batch.control_types, found) == ([VALUE], [2] * (attributes == CONTROL), noted)
@@ -61,5 +61,5 @@ def test_a_record_whose_value_cannot_be_found_is_an_error(body):
         decoded(body)
 
 
-def test_kafka_rejects_only_timestamps_keys_and_headers():
+def test_only_timestamp_key_and_header_irregularities_are_marked_as_rejected_by_kafka():
     assert {each.name for each in Irregularity if each.is_rejected} == {"TIMESTAMP_DELTA", "KEY", "HEADERS"}

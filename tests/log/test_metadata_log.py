@@ -102,7 +102,9 @@ def test_a_read_inside_a_batch_begins_with_that_batch(log: MetadataLog) -> None:
     assert log.read(9, 1) == batch(0, [b"a"] * 10)
 
 
-def test_the_index_stays_within_its_limit(log: MetadataLog, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_segments_offset_index_stays_bounded_and_lookups_still_work(
+    log: MetadataLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(segment, "INDEX_ENTRIES_MAX", 8)
     fill(log, 2000, b"y" * 100)
     active = log._segments[-1]
@@ -205,7 +207,7 @@ def test_the_directory_of_another_topic_is_refused(tmp_path: Path) -> None:
         MetadataLog.open(tmp_path)
 
 
-def test_a_missing_segment_is_noticed(tmp_path: Path) -> None:
+def test_opening_a_log_with_a_missing_segment_raises_corrupt_log_error(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path, SMALL) as log:
         fill(log, 20, MIB)
     (tmp_path / "__cluster_metadata-0" / f"{7:020d}.log").unlink()
@@ -213,7 +215,7 @@ def test_a_missing_segment_is_noticed(tmp_path: Path) -> None:
         MetadataLog.open(tmp_path)
 
 
-def test_after_close_everything_is_refused(tmp_path: Path) -> None:
+def test_reading_or_appending_after_close_raises_log_closed_error(tmp_path: Path) -> None:
     log = MetadataLog.open(tmp_path)
     fill(log, 1)
     batches = log.iter_batches()
@@ -276,7 +278,7 @@ def test_a_full_disk_loses_nothing_and_is_survived(tmp_path: Path, file_size_lim
         assert (log.end_offset, log.recovery.torn_tail) == (6, None)
 
 
-def test_a_write_that_fails_in_the_second_segment_undoes_the_first(
+def test_an_append_that_fails_in_its_second_segment_is_rolled_back_completely(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with MetadataLog.open(tmp_path, SMALL) as log:
@@ -376,7 +378,7 @@ def test_a_segment_fills_to_its_exact_size_and_the_defaults_are_1_gib_and_a_week
     assert (log.appended_bytes, LogConfig()) == (log.size, LogConfig(2**30, 604_800_000))
 
 
-def test_a_replay_that_skips_no_ops_counts_their_bytes_and_control_batches_are_found(tmp_path):
+def test_skipping_no_op_batches_still_reports_their_bytes_as_progress_and_yields_control_batches(tmp_path):
     control = encode_control_batch([(2, b"x")], base_offset=40, leader_epoch=1, timestamp_ms=TIMESTAMP_MS)
     with MetadataLog.open(tmp_path) as log:
         log.append([*map(batch, range(40)), control])
@@ -436,7 +438,7 @@ def test_reading_at_the_end_offset_of_a_long_log_returns_nothing(log):
 
 
 @pytest.mark.parametrize(("spare", "bases"), [(0, [0, 1, 3]), (-1, [0, 1, 2, 3])])
-def test_a_segment_that_begins_inside_an_append_is_filled_to_its_last_byte_too(tmp_path, monkeypatch, spare, bases):
+def test_a_segment_rolled_during_an_append_is_filled_up_to_segment_bytes(tmp_path, monkeypatch, spare, bases):
     monkeypatch.setattr(metadata_log, "SEGMENT_BYTES_MIN", 1)
     with MetadataLog.open(tmp_path, LogConfig(segment_bytes=2 * 72 + spare)) as log:
         log.append([batch(0, [bytes(30)])])

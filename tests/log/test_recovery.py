@@ -76,7 +76,7 @@ def test_zeros_behind_the_last_batch_are_a_torn_tail(tmp_path: Path) -> None:
     assert_torn(tmp_path, KEPT + LAST[:70] + bytes(20_000_000))
 
 
-def test_a_first_batch_may_be_the_torn_one(tmp_path: Path) -> None:
+def test_a_torn_first_batch_is_truncated_to_an_empty_log(tmp_path: Path) -> None:
     assert_torn(tmp_path, KEPT[:50], kept=0, end_offset=0)
 
 
@@ -92,7 +92,7 @@ def test_a_flipped_bit_in_the_last_batch_is_damage(tmp_path: Path, at: int) -> N
         assert "not a torn tail: the whole batch is there" in reason
 
 
-def test_a_bad_crc_before_a_whole_batch_is_never_cut(tmp_path: Path) -> None:
+def test_a_bad_crc_followed_by_an_intact_batch_is_corruption_and_not_a_torn_tail(tmp_path: Path) -> None:
     first = STARTS[1]
     content = bytearray(KEPT + LAST)
     content[first + 64] ^= 1
@@ -180,7 +180,7 @@ def test_an_empty_last_segment_left_by_a_crash_is_reused(tmp_path: Path) -> None
     assert (tmp_path / "__cluster_metadata-0" / f"{3:020d}.log").read_bytes() == LAST
 
 
-def test_a_batch_larger_than_what_is_read_at_once_is_recovered(tmp_path: Path) -> None:
+def test_a_batch_larger_than_the_read_buffer_is_recovered(tmp_path: Path) -> None:
     large = batch(3, [b"x" * 7_000_000])
     small = batch(4, [b"y"])
     write(tmp_path, KEPT + large + small)
@@ -243,7 +243,9 @@ def test_a_batch_with_the_maximum_epoch_counts_as_corrupt(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize(("zeros", "is_torn"), [(63, False), (64, True)])
 @pytest.mark.parametrize("own_zeros", [0, 1, 100])
-def test_a_whole_batch_is_torn_only_with_64_zeros_from_the_start_of_a_sector(tmp_path, zeros, is_torn, own_zeros):
+def test_a_full_length_batch_counts_as_torn_only_if_it_ends_in_at_least_64_sector_aligned_zeros(
+    tmp_path, zeros, is_torn, own_zeros
+):
     overhead = len(KEPT + batch(3, [b"x" * 999])) - 999
     whole = KEPT + batch(3, [b"x" * (1536 + zeros - overhead)])
     content = whole[: 1536 - own_zeros].ljust(len(whole), b"\0")
@@ -270,7 +272,7 @@ def test_each_complete_field_of_a_partial_header_is_validated(tmp_path, monkeypa
     assert_torn(tmp_path, content) if is_torn else assert_corrupt(tmp_path, content, len(KEPT), 3)
 
 
-def test_a_torn_batch_may_contain_what_only_looks_like_a_batch(tmp_path):
+def test_a_torn_tail_is_truncated_even_if_its_payload_resembles_a_batch(tmp_path):
     wrong_crcs = [LAST[:17] + each * 4 + LAST[21:] for each in (b"\0", b"\xff")]
     assert_torn(tmp_path, KEPT + batch(3, [b"".join([*wrong_crcs, b"\xff" * 99, LAST])])[:-9])
 
@@ -291,7 +293,7 @@ def test_only_a_file_with_twenty_digits_is_a_segment(tmp_path):
 
 @pytest.mark.parametrize("damaged", range(3))
 @pytest.mark.parametrize("good_batches", [0, 1])
-def test_the_damage_in_any_segment_and_all_that_follows_is_set_aside(tmp_path, damaged, good_batches):
+def test_truncate_damaged_moves_everything_from_the_damage_on_into_damaged_files(tmp_path, damaged, good_batches):
     size, end = len(batch(0)), 2 * damaged + good_batches
     whole = bytearray(b"".join(map(batch, range(6))))
     whole[end * size + 16] = 7

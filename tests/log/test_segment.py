@@ -51,7 +51,7 @@ def test_a_truncated_batch_is_reported_with_its_position_and_its_offset_if_reada
         assert raised.value.position == len(batch(7))
 
 
-def test_only_the_ends_of_an_intact_run_of_no_ops_are_read(tmp_path):
+def test_a_scan_yields_only_the_first_and_last_batch_of_a_no_op_run_but_checks_every_crc(tmp_path):
     batches = [batch(offset, at_ms=500 * offset) for offset in range(300)]
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
         size = os.write(opened.fd, b"".join(batches))

@@ -92,7 +92,7 @@ def test_a_no_op_run_ends_before_a_corrupt_or_truncated_batch():
 
 
 @pytest.mark.parametrize("chunk_bytes", [61, 73, 200, 400, 10_000])
-def test_a_file_gives_each_offset_once_wherever_its_chunks_end(tmp_path, monkeypatch, chunk_bytes):
+def test_scanning_a_segment_covers_each_offset_once_for_any_read_chunk_size(tmp_path, monkeypatch, chunk_bytes):
     monkeypatch.setattr(segment, "READ_CHUNK_BYTES", chunk_bytes)
     batches = series([change()] * 4 + [NO_OP] * 30 + [change(200), change(), change(), change()], first=0)
     (tmp_path / "log").write_bytes(data := b"".join(batches))

@@ -161,7 +161,7 @@ def damaged(path: Path) -> Path:
     return path
 
 
-def test_a_damaged_snapshot_that_is_not_needed_is_set_aside(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_is_renamed_if_the_log_can_be_loaded_without_it(tmp_path: Path) -> None:
     directory = log_from_offset_100(tmp_path)
     write_checkpoint(directory, 100, 3)
     bad = damaged(write_checkpoint(directory, 101, 4))
@@ -176,7 +176,9 @@ def test_a_damaged_snapshot_that_is_not_needed_is_set_aside(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(100, 3), (103, 5)])
-def test_a_damaged_snapshot_that_is_needed_stops_the_start(tmp_path: Path, offset: int, epoch: int) -> None:
+def test_opening_fails_without_changing_files_if_a_required_snapshot_is_corrupt(
+    tmp_path: Path, offset: int, epoch: int
+) -> None:
     directory = log_from_offset_100(tmp_path)
     if offset != 100:
         write_checkpoint(directory, 100, 3)
@@ -278,7 +280,7 @@ def test_a_retention_of_0_keeps_only_the_latest_snapshot(tmp_path, limits):
 
 
 @pytest.mark.parametrize("own", [(1, 1), (3, 9)])
-def test_the_leaders_snapshot_replaces_an_own_one_that_is_earlier_or_later(tmp_path, own):
+def test_a_snapshot_from_the_leader_replaces_an_older_or_newer_local_snapshot(tmp_path, own):
     data = write_checkpoint(tmp_path, 2, 1).read_bytes()
     with MetadataLog.open(tmp_path / "data") as log:
         log.append([batch(0), batch(1), batch(2, epoch=9)])
@@ -306,7 +308,7 @@ def test_a_directory_with_only_snapshots_starts_the_log_at_the_latest(tmp_path):
 
 
 @pytest.mark.parametrize(("offset", "epoch", "starts_over"), [(5, 0, False), (6, 0, True), (6, 1, True)])
-def test_an_empty_log_starts_over_only_if_it_is_not_at_its_snapshot(tmp_path, offset, epoch, starts_over):
+def test_an_empty_log_is_reset_only_if_it_does_not_start_at_its_snapshots_offset(tmp_path, offset, epoch, starts_over):
     (directory_of(tmp_path) / f"{5:020d}.log").touch()
     write_checkpoint(directory_of(tmp_path), offset, epoch)
     with MetadataLog.open(tmp_path) as log:
