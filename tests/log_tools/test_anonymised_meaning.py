@@ -102,7 +102,7 @@ def test_anonymising_changes_no_authorization_decision(tmp_path, seed):
     assert not PRIVATE.search(copy.read_bytes())
 
 
-def test_a_pseudonym_shows_only_which_acls_match(tmp_path):
+def test_pseudonyms_share_a_prefix_only_where_a_prefixed_acl_matches_the_names(tmp_path):
     rng = Random(0)
     records = [TopicRecord(name, rng.randbytes(16)) for name in ("shop.", "shop.eu.a", "shop.eu.b", "shopping")]
     records += [acl(rng, AclResourceType.GROUP, "shop", PREFIXED), acl(rng, AclResourceType.TOPIC, "shop.", PREFIXED)]

@@ -70,7 +70,7 @@ def test_the_timeline_tracks_broker_states_migration_and_under_replication() -> 
     assert [span.text for span in tracks.migration] == ["PRE_MIGRATION", "MIGRATION"]
 
 
-def test_a_second_fencing_is_no_change(tmp_path):
+def test_fencing_an_already_fenced_broker_is_not_listed_as_a_change(tmp_path):
     log = Log(tmp_path)
     first, second = (log.add(broker(1, fenced=1)) for _ in range(2))
     found = texts(tmp_path)

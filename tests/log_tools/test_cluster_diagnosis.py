@@ -95,7 +95,9 @@ def test_a_last_in_sync_replica_that_returns_with_an_empty_disk_is_reported(diag
         ([2], [[NEW]], False),
     ],
 )
-def test_only_the_disk_of_an_electable_replica_is_a_loss(isr, registrations, is_lost, log, diagnosed):
+def test_a_replaced_disk_is_reported_as_data_loss_only_if_its_replica_could_be_elected(
+    isr, registrations, is_lost, log, diagnosed
+):
     log.add(register(1, epoch=1, log_dirs=[OLD, OTHER]), change("a", 0, directories=[OLD, b"2" * 16]))
     log.add(change("a", 0, isr=isr, leader=-1 if isr == [1] else 2), broker(1, 1, fenced=1))
     for epoch, directories in enumerate(registrations, 2):
@@ -134,7 +136,7 @@ def test_two_brokers_with_one_address_are_reported(diagnosed, capsys):
     assert "shared-address" in diagnosed(KAFKAS / "same-address", 1, "--until", 37)
 
 
-def test_a_local_listener_on_each_host_is_no_shared_address(log, diagnosed):
+def test_localhost_listeners_on_different_hosts_are_not_reported_as_a_shared_address(log, diagnosed):
     log.add(*(register(key, **listeners(("LOCAL", "localhost"), ("ALL", f"b{key}"))) for key in (1, 2, 3)))
     assert diagnosed(log.path, 0) == {}
 
@@ -147,7 +149,7 @@ def test_a_failed_log_directory_is_reported_with_its_replicas(diagnosed, capsys)
     assert "EfH1liZzrY2QbIofFsJwfw" in objects(capsys, "history", KAFKAS / "failed-directory")[-1]["text"]
 
 
-def test_a_failure_from_before_the_snapshot_is_found_from_the_replicas(log, diagnosed):
+def test_a_directory_failure_before_the_snapshot_is_detected_from_replica_assignments(log, diagnosed):
     log.add(FeatureLevelRecord("metadata.version", 21), register(2, log_dirs=[NEW]))
     log.add(change("a", 0, isr=[1], directories=[OTHER, OLD]))
     log.compact()
@@ -163,7 +165,7 @@ def test_a_crash_loop_is_reported_with_the_number_of_starts(log, diagnosed):
     assert [*diagnosed(log.path, 0)] == ["failed-starts"]
 
 
-def test_faults_that_are_over_are_named_and_give_exit_code_0(log, diagnosed):
+def test_resolved_faults_are_reported_as_past_problems_with_exit_code_0(log, diagnosed):
     log.add(change("a", 0, isr=[1]))
     log.add(change("a", 0, leader=-1), broker(1, fenced=1), after_s=5)
     log.add(broker(1, fenced=-1), change("a", 0, leader=1), change("a", 0, isr=[1, 2]), after_s=30)
@@ -190,14 +192,14 @@ def test_many_elections_in_a_short_time_are_reported_as_a_storm(elections, gap_s
     assert not code or "20 leaders in 57 s" in found["election-storm"]["text"]
 
 
-def test_a_controller_that_was_removed_holds_the_version_back(log, diagnosed):
+def test_a_removed_controller_that_limits_the_metadata_version_is_reported_as_a_risk(log, diagnosed):
     log.elect(100, voters=[100])
     log.add(FeatureLevelRecord("metadata.version", 19), controller(100), controller(57, 19))
     found = diagnosed(log.path, 0)["stale-controller"]
     assert (found["controller"], found["level"], "back at 3.7-IV4" in found["text"]) == (57, "risk", True)
 
 
-def test_a_controller_that_is_no_voter_may_have_to_be_added(log, diagnosed):
+def test_a_registered_controller_that_is_not_a_voter_gets_the_advice_to_add_it(log, diagnosed):
     log.elect(100, voters=[100])
     log.add(FeatureLevelRecord("metadata.version", 21), controller(100), controller(57), controller(58))
     assert "add-controller" in diagnosed(log.path, 0)["stale-controller"]["repair"]
@@ -297,7 +299,7 @@ def test_two_voters_an_unregistered_voter_and_an_empty_cluster_are_risks(tmp_pat
     assert diagnosed(log.path, 0)["unregistered-voter"]["controller"] == 101
 
 
-def test_a_throttle_is_named_as_the_cause(log, diagnosed):
+def test_a_replication_throttle_is_reported_as_the_cause_of_under_replication(log, diagnosed):
     log.add(config(2, "a", "follower.replication.throttled.replicas", "*"), change("a", 0, isr=[1]))
     log.add(config(4, "2", "follower.replication.throttled.rate", "1000"))
     assert "throttled.rate of broker 2 is 1000" in diagnosed(log.path, 1)["under-replicated"]["text"]
@@ -321,7 +323,9 @@ def rebalance(path, *, is_throttled):
 
 
 @pytest.mark.parametrize("is_throttled", [False, True])
-def test_a_rebalance_is_one_problem_that_names_a_fenced_broker(is_throttled, tmp_path, capsys):
+def test_many_stuck_reassignments_are_printed_as_one_problem_that_names_the_fenced_broker(
+    is_throttled, tmp_path, capsys
+):
     chosen = rebalance(tmp_path, is_throttled=is_throttled)
     assert main(["log", "diagnose", str(tmp_path)]) == 1
     (line,) = [line for line in capsys.readouterr().out.splitlines() if "unfinished reassignment" in line]

@@ -32,7 +32,7 @@ def test_logs_of_recorded_faults_give_the_expected_findings(name, options, expec
     assert found(DATA / "diagnosis" / name, **options) == expected
 
 
-def test_brokers_that_are_all_still_fenced_share_one_line(capsys):
+def test_several_fenced_brokers_are_reported_on_one_line(capsys):
     assert main(["log", "diagnose", str(DATA / "diagnosis/controller-drops-heartbeats"), "--until", "27"]) == 1
     assert "Brokers 11, 12 and 13 have been fenced" in capsys.readouterr().out
 

@@ -23,7 +23,7 @@ def test_a_copy_that_lacks_only_no_ops_is_behind(tmp_path, capsys):
     assert states(capsys, a.path, b.path, code=0) == [("behind", None), ("most-advanced", None)]
 
 
-def test_a_higher_epoch_beats_a_longer_log(tmp_path, capsys):
+def test_a_copy_with_a_higher_epoch_is_more_advanced_than_a_longer_copy(tmp_path, capsys):
     a, b = copies(tmp_path)
     a.idle(20)
     b.epoch = 2
@@ -31,7 +31,7 @@ def test_a_higher_epoch_beats_a_longer_log(tmp_path, capsys):
     assert states(capsys, a.path, b.path, code=1) == [("diverged", 33), ("most-advanced", None)]
 
 
-def test_other_records_in_the_same_epoch_diverge(tmp_path, capsys):
+def test_copies_with_different_records_in_the_same_epoch_are_reported_as_diverged(tmp_path, capsys):
     a, b = copies(tmp_path)
     a.add(broker(1, fenced=1), broker(2, fenced=1))
     b.add(broker(1, fenced=1), broker(3, fenced=1))

@@ -28,7 +28,7 @@ def test_a_healthy_cluster_has_exit_code_0(log, capsys):
     assert objects(capsys, "diagnose", log.path) == []
 
 
-def test_a_problem_dates_from_its_latest_beginning(log, capsys):
+def test_a_recurring_problem_is_reported_with_the_start_of_its_latest_occurrence(log, capsys):
     log.add(change("a", 0, isr=[1]))
     healed = log.add(change("a", 0, isr=[1, 2]))
     began = log.add(change("a", 0, isr=[1]))
@@ -41,7 +41,7 @@ def test_a_problem_dates_from_its_latest_beginning(log, capsys):
     assert found(log, until=healed) == found(log, topic="b") == []
 
 
-def test_equal_causes_are_grouped(log, capsys):
+def test_under_replicated_partitions_with_the_same_cause_are_printed_as_one_problem(log, capsys):
     log.add(change("a", 0, isr=[1]), change("a", 1, isr=[1]), broker(2, fenced=1))
     assert found(log) == [("fenced-broker", 10), ("under-replicated", 8), ("under-replicated", 9)]
     assert main(["log", "diagnose", str(log.path)]) == 1
@@ -66,7 +66,7 @@ def test_min_isr_comes_from_topic_leader_cluster_or_assumption(log):
     assert found(log, topic="a") == [("under-min-isr", own)]
 
 
-def test_a_leader_from_outside_the_isr_is_not_always_unclean(log):
+def test_a_leader_elected_by_reassignment_or_from_the_elr_is_not_reported_as_unclean(log):
     log.add(change("b", 0, replicas=[1, 3], adding_replicas=[1], removing_replicas=[3]))
     assert [kind for kind, _ in found(log)] == ["stuck-reassignment"]
     log.add(change("b", 0, replicas=[1], isr=[1], leader=1, adding_replicas=[], removing_replicas=[]))
@@ -89,7 +89,7 @@ def test_an_unclean_election_is_reported_after_the_partition_has_healed(log):
 
 
 @pytest.mark.parametrize(("times", "gap_s", "flaps"), [(3, 60, True), (2, 60, False), (3, 4000, False)])
-def test_flapping_is_three_fencings_in_a_row(times, gap_s, flaps, log):
+def test_a_broker_fenced_three_times_in_quick_succession_is_reported_as_flapping(times, gap_s, flaps, log):
     for _ in range(times):
         log.add(broker(1, fenced=1), after_s=gap_s)
         log.add(broker(1, fenced=-1))
@@ -108,14 +108,16 @@ def test_restarts_are_not_flapping(log):
         assert cause in finding.text
 
 
-def test_a_problem_in_a_snapshot_has_no_time():
+def test_a_finding_from_a_snapshot_has_no_timestamp():
     findings = pykraft.open_log(recorded("4.4.0")[-1]).diagnose(min_insync_replicas=9)
     assert findings
     assert all(each.timestamp_ms is None and "or earlier" in each.text for each in findings)
 
 
 @pytest.mark.parametrize("is_follower_running", [True, False])
-def test_a_shutdown_is_an_outage_if_a_follower_could_have_caught_up(is_follower_running, log, capsys):
+def test_stopping_the_last_in_sync_replica_is_reported_as_an_outage_only_if_a_follower_was_running(
+    is_follower_running, log, capsys
+):
     log.add(change("a", 0, isr=[1]), broker(2, fenced=-1 if is_follower_running else 1))
     log.add(broker(1, in_controlled_shutdown=1), change("a", 0, leader=-1), broker(1, fenced=1))
     log.add(register(1, epoch=20), register(2, epoch=21), change("a", 0, leader=1), change("a", 0, isr=[1, 2]))
@@ -124,7 +126,7 @@ def test_a_shutdown_is_an_outage_if_a_follower_could_have_caught_up(is_follower_
     assert advice == ([True] if is_follower_running else [])
 
 
-def test_a_second_topic_of_one_name_points_at_a_split_brain(log, capsys):
+def test_two_topics_with_the_same_name_are_reported_as_a_possible_split_brain(log, capsys):
     log.add(TopicRecord("a", topic_id("again")))
     assert main(["log", "diagnose", str(log.path)]) == 2
     assert "split brain" in capsys.readouterr().err

@@ -51,7 +51,7 @@ def test_each_releases_files_are_copied_byte_for_byte(tmp_path: Path, release: s
         assert (tmp_path / source.name).read_bytes() == source.read_bytes()
 
 
-def test_dropped_records_leave_no_ops(tmp_path: Path) -> None:
+def test_dropped_records_are_replaced_by_no_op_records(tmp_path: Path) -> None:
     log = edited(tmp_path / "copy", Edits(drop=("CONFIG_RECORD", "93-98", "129")))
     image = log.image()
     assert image.offset == 154
@@ -171,7 +171,7 @@ def test_checkpoints_are_anonymised_too(tmp_path: Path) -> None:
     assert "rack-ü".encode() not in checkpoint.read_bytes()
 
 
-def test_a_checkpoint_that_the_edited_log_does_not_lead_to_is_left_out(tmp_path: Path) -> None:
+def test_a_checkpoint_that_is_inconsistent_with_the_edited_log_is_not_copied(tmp_path: Path) -> None:
     source = StoredLog.at(directory_of("3.9.1", tmp_path))
     report = edit(source, tmp_path / "copy", Edits(drop=("TOPIC_RECORD",)))
     assert [text.partition(":")[0] for text in report.left_out] == [source.checkpoints[0].path.name]

@@ -187,7 +187,7 @@ def run(tmp_path, capfd, caplog):
     return save_and_run
 
 
-def test_one_topic_shows_its_outage_and_nothing_about_brokers(run):
+def test_an_excerpt_of_one_topic_reports_its_outage_without_claims_about_broker_states(run):
     code, printed, _ = run(grep("Pgvb5ijTSoOtfOiOTJDrHA"))
     assert (code, "excerpt" in printed[0], printed[1].split()[0]) == (1, True, "orders-7")
     assert not re.search("running|unclean", " ".join(printed))
@@ -210,7 +210,7 @@ def test_an_excerpt_with_too_little_data_gets_no_verdict(excerpt, run):
 
 @pytest.mark.parametrize("pattern", ["^(?!.*NO_OP)", "payload(?!.*NO_OP)"])
 @pytest.mark.parametrize("path", [INCIDENT, DATA / "diagnosis/kafka-killed"], ids=lambda path: path.name)
-def test_a_dump_without_no_ops_keeps_its_problems(pattern, path, run):
+def test_a_dump_without_no_op_records_gives_the_same_findings_as_the_log(pattern, path, run):
     code, printed, _ = run(grep(pattern, path), "diagnose", "--json")
     found = [json.loads(each) for each in printed]
     assert [(each["kind"], each["offset"]) for each in found] == [
@@ -236,7 +236,7 @@ def test_unreadable_lines_without_an_offset_are_counted(run):
         ("\n", " "),
     ],
 )
-def test_other_fields_colours_and_markup_cost_no_record(old, new, run):
+def test_extra_fields_colour_codes_and_markup_in_a_dump_do_not_affect_its_records(old, new, run):
     lines = lines_of(DATA / "diagnosis/empty-disk")
     assert old in (text := "\n".join(lines))
     assert run([text.replace(old, new)], "dump", "--json")[1] == run(lines, "dump", "--json")[1]
@@ -247,7 +247,7 @@ def test_bare_json_payloads_are_read_as_records(run):
     assert len(run(lines, "history")[1]) == len(lines)
 
 
-def test_a_refusal_names_its_cause(run):
+def test_the_error_for_an_unusable_excerpt_says_why_it_cannot_be_read(run):
     assert "only control records" in run(grep("controlType|isControl: true"))[2]
     assert "shortened" in run([each[:-9] for each in grep("TOPIC_RECORD")])[2]
 
@@ -265,7 +265,7 @@ def test_the_dump_of_an_excerpt_has_no_placeholder_records(run):
         ('baseOffset|"fenced":-1', "TOPIC_RECORD"),
     ],
 )
-def test_a_missing_change_is_not_taken_for_a_no_op(missing, last, run):
+def test_an_excerpt_that_omits_a_metadata_change_gets_no_verdict(missing, last, run):
     lines = lines_of(DATA / "diagnosis/same-address")
     end = next(at for at, each in enumerate(lines) if last in each)
     code, [headline], _ = run([each for each in lines[: end + 1] if not re.search(missing, each)])
@@ -273,7 +273,7 @@ def test_a_missing_change_is_not_taken_for_a_no_op(missing, last, run):
 
 
 @pytest.mark.parametrize(("mark", "later"), [(["..."], '"fenced":1'), ([], '"leader":-1')])
-def test_a_payload_behind_a_cut_does_not_get_the_offset_before_it(mark, later, run):
+def test_a_payload_after_omitted_lines_does_not_inherit_the_preceding_offset(mark, later, run):
     lines = dump_text(open_log(INCIDENT).reader.segments[0], "4.1", skip_record_metadata=True).splitlines()
     end = next(at for at, each in enumerate(lines) if '"fenced":-1' in each and "count: 1 " in lines[at - 1])
     assert "lacks offsets or times" in run([*lines[:end], *mark, next(each for each in lines if later in each)])[1][0]

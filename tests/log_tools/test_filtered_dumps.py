@@ -38,7 +38,7 @@ def of_kind(log, kind):
 
 
 @pytest.mark.parametrize("kept", ["PARTITION_RECORD", "baseOffset", 'baseOffset|CONFIG|"partitionId":[01],'])
-def test_a_new_topic_has_its_true_number_of_partitions_or_none(grep, kept):
+def test_a_filtered_dump_never_reports_a_wrong_partition_count_for_a_new_topic(grep, kept):
     whole, found = of_kind(open_log(INCIDENT), "topic-created"), of_kind(grep(f"TOPIC_RECORD|{kept}"), "topic-created")
     assert found.keys() == whole.keys() != set()
     for offset, text in found.items():
@@ -71,12 +71,12 @@ def test_only_the_records_of_the_text_are_counted_and_exported(grep, tmp_path):
     assert export_parquet(log, tmp_path / "tables") == {"partition_change_record": count}
 
 
-def test_a_filtered_text_is_not_compared(grep):
+def test_compare_rejects_a_filtered_dump(grep):
     with pytest.raises(LogError, match="filtered lacks records"):
         compare([open_log(INCIDENT).reader, grep("baseOffset|PARTITION").reader], ["whole", "filtered"])
 
 
-def test_the_end_of_a_dump_does_not_diverge_from_its_log(tmp_path):
+def test_the_tail_of_a_text_dump_is_not_reported_as_diverged_from_its_log(tmp_path):
     text = "\n".join(lines())
     (tmp_path / "end.txt").write_text(text[text.index("baseOffset: 424 ") :])
     whole, end = compare([open_log(INCIDENT).reader, open_log(tmp_path / "end.txt").reader], ["whole", "end"])
@@ -92,7 +92,7 @@ def test_a_cluster_from_a_filtered_dump_has_running_brokers_and_writable_partiti
         assert "orders" in " ".join(c.left_out)
 
 
-def test_a_broker_that_the_text_fences_stays_down(grep):
+def test_a_broker_that_is_fenced_in_a_filtered_dump_is_not_started(grep):
     fenced = {key for key, broker in open_log(INCIDENT).image().brokers.items() if broker.fenced}
     with cluster(from_log=grep("BROKER")) as c:
         assert {key for key, broker in c.brokers.items() if not broker.running} == fenced != set()
@@ -121,7 +121,7 @@ def test_a_dump_without_no_op_records_does_not_diverge_from_its_log(tmp_path):
     assert text.state in ("behind", "most-advanced")
 
 
-def test_a_whole_dump_without_record_metadata_has_its_counts(tmp_path):
+def test_a_dump_with_skip_record_metadata_gives_the_logs_topic_and_partition_counts(tmp_path):
     binary = open_log(DATA / "incident/successor").reader
     (tmp_path / "dump.txt").write_text(dump_text(binary.segments[0], "3.9", skip_record_metadata=True))
     whole, text = compare([binary, open_log(tmp_path / "dump.txt").reader], ["whole", "text"])

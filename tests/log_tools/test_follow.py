@@ -61,7 +61,7 @@ def appended_elsewhere(log, segment, *records):
     return data
 
 
-def test_a_batch_is_yielded_once_when_it_is_whole(log, segment):
+def test_follow_yields_a_partly_written_batch_only_once_it_is_complete(log, segment):
     pending = []
 
     def begin():
@@ -74,7 +74,7 @@ def test_a_batch_is_yielded_once_when_it_is_whole(log, segment):
     assert followed(log, begin, finish, lambda: log.idle(5), lambda: log.add(setting(2))) == [(4, "1"), (10, "2")]
 
 
-def test_the_next_segment_is_read_although_the_last_was_deleted(log, segment):
+def test_follow_moves_to_the_next_segment_after_the_current_one_is_deleted(log, segment):
     def roll():
         (log.path / segment_name(4)).write_bytes(appended_elsewhere(log, segment, setting(1)))
         segment.unlink()
@@ -111,7 +111,7 @@ def test_deleted_records_are_reported_as_a_gap(log, segment):
     assert followed(log, install_snapshot) == [(50, "gap"), (50, "1")]
 
 
-def test_damage_is_an_error(log, segment):
+def test_following_a_log_raises_at_a_corrupt_batch(log, segment):
     def damage():
         size = segment.stat().st_size
         log.add(setting(1))

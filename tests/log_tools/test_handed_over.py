@@ -135,7 +135,7 @@ def test_a_single_gzipped_or_zipped_file_is_read(log, tmp_path, run):
     assert state(run("image", tmp_path / "one.zip")[0]) == (12, ["a", "c"])
 
 
-def test_several_logs_are_listed(log, tmp_path, run):
+def test_a_path_with_several_metadata_logs_is_rejected_with_a_list_of_them(log, tmp_path, run):
     shutil.copytree(log, tmp_path / "ticket/node-2" / DIRECTORY)
     for path in (tmp_path / "ticket", shutil.make_archive(str(tmp_path / "all"), "gztar", tmp_path / "ticket")):
         assert f"{path}/node-1/{DIRECTORY}, {path}/node-2/{DIRECTORY}" in run("image", path, code=2)[1]
@@ -225,7 +225,7 @@ def test_a_snapshot_ahead_of_the_segments_is_used_with_a_warning(log, run, batch
     assert "is ahead of the segments" in run("verify", log, code=1)[0]
 
 
-def test_a_damaged_snapshot_is_passed_over(log, run):
+def test_a_corrupt_snapshot_is_skipped_if_the_segments_cover_it(log, run):
     (log / SNAPSHOT).write_bytes((log / SNAPSHOT).read_bytes()[:-1])
     out, said = run("image", log)
     assert state(out) == (12, ["a", "c"])
@@ -234,7 +234,7 @@ def test_a_damaged_snapshot_is_passed_over(log, run):
     assert f"{SNAPSHOT} is corrupt" in run("image", log, code=2)[1]
 
 
-def test_a_snapshot_equals_its_log(log, run):
+def test_diff_finds_no_difference_between_a_snapshot_and_the_log_at_its_offset(log, run):
     assert run("diff", log / SNAPSHOT, f"{log / SEGMENT}@8") == ("", "")
     assert "nextProducerId" in run("diff", log / SNAPSHOT, f"{log / SEGMENT}@3", code=1)[0]
 
@@ -290,7 +290,7 @@ def test_dump_warns_of_a_wrong_crc(log, run):
     assert "1 batch(es) have a wrong CRC" in run("dump", "--json", log / SEGMENT)[1]
 
 
-def test_bisect_names_the_record(log, run):
+def test_bisect_prints_the_offset_time_and_type_of_the_record_that_it_finds(log, run):
     out, said = run("bisect", log, "--", "grep", "-q", '"b":')
     assert out == "7\n"
     assert "2026-11-21T09:57:27.014Z, topic b: REMOVE_TOPIC_RECORD" in said

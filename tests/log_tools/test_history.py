@@ -58,7 +58,7 @@ def test_a_new_topic_is_one_change_although_kafka_clears_its_eligible_leader_rep
     ]
 
 
-def test_the_cleared_replicas_of_another_topic_are_no_part_of_a_new_topic(tmp_path):
+def test_clearing_a_topics_elr_amid_another_topics_creation_stays_in_its_own_history(tmp_path):
     log = Log(tmp_path)
     log.add(*topic("a", [1, 2]))
     log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2]))
@@ -110,7 +110,7 @@ def test_changes_that_cancel_out_in_one_batch_are_listed(tmp_path):
     assert kinds == ["topic-created", "partition-offline", "partition-online", "topic-deleted"]
 
 
-def test_only_transactions_that_ended_count(tmp_path, caplog):
+def test_history_omits_aborted_and_open_transactions(tmp_path, caplog):
     log = Log(tmp_path, [1])
     log.add(BeginTransactionRecord(), *topic("aborted", [1]), AbortTransactionRecord())
     end = log.add(BeginTransactionRecord(), *topic("kept", [1]), EndTransactionRecord())
@@ -120,7 +120,7 @@ def test_only_transactions_that_ended_count(tmp_path, caplog):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_start_from_a_snapshot_gives_the_same_changes(release):
+def test_history_read_from_a_snapshot_equals_history_read_from_the_segments(release):
     log, alone = pykraft.open_log(DATA / "replay" / release), pykraft.open_log(recorded(release)[0])
     whole = [*alone.history()]
     for start in (log.checkpoints[-1].end.offset + step for step in (-1, 0)):

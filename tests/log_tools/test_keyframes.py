@@ -26,7 +26,9 @@ def whole(found: History, log: StoredLog) -> Iterator[Step]:
 
 @pytest.mark.parametrize("release", ["3.4.1", "4.4.0"])
 @pytest.mark.parametrize("kept_max", [10, 2_000_000])
-def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_image_at_each_history_step_equals_a_replay_up_to_its_offset(
+    release: str, kept_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 3)
     monkeypatch.setattr(history, "KEPT_PARTITIONS_MAX", kept_max)
     log = StoredLog.at(DATA / "replay" / release)
@@ -41,7 +43,7 @@ def test_each_step_has_the_image_of_its_offset(release: str, kept_max: int, monk
         assert image_to_json(step.image) == expected[number] == image_to_json(from_the_start)
 
 
-def test_a_transaction_is_one_step_and_no_op_records_are_none() -> None:
+def test_a_transaction_is_a_single_history_step_and_no_op_records_are_skipped() -> None:
     steps = [*whole(History(), StoredLog.at(CONTROLLER_DATA))]
     assert steps[0].election is not None
     assert steps[0].election.leader_id == 3000

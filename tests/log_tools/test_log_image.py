@@ -199,7 +199,7 @@ def test_differences_lists_changed_added_and_removed_paths() -> None:
     ]
 
 
-def test_bisect_finds_every_point(tmp_path: Path) -> None:
+def test_bisect_finds_the_first_change_wherever_it_is_in_the_log(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     content, offset = leader_change(), 1
     for number in range(12):

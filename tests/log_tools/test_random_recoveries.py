@@ -155,7 +155,7 @@ def lose_the_majority(run, tmp_path):
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.expiry
-def test_no_acknowledged_message_is_lost(seed, tmp_path, capsys):
+def test_recovery_after_losing_a_controller_majority_keeps_all_acknowledged_messages(seed, tmp_path, capsys):
     with cluster(
         3,
         controllers=3,

@@ -82,7 +82,7 @@ def test_the_most_advanced_copy_is_continued_in_a_higher_epoch(tmp_path, capsys)
     assert main(["log", "verify", "new"]) == 0
 
 
-def test_each_voter_set_differs_from_the_last_by_one_voter(tmp_path, capsys):
+def test_recovery_changes_the_voter_set_one_voter_at_a_time(tmp_path, capsys):
     make_dynamic(tmp_path / "successor")
     [found] = objects(capsys, "recover", "successor", "--to", "new", "--node-id", "3002")
     sets = [
@@ -97,7 +97,7 @@ def test_each_voter_set_differs_from_the_last_by_one_voter(tmp_path, capsys):
 
 
 @pytest.mark.integration
-def test_a_controller_leads_alone_on_a_dynamic_directory_from_a_snapshot(tmp_path, capsys):
+def test_a_dynamic_quorum_recovered_from_a_snapshot_works_with_a_single_controller(tmp_path, capsys):
     with controller(data_directory=tmp_path / "old", metadata_log_max_record_bytes_between_snapshots=1) as c:
         set_quota([c.address], "alice")
         end = c.read(lambda image: image.offset)
@@ -184,7 +184,7 @@ def test_the_directory_of_a_running_node_is_rejected(tmp_path):
     assert (done.returncode, "stop all controllers and brokers first" in done.stderr) == (2, True)
 
 
-def test_an_open_transaction_is_among_the_losses(tmp_path, capsys):
+def test_recover_reports_an_open_metadata_transaction_as_lost(tmp_path, capsys):
     append(tmp_path / "leader", BeginTransactionRecord(), 438, 2)
     [found] = objects(capsys, "recover", "leader", "--to", "new")
     assert "transaction from offset 438 on" in found["losses"][2]
@@ -200,7 +200,9 @@ def test_cluster_and_node_id_are_found_from_within_the_log_directory(tmp_path, c
     ("has_snapshot", "advice", "last_offset"),
     [(True, "remove that segment and all earlier ones", 95), (False, "and remove the later segments", 4)],
 )
-def test_the_advice_for_a_corrupt_older_segment_works(has_snapshot, advice, last_offset, tmp_path, capsys):
+def test_recovery_succeeds_after_following_its_advice_for_a_corrupt_older_segment(
+    has_snapshot, advice, last_offset, tmp_path, capsys
+):
     directory = shutil.copytree(INCIDENT.parent / "replay/3.9.1", tmp_path / "copy")
     log = pykraft.open_log(directory)
     split, damaged = log.place_of(50), log.place_of(5)

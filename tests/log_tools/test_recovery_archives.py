@@ -71,7 +71,7 @@ def same(request, recover, tmp_path):
     return call
 
 
-def test_every_data_directory_is_read(same, tmp_path):
+def test_recover_reads_every_data_directory_in_an_archive(same, tmp_path):
     replica(tmp_path / "b1/two", 8)
     assert same("--lost-broker=1")["repaired_partitions"][0]["leader"] == 1
 
@@ -105,7 +105,7 @@ def test_an_archive_of_a_broker_without_a_metadata_log_is_accepted(inner, same, 
     assert [each["log"] for each in same(inner=inner)["copies"]] == ["c"]
 
 
-def test_partitions_without_their_data_directory_are_no_metadata_log(same, tmp_path):
+def test_an_archive_of_bare_partition_directories_is_not_mistaken_for_a_metadata_log(same, tmp_path):
     shutil.rmtree(tmp_path / "b1")
     replica(tmp_path / "b1", 8)
     assert "neither segments nor checkpoints" in same(code=2)["error"]
@@ -122,12 +122,12 @@ def test_a_renamed_metadata_log_is_still_found(recover, tmp_path):
     assert len(recover(shutil.make_archive("ticket", "tar", "ticket"), "--lost-broker=1")[1]["copies"]) == 2
 
 
-def test_a_renamed_metadata_log_in_a_data_directory_serves_if_there_is_no_other(tmp_path):
+def test_recover_uses_a_renamed_metadata_log_directory_if_there_is_no_other(tmp_path):
     (tmp_path / "c" / METADATA_DIRECTORY).rename("c/metadata")
     assert main(["log", "recover", shutil.make_archive("c", "tar", "c"), "--to", "new", "--node-id=9"]) == 0
 
 
-def test_the_index_of_a_clean_shutdown_is_trusted(same, tmp_path):
+def test_recovery_trusts_a_segments_index_after_a_clean_shutdown(same, tmp_path):
     batches = messages(8, 0)
     batches[2] = bytes(len(batches[2]))
     write_segment(replica(tmp_path / "b1/one", 0), 0, batches)
@@ -135,7 +135,7 @@ def test_the_index_of_a_clean_shutdown_is_trusted(same, tmp_path):
     assert same()["repaired_partitions"][0]["leader"] == 1
 
 
-def test_an_empty_directory_is_moved_out_of_a_future_copys_way(same, tmp_path):
+def test_an_empty_partition_directory_beside_a_future_replica_is_listed_as_surplus(same, tmp_path):
     (tmp_path / "b1/one/a-0").mkdir()
     replica(tmp_path / "b1/one", 8, FUTURE)
     assert same("--lost-broker=1")["surplus_replicas"] == [str(tmp_path / "b1/one/a-0")]

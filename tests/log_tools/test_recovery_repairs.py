@@ -84,7 +84,7 @@ def test_an_open_transaction_is_aborted_before_the_repairs(log, capsys):
     ("one", "two", "isr"),
     [((0, 5), (0, 5), (1, 2)), ((0, 5), (0, 6), (2,)), ((1, 2), (0, 9), (1,)), ((200_000, 0), (0, 4), (2,))],
 )
-def test_replicas_rank_by_epoch_and_then_by_end(one, two, isr, log, tmp_path, capsys):
+def test_recovery_ranks_replicas_by_leader_epoch_and_then_by_end_offset(one, two, isr, log, tmp_path, capsys):
     replica(tmp_path, 1, *one), replica(tmp_path, 2, *two)
     found, _, state = recovered(capsys, "c", "b1", "b2")
     assert (state.isr, state.leader, len(found["repaired_partitions"])) == (isr, isr[0], 2 - len(isr))
@@ -92,7 +92,7 @@ def test_replicas_rank_by_epoch_and_then_by_end(one, two, isr, log, tmp_path, ca
     assert found["unchecked_partitions"] == []
 
 
-def test_an_eligible_leader_that_is_behind_is_removed(log, tmp_path, capsys):
+def test_recovery_removes_a_lagging_replica_from_the_elr(log, tmp_path, capsys):
     log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2], last_known_elr=[2]))
     replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 4)
     _, _, state = recovered(capsys, "c", "b1", "b2")
@@ -115,7 +115,9 @@ def refusal(capsys, *inputs):
 
 
 @pytest.mark.parametrize(("recovery_point", "is_clean", "leader"), [(9, False, 2), (10, False, 1), (0, True, 1)])
-def test_a_replica_ends_at_damage_only_where_kafka_validates(recovery_point, is_clean, leader, log, tmp_path, capsys):
+def test_damage_shortens_a_replica_only_in_segments_that_kafka_would_validate_at_startup(
+    recovery_point, is_clean, leader, log, tmp_path, capsys
+):
     torn, batches = replica(tmp_path, 1, 0, 0), messages(21, 0)
     replica(tmp_path, 2, 0, 20)
     batches[5] = bytes(len(batches[5]))
@@ -132,7 +134,7 @@ def lacked(found):
 
 
 @pytest.mark.parametrize("whole_end", [8, 9])
-def test_a_replica_with_a_gap_is_replaced(whole_end, log, tmp_path, capsys):
+def test_a_replica_with_an_offset_gap_is_reported_as_damaged_and_leaves_the_isr(whole_end, log, tmp_path, capsys):
     gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, whole_end)
     write_segment(gapped, 6, messages(9, 0)[6:])
     found, _, state = recovered(capsys, "c", "b1", "b2")
@@ -147,7 +149,7 @@ def future_replica(tmp_path, end):
 
 
 @pytest.mark.parametrize(("future_end", "isr"), [(3, (1, 2)), (5, (1, 2)), (6, (1,))])
-def test_of_a_replica_that_was_being_moved_only_the_better_copy_stays(future_end, isr, log, tmp_path, capsys):
+def test_recovery_keeps_only_the_longer_of_a_current_and_a_future_replica(future_end, isr, log, tmp_path, capsys):
     current, future = str(replica(tmp_path, 1, 0, 5)), str(future_replica(tmp_path, future_end))
     replica(tmp_path, 2, 0, 5)
     found, _, state = recovered(capsys, "c", "b1", "b1-second", "b2")
@@ -157,7 +159,7 @@ def test_of_a_replica_that_was_being_moved_only_the_better_copy_stays(future_end
     assert [path.parent.name for path in tmp_path.glob("b1*/a-0*")] == ["b1-second" if renamed else "b1"]
 
 
-def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log, tmp_path, capsys):
+def test_a_future_replica_replaces_a_missing_one_only_if_the_broker_is_declared_lost(log, tmp_path, capsys):
     future = future_replica(tmp_path, 6)
     replica(tmp_path, 2, 0, 5)
     assert "broker 1" in refusal(capsys, "c", "b1-second", "b2")
@@ -166,7 +168,9 @@ def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log
 
 
 @pytest.mark.parametrize(("gapped", "whole_end"), [("future", 8), ("current", 8), ("current", 9)])
-def test_a_move_does_not_end_with_a_gap_that_the_other_copy_fills(gapped, whole_end, log, tmp_path, capsys):
+def test_recovery_keeps_whichever_of_a_current_and_a_future_replica_has_no_gap(
+    gapped, whole_end, log, tmp_path, capsys
+):
     copies = {"current": replica(tmp_path, 1, 0, whole_end), "future": future_replica(tmp_path, whole_end)}
     write_segment(copies[gapped], 0, messages(4, 0)), write_segment(copies[gapped], 6, messages(9, 0)[6:])
     replica(tmp_path, 2, 0, 2)
@@ -175,20 +179,20 @@ def test_a_move_does_not_end_with_a_gap_that_the_other_copy_fills(gapped, whole_
     assert lacked(found) == ({str(copies[gapped]): [[8, 8]]} if whole_end == 8 else {})
 
 
-def test_of_two_replicas_with_gaps_one_leads_and_the_other_is_saved(log, tmp_path, capsys):
+def test_if_both_replicas_have_gaps_one_becomes_leader_and_the_other_is_backed_up(log, tmp_path, capsys):
     one, two = replica(tmp_path, 1, 0, 2), replica(tmp_path, 2, 0, 6)
     write_segment(one, 4, messages(9, 0)[4:]), write_segment(two, 8, messages(9, 0)[8:])
     found, _, state = recovered(capsys, "c", "b1", "b2")
     assert (state.isr, found["damaged_replicas"], lacked(found)) == ((1,), [str(two)], {str(two): [[2, 3]]})
 
 
-def test_a_future_copy_with_messages_is_not_left_unchecked(log, tmp_path, capsys):
+def test_recovery_requires_all_of_a_brokers_log_dirs_if_its_future_replica_has_messages(log, tmp_path, capsys):
     future_replica(tmp_path, 6)
     assert "all log.dirs of broker 1" in refusal(capsys, "c", "b1-second", "--lost-broker=2")
 
 
 @pytest.mark.parametrize("current", ["of a deleted topic", "without a topic id", "without a segment"])
-def test_a_future_copy_replaces_a_directory_that_is_no_replica(current, tmp_path, capsys):
+def test_a_future_replica_replaces_a_stale_or_incomplete_partition_directory(current, tmp_path, capsys):
     log = new_log(tmp_path / "c")
     log.add(TopicRecord("a", topic_id("old")), RemoveTopicRecord(topic_id("old")), *topic("a", [1]))
     data, future = node(tmp_path / "b1", 1), future_replica(tmp_path, 6)
@@ -199,7 +203,7 @@ def test_a_future_copy_replaces_a_directory_that_is_no_replica(current, tmp_path
     assert (found["surplus_replicas"], found["future_replicas"]) == ([str(old)], [str(future)])
 
 
-def test_a_future_copy_of_a_topic_that_was_created_again_is_left_to_the_operator(log, tmp_path, capsys):
+def test_recovery_refuses_a_future_replica_with_the_old_id_of_a_recreated_topic(log, tmp_path, capsys):
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("again"), messages(3, 0), [(0, 0)])
     future_replica(tmp_path, 6)
     assert "Move the directories of the deleted topic" in refusal(capsys, "c", "b1", "b1-second", "--lost-broker=2")
@@ -212,14 +216,14 @@ def test_a_future_copy_does_not_bring_deleted_messages_back(log, tmp_path, capsy
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_a_replica_that_is_given_up_still_shows_a_deletion(log, tmp_path, capsys):
+def test_the_log_start_offset_of_a_discarded_replica_is_still_reported_as_a_deletion(log, tmp_path, capsys):
     gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 9)
     write_segment(gapped, 6, messages(9, 0)[6:])
     write_offsets(gapped.parent / "log-start-offset-checkpoint", {("a", 0): 3})
     assert recovered(capsys, "c", "b1", "b2")[0]["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_a_future_copy_keeps_the_rank_of_the_torn_replica_that_it_replaces(log, tmp_path, capsys):
+def test_a_future_replica_is_ranked_by_the_leader_epoch_of_the_torn_replica_it_replaces(log, tmp_path, capsys):
     """Broker 1 has led in epoch 2, so the messages of epoch 1 on broker 2 were to be truncated."""
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(3, 0), [(0, 0), (2, 5)])
     future_replica(tmp_path, 5)
@@ -228,7 +232,7 @@ def test_a_future_copy_keeps_the_rank_of_the_torn_replica_that_it_replaces(log, 
     assert recovered(capsys, "c", "b1", "b1-second", "b2")[2].isr == (1,)
 
 
-def test_a_future_copy_that_has_missed_a_truncation_does_not_lead(log, tmp_path, capsys):
+def test_a_future_replica_that_missed_a_truncation_loses_to_an_up_to_date_replica(log, tmp_path, capsys):
     epochs, batches = [(0, 0), (2, 4)], messages(4, 0) + messages(5, 2)[4:]
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), batches[:3], epochs)
     future_replica(tmp_path, 6)
@@ -236,7 +240,7 @@ def test_a_future_copy_that_has_missed_a_truncation_does_not_lead(log, tmp_path,
     assert recovered(capsys, "c", "b1", "b1-second", "b2")[2].isr == (2,)
 
 
-def test_an_empty_future_copy_cannot_replace_a_replica_that_is_not_named(log, tmp_path, capsys):
+def test_an_empty_future_replica_is_discarded_if_the_current_replica_is_not_among_the_inputs(log, tmp_path, capsys):
     """Kafka would load the empty future replica, because the metadata log assigns the partition to its directory."""
     future = future_replica(tmp_path, 0)
     write_meta_properties(future.parent, MetaProperties(CLUSTER_ID, 1, DIRECTORIES[0]))
@@ -251,7 +255,7 @@ def test_a_future_copy_of_a_deleted_topic_is_not_renamed(log, tmp_path, capsys):
     assert (found["surplus_replicas"], found["future_replicas"]) == ([str(future)], [])
 
 
-def test_the_log_names_the_directory_of_the_checked_copy(log, tmp_path, capsys):
+def test_the_recovered_log_assigns_a_replica_to_the_directory_where_it_was_found(log, tmp_path, capsys):
     """Kafka would load a future copy in the directory that the log names, which is not among the inputs."""
     write_meta_properties(replica(tmp_path, 1, 0, 5).parent, MetaProperties(CLUSTER_ID, 1, b"3" * 16))
     replica(tmp_path, 2, 0, 5)
@@ -275,7 +279,7 @@ def test_reading_shows_progress_and_takes_constant_memory(tmp_path):
 
 
 @pytest.mark.parametrize("lost", ["", "partition.metadata", f"{0:020}.log"])
-def test_a_missing_replica_is_named_or_declared_lost(lost, log, tmp_path, capsys):
+def test_recovery_refuses_a_missing_replica_unless_its_broker_is_declared_lost(lost, log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5)
     directory = replica(tmp_path, 2, 0, 4)
     (directory / lost).unlink() if lost else shutil.rmtree(directory)
@@ -292,7 +296,7 @@ def test_an_unreadable_replica_is_not_taken_for_a_missing_one(log, tmp_path, cap
     assert "a-0/leader-epoch-checkpoint" in refusal(capsys, "c", "b1", "--lost-broker=1", "--lost-broker=2")
 
 
-def test_no_election_is_left_to_a_lagging_replica_after_a_broker_is_lost(tmp_path, capsys):
+def test_recovery_disables_unclean_election_so_that_a_lagging_replica_cannot_become_leader(tmp_path, capsys):
     unclean = "unclean.leader.election.enable"
     log = new_log(tmp_path / "c", brokers=(1, 2, 3))
     log.add(*topic("a", [1, 2, 3]), change("a", 0, isr=[2, 3], leader=2), config(2, "a", unclean, "true"))
@@ -302,7 +306,7 @@ def test_no_election_is_left_to_a_lagging_replica_after_a_broker_is_lost(tmp_pat
     assert "kafka-leader-election" not in " ".join(found["steps"])
 
 
-def test_copies_of_the_log_alone_check_no_message(log, capsys):
+def test_recovery_from_metadata_logs_alone_says_that_no_message_was_checked(log, capsys):
     assert main(["log", "recover", "c", "--to", "new", "--node-id", "9", "--lost-broker", "1"]) == 0
     assert "No message was checked" in capsys.readouterr().out
     assert pykraft.open_log("new").image().partition(topic_id("a"), 0).isr == (2,)
@@ -319,7 +323,7 @@ def test_later_topics_and_moved_replicas_are_restored_and_deleted_topics_are_not
     assert [each["topic"] for each in found["stray_replicas"]] == ["gone"]
 
 
-def test_two_states_of_one_replica_are_refused(log, tmp_path):
+def test_recovery_refuses_two_differing_copies_of_the_same_brokers_replica(log, tmp_path):
     replica(tmp_path, 1, 0, 5).parent.rename(tmp_path / "backup")
     replica(tmp_path, 1, 0, 6)
     assert main(["log", "recover", "c", "b1", "backup", "--to", "new", "--node-id", "9"]) == 2
@@ -365,7 +369,7 @@ def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_sn
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_a_copy_that_only_lags_is_accepted(is_compacted, log, tmp_path, capsys):
+def test_recovery_accepts_a_lagging_log_copy_and_uses_the_most_advanced_one(is_compacted, log, tmp_path, capsys):
     log.idle(5)
     log.compact()
     shutil.copytree(tmp_path / "c", tmp_path / "behind")
@@ -392,7 +396,7 @@ def test_copies_with_different_cluster_ids_diverge(log, tmp_path, capsys):
     assert [each["conflict"] for each in objects(capsys, "compare", "c", "other", code=1)] == [False, True]
 
 
-def test_a_topic_that_was_created_again_is_left_to_the_operator(log, tmp_path, capsys):
+def test_recovery_refuses_a_recreated_topic_until_the_old_directories_are_moved_away(log, tmp_path, capsys):
     old = replica(tmp_path, 1, 0, 5)
     write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("again"), messages(3, 0), [(0, 0)])
     assert "Move the directories of the deleted topic" in refusal(capsys, "c", "b1", "b2")
@@ -401,7 +405,7 @@ def test_a_topic_that_was_created_again_is_left_to_the_operator(log, tmp_path, c
     assert (found["replaced_topics"], image.topics_by_name["a"].id) == (["a"], topic_id("again"))
 
 
-def test_an_archive_shows_the_deletion_that_the_best_replica_has_missed(log, tmp_path, capsys):
+def test_a_record_deletion_that_the_best_replica_missed_is_detected_from_an_archived_replica(log, tmp_path, capsys):
     data, _ = replica(tmp_path, 1, 0, 5).parent, replica(tmp_path, 2, 0, 6)
     shutil.copytree(log.path, data / METADATA_DIRECTORY)
     write_offsets(data / "log-start-offset-checkpoint", {("a", 0): 3})
@@ -416,7 +420,9 @@ def test_an_empty_follower_with_an_empty_epoch_checkpoint_stays_in_the_isr(log, 
 
 
 @pytest.mark.parametrize("is_clean", [False, True])
-def test_without_a_file_of_epochs_the_batches_show_that_a_replica_continues_a_torn_one(is_clean, log, tmp_path, capsys):
+def test_a_replica_without_an_epoch_checkpoint_is_ranked_by_its_batches_above_a_torn_replica(
+    is_clean, log, tmp_path, capsys
+):
     batches = messages(5, 0) + messages(10, 1)[5:]
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), batches[:3], [(0, 0), (1, 5), (2, 10)])
     whole = write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("a"), batches, [])
@@ -433,14 +439,16 @@ def test_a_refusal_says_why_an_emptied_directory_does_not_count(log, tmp_path, c
 
 
 @pytest.mark.parametrize(("epochs", "leader"), [([(0, 0)], 2), ([(0, 0), (2, 4)], 1)])
-def test_an_unclean_election_counts_only_if_its_winner_has_led(epochs, leader, log, tmp_path, capsys):
+def test_recovery_prefers_an_uncleanly_elected_replica_only_if_it_has_acted_as_leader(
+    epochs, leader, log, tmp_path, capsys
+):
     log.add(change("a", 0, isr=[2], leader=2), change("a", 0, isr=[1], leader=1, leader_recovery_state=1))
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(4, 0), epochs)
     replica(tmp_path, 2, 1, 4)
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
 
 
-def test_a_checkpointed_deletion_is_listed_in_a_restored_topic(log, tmp_path, capsys):
+def test_a_restored_topics_checkpointed_log_start_offset_is_reported_as_a_deletion(log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 5)
     replica(tmp_path, 1, 0, 6, "later"), replica(tmp_path, 2, 0, 7, "later")
     write_offsets(tmp_path / "b1/log-start-offset-checkpoint", {("later", 0): 3})

@@ -649,7 +649,7 @@ def run_all(all_seeds, tmp_path, run_one):
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
-def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
+def test_random_recoveries_leave_every_surviving_message_readable_or_backed_up(tmp_path):
     counts = run_all(seeds(75, nightly=2000), tmp_path, run)
     assert counts["readable"] > 1000
     assert counts["only_saved"] > 50
@@ -664,7 +664,7 @@ def test_the_newest_messages_are_readable_with_any_retention_and_properties_file
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
-def test_the_newest_messages_are_readable_whatever_kafka_itself_has_removed(tmp_path):
+def test_recovery_keeps_the_newest_messages_readable_after_kafka_has_removed_older_ones(tmp_path):
     counts = run_all(seeds(50, nightly=500), tmp_path, partial(run, kind=RemovalStory))
     assert counts["readable"] > 500
 
@@ -695,7 +695,9 @@ def spoil(draw, placement):
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_placement_random", [False, True])
-def test_a_random_decision_is_refused_or_loses_nothing(is_placement_random, tmp_path, monkeypatch):
+def test_a_randomized_recovery_plan_either_fails_the_safety_check_or_loses_no_message(
+    is_placement_random, tmp_path, monkeypatch
+):
     draw = random.Random()
     place = repairs.place
     monkeypatch.setattr(repairs, "choose_leader", lambda state, copies, retentions: draw.choice(copies))

@@ -107,7 +107,7 @@ def test_a_missing_segment_is_not_taken_for_deleted_records(policy, segments, lo
 
 
 @pytest.mark.parametrize("other", [None, {0: [0] * 5}])
-def test_a_stray_copy_that_is_the_best_leads(other, log):
+def test_a_stray_replica_becomes_leader_if_it_is_the_most_complete(other, log):
     log.add(change("a", 0, isr=[1]))
     replica(1, WHOLE, STRAY)
     if other:
@@ -119,7 +119,7 @@ def test_a_stray_copy_that_is_the_best_leads(other, log):
     assert len([*DISKS[1].glob("a-0/*.log")]) == 3
 
 
-def test_a_lagging_replica_does_not_win_by_a_beginning_that_a_stray_copy_lacks(log):
+def test_a_stray_replica_without_its_first_segments_is_elected_over_a_lagging_replica(log):
     log.add(change("a", 0, isr=[1]))
     replica(1, TAIL, STRAY)
     replica(2, {0: [0] * 5})
@@ -139,7 +139,7 @@ def test_a_stray_replica_ranks_by_its_own_epochs_and_needs_a_known_topic_id(log)
     assert [copy["directory"] for copy in found["stray_replicas"]] == [str(unknown.resolve(strict=True))]
 
 
-def test_a_future_copy_that_missed_a_truncation_leads_before_a_diverged_replica():
+def test_a_future_replica_that_missed_a_truncation_is_elected_over_a_diverged_replica():
     replica(1, {0: [0, 0]}, epochs=[(0, 0), (2, 5)])
     replica(1, {0: [0] * 7}, FUTURE)
     diverged = replica(2, {0: [0, 0, 0], 3: [1, 1]}, epochs=[(0, 0), (1, 3)]) / f"{3:020}.log"
@@ -150,14 +150,14 @@ def test_a_future_copy_that_missed_a_truncation_leads_before_a_diverged_replica(
     assert (copy.read_bytes(), copy.samefile(diverged)) == (diverged.read_bytes(), False)
 
 
-def test_a_diverged_follower_is_moved_if_kafka_could_not_truncate_it():
+def test_a_diverged_follower_is_moved_aside_if_the_leader_lacks_the_epochs_to_truncate_it():
     replica(1, {0: [0, 2, 2]}, epochs=[])
     replica(2, {0: [0, 0]})
     assert saved(recover()[0]) == [(2, "moved", [[1, 1]])]
 
 
 @pytest.mark.parametrize(("watermark", "leader", "lacked"), [(20, 2, [[20, 24]]), (21, 1, [[0, 19]])])
-def test_a_whole_copy_leads_unless_it_ends_before_acknowledged_messages(watermark, leader, lacked):
+def test_a_replica_without_gaps_is_elected_unless_it_ends_below_the_high_watermark(watermark, leader, lacked):
     replica(1, TAIL)
     replica(2, {0: [0] * 20})
     checkpoint(1, "replication", watermark)
@@ -177,7 +177,7 @@ def test_a_whole_copy_leads_unless_it_ends_before_acknowledged_messages(watermar
         ({"local.retention.ms": HOUR_MS}, False),
     ],
 )
-def test_retention_explains_a_missing_beginning(configs, is_explained, log):
+def test_missing_first_segments_do_not_count_as_damage_if_retention_explains_them(configs, is_explained, log):
     log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
     replica(1, TAIL)
     replica(2, WHOLE)
@@ -222,7 +222,7 @@ def surveyed_with(properties):
         ("node.id=2\nlog.dirs=mounted-elsewhere\nlog.retention.hours=-1", 1),
     ],
 )
-def test_the_newest_messages_lead_if_retention_could_explain_the_gap(properties, leader, stopped):
+def test_the_newest_replica_is_elected_if_retention_could_explain_its_missing_segments(properties, leader, stopped):
     replica(1, stopped, hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
     checkpoint(2, "replication", 20)
@@ -245,7 +245,7 @@ def test_an_intact_replica_with_other_segment_boundaries_stays_in_the_isr(proper
 
 
 @pytest.mark.parametrize(("properties", "is_advised"), [(None, True), (OWN + WEEK, False)])
-def test_the_brokers_file_is_asked_for_if_its_size_limit_could_explain_a_gap(properties, is_advised, log):
+def test_recovery_suggests_the_config_flag_if_a_brokers_size_retention_could_explain_a_gap(properties, is_advised, log):
     log.add(config(2, "a", "retention.ms", "-1"))
     replica(1, {0: [0] * 20})
     replica(2, TRIMMED)
@@ -257,7 +257,7 @@ def test_the_brokers_file_is_asked_for_if_its_size_limit_could_explain_a_gap(pro
 @pytest.mark.parametrize(
     "directories", ["log.dirs=b2\nmetadata.log.dir=${env:DIR}", "log.dirs=${env:DIR}\nmetadata.log.dir=second"]
 )
-def test_a_directory_from_a_config_provider_contradicts_nothing(directories, caplog):
+def test_log_dirs_from_a_config_provider_leave_a_surveys_settings_unconfirmed(directories, caplog):
     Path("server.properties").write_text(f"node.id=2\nconfig.providers=env\n{directories}")
     warn_once.cache_clear()
     output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
@@ -290,7 +290,7 @@ def test_the_newest_replica_leads_unless_its_first_segments_were_removed_by_hand
 
 
 @pytest.mark.parametrize(("renamed_end", "leader"), [(10, 2), (5, 1)], ids=["by Kafka", "by Kafka and then by hand"])
-def test_renamed_segments_show_a_deletion_that_a_crash_kept_out_of_the_checkpoint(renamed_end, leader):
+def test_segments_with_a_deleted_suffix_explain_missing_records_without_a_checkpoint(renamed_end, leader):
     replica(1, {0: [0] * 10, 10: [0] * 10})
     replica(2, {0: [0] * renamed_end, **TRIMMED}, epochs=[(0, 0)])
     for path in list((DISKS[2] / "a-0").glob(f"{0:020}.*")):
@@ -301,7 +301,7 @@ def test_renamed_segments_show_a_deletion_that_a_crash_kept_out_of_the_checkpoin
     assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
 
 
-def test_among_the_newest_replicas_the_most_complete_leads_whoever_removed_their_beginnings():
+def test_among_replicas_with_the_newest_messages_the_most_complete_is_elected():
     replica(1, TAIL, epochs=[(0, 20)])
     replica(1, {0: [0] * 20}, FUTURE)
     replica(2, TRIMMED)
@@ -310,7 +310,7 @@ def test_among_the_newest_replicas_the_most_complete_leads_whoever_removed_their
 
 
 @pytest.mark.parametrize("has_tiered_storage", [False, True])
-def test_a_restored_topic_may_have_been_tiered_if_the_cluster_has_tiered_storage(has_tiered_storage, log):
+def test_tiered_storage_explains_the_missing_first_segments_of_a_restored_topic(has_tiered_storage, log):
     if has_tiered_storage:
         log.add(*topic("__remote_log_metadata", [1]))
     replica(1, {0: [0] * 20}, name="later")
@@ -319,14 +319,14 @@ def test_a_restored_topic_may_have_been_tiered_if_the_cluster_has_tiered_storage
     assert saved(recover()[0]) == [(1, "copied", [[0, 9]]) if has_tiered_storage else (2, "moved", [[20, 24]])]
 
 
-def test_the_newest_messages_of_a_restored_topic_lead():
+def test_the_replica_with_the_newest_messages_is_elected_for_a_restored_topic():
     replica(1, {0: [0] * 10, 10: [0] * 10}, name="later", hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, name="later", hours=FIRST_SEGMENT_EXPIRED)
     assert saved(recover()[0]) == [(1, "copied", [[0, 9]])]
 
 
 @pytest.mark.parametrize("crash", ["before the cleaner's checkpoint", "in a write"])
-def test_the_newest_messages_lead_if_compaction_could_explain_the_gap(crash, log):
+def test_the_newest_replica_is_elected_if_compaction_could_explain_its_offset_gap(crash, log):
     log.add(config(2, "a", "cleanup.policy", "compact"))
     replica(1, {0: [0] * 20})
     last = replica(2, {0: [0] * 5} | TAIL) / f"{20:020}.log"
@@ -367,13 +367,13 @@ def test_expired_records_are_saved_unless_the_brokers_own_file_sets_retention(pr
     assert any("--config" in loss for loss in found["losses"]) == (outcome != "expired")
 
 
-def test_a_file_with_fewer_directories_than_the_node_is_ignored(caplog):
+def test_a_survey_ignores_a_properties_file_that_lists_fewer_log_dirs_than_the_node_has(caplog):
     Path("server.properties").write_text(OWN)
     output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
     assert "is ignored" in caplog.text
 
 
-def test_the_settings_in_a_survey_of_0_5_0_are_not_confirmed():
+def test_retention_settings_in_a_survey_from_release_0_5_0_are_not_trusted():
     replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
     surveyed_with(OWN + WEEK)
@@ -416,7 +416,9 @@ def test_the_commands_need_only_busybox(base_offset, monkeypatch):
     ("cleaned", "is_file_lost", "expected"),
     [([None] * 9 + [0], False, []), ([], False, [(2, "copied", [])]), ([], True, [(1, "moved", [])])],
 )
-def test_compaction_explains_a_hole_and_in_doubt_it_is_saved(cleaned, is_file_lost, expected):
+def test_an_offset_gap_from_compaction_is_accepted_but_a_lost_segment_file_counts_as_damage(
+    cleaned, is_file_lost, expected
+):
     directory = replica(1, WHOLE | {10: cleaned})
     replica(2, WHOLE)
     checkpoint(1, "cleaner", 20)
@@ -433,7 +435,7 @@ def test_an_eligible_leader_wins_over_a_diverged_replica(log):
     assert recover()[1] == {1}
 
 
-def test_the_start_offset_of_an_outdated_replica_is_no_deletion():
+def test_an_outdated_replicas_log_start_offset_is_not_reported_as_a_record_deletion():
     replica(1, {0: [1] * 9}, epochs=[(1, 0)])
     replica(2, {0: [0] * 7})
     checkpoint(2, "log-start", 5)
@@ -453,12 +455,12 @@ def test_a_segment_without_an_index_is_validated_after_a_clean_shutdown(has_inde
 
 
 @pytest.mark.parametrize(("segments", "damaged"), [(TAIL, 0), (WHOLE | {10: []}, 1)])
-def test_a_hole_that_no_copy_fills_is_reported(segments, damaged):
+def test_a_partition_is_reported_as_damaged_if_no_replica_fills_its_offset_gap(segments, damaged):
     replica(1, segments)
     assert len(recover()[0]["damaged_partitions"]) == damaged
 
 
-def test_a_cut_segment_that_kafka_would_trust_loses_its_index():
+def test_recovery_removes_the_index_of_a_truncated_segment_after_a_clean_shutdown():
     segment = replica(1, WHOLE) / f"{20:020}.log"
     segment.write_bytes(segment.read_bytes()[:-2])
     (DISKS[1] / ".kafka_cleanshutdown").touch()
@@ -489,7 +491,7 @@ def test_with_elr_only_a_crash_after_the_recovery_is_diagnosed_as_a_loss(starts,
     assert ("unclean-election" in [finding.kind for finding in pykraft.open_log("new").diagnose()]) == is_loss
 
 
-def test_a_partition_without_a_replica_can_be_led_from_a_new_disk(log):
+def test_after_all_replicas_are_lost_the_leader_can_use_a_new_log_directory(log):
     log.add(change("a", 0, directories=[b"%16d" % 1, b"%16d" % 2]))
     recover("c", "--lost-broker=1", "--lost-broker=2")
     log.add(register(1, log_dirs=[b"n" * 16]))
@@ -512,7 +514,7 @@ def test_the_commands_work_with_any_topic_name_and_can_be_pasted_twice(name, log
 
 
 @pytest.mark.parametrize("mistake", ["another host", "another recovery", "an unseen replica", "a file is in the way"])
-def test_the_commands_stop_at_a_mistake(mistake):
+def test_recovery_commands_stop_without_changing_files_after_an_operator_mistake(mistake):
     replica(1, TAIL)
     replica(2, WHOLE)
     found, _ = recover()
@@ -566,7 +568,7 @@ def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, 
     assert (done.returncode, "copy it again" in done.stderr, files()) == (1, True, before)
 
 
-def test_equal_replicas_in_two_log_directories_are_not_taken_for_one(log):
+def test_recovery_refuses_identical_replicas_in_two_log_directories_of_one_broker(log):
     """If two equal replicas counted as one, only one would be moved, and the other would rejoin incomplete."""
     log.add(register(2, epoch=20, log_dirs=[b"%16d" % 2, b"s" * 16]))
     replica(1, WHOLE)
@@ -589,7 +591,7 @@ def test_the_commands_stop_if_the_recovered_directory_is_in_a_log_directory(plac
 
 
 @pytest.mark.parametrize("obstacle", ["a link", "a subdirectory"])
-def test_the_commands_go_on_once_a_directory_that_they_cannot_remove_is_gone(obstacle):
+def test_recovery_commands_succeed_on_retry_once_an_unremovable_directory_is_moved_away(obstacle):
     directory = replica(1, TAIL)
     replica(2, WHOLE)
     if obstacle == "a link":
@@ -615,7 +617,7 @@ def test_a_segment_that_has_grown_since_an_interrupted_recovery_is_saved_again()
 
 
 @pytest.mark.parametrize("order", ["earlier later", "later earlier", "earlier b2"])
-def test_an_earlier_survey_cannot_add_a_replica_that_is_gone(order):
+def test_two_surveys_that_disagree_about_whether_a_replica_exists_are_refused(order):
     replica(1, {0: [0] * 5})
     gone = replica(2, WHOLE)
     output_of("survey", DISKS[2], "--to=earlier")
@@ -640,7 +642,7 @@ def test_a_recovery_can_be_repeated_after_one_host_has_pasted_its_commands():
     assert (electable, len(saved_segments(DISKS[1], "a-0"))) == ({2}, 1)
 
 
-def test_a_copy_that_kafka_is_about_to_remove_is_named_and_can_be_made_to_count(caplog):
+def test_a_replica_marked_for_deletion_is_logged_and_is_recovered_once_renamed_to_stray(caplog):
     doomed = replica(1, WHOLE, STRAY.replace("-stray", "-delete"))
     output_of("survey", DISKS[1], "--to=one")
     assert doomed.name in caplog.text
@@ -672,7 +674,7 @@ def test_a_broker_in_zookeeper_mode_saves_its_replica_and_gets_no_metadata_log(l
 
 
 @pytest.mark.parametrize("forgotten", ["records", "leaders", "moved", "copied", "reindexed", "renamed"])
-def test_nothing_is_written_if_the_check_fails(forgotten, monkeypatch):
+def test_recovery_writes_nothing_if_its_plan_fails_the_safety_check(forgotten, monkeypatch):
     def decide(*arguments):
         plan, report = repairs.decide(*arguments)
         getattr(plan, forgotten).clear()

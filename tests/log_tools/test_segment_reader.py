@@ -9,7 +9,7 @@ TAIL_BYTES = 20
 
 
 @pytest.mark.parametrize("nonzero_at", [None, *range(TAIL_BYTES)])
-def test_a_tail_counts_as_unread_unless_it_is_all_zeros(tmp_path, monkeypatch, nonzero_at):
+def test_a_torn_tail_sets_has_unread_bytes_unless_it_is_all_zeros(tmp_path, monkeypatch, nonzero_at):
     monkeypatch.setattr(segment_reader, "CHUNK_BYTES", 7)
     path = tmp_path / f"{0:020}.log"
     path.write_bytes(batch(0, [b"first"]) + bytes(at == nonzero_at for at in range(TAIL_BYTES)))

@@ -134,7 +134,7 @@ def test_without_isolation_a_broker_contacts_the_recorded_addresses(trap, tmp_pa
 
 
 @pytest.mark.nightly
-def test_the_step_that_kills_a_broker_fails(tmp_path):
+def test_a_replay_step_that_crashes_a_real_broker_times_out_and_names_the_change(tmp_path):
     log = open_log(DATA / "shapes/one-combined")
     with replay(log, node_id=3000) as r, kafka_cluster(tmp_path, controller=r, release="4.4", node_id=1) as kafka:
         created = next(log.history(topic="payments")).offset
@@ -146,7 +146,7 @@ def test_the_step_that_kills_a_broker_fails(tmp_path):
 
 
 @pytest.mark.nightly
-def test_the_step_that_kills_a_starting_broker_fails(tmp_path):
+def test_a_replay_step_that_crashes_a_starting_broker_times_out_and_names_the_change(tmp_path):
     log = open_log(DATA / "shapes/one-combined")
     created = next(log.history(topic="payments")).offset
     with replay(log, node_id=3000, start=created - 1) as r, Lab(tmp_path, "4.4.0") as lab:

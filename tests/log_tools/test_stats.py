@@ -11,7 +11,7 @@ from tests.log_tools.samples import DATA, RELEASES, recorded
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_types_and_hours_add_up_to_the_segments(release):
+def test_bytes_by_record_type_and_by_hour_add_up_to_the_log_size(release):
     log = pykraft.open_log(DATA / "replay" / release)
     shares = log.stats()
     for by in ("total", "type", "hour"):
@@ -20,7 +20,7 @@ def test_types_and_hours_add_up_to_the_segments(release):
     assert types == Counter(type_name(type(record.message).__name__) for record in log)
 
 
-def test_a_snapshot_is_counted():
+def test_stats_of_a_snapshot_cover_all_its_topics():
     log = pykraft.open_log(recorded("3.9.1")[-1])
     assert {each.name for each in log.stats() if each.by == "topic"} == {*log.image().topics_by_name}
 

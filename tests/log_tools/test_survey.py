@@ -60,7 +60,7 @@ def test_a_survey_changes_nothing_and_has_no_message_or_password(brokers):
 
 
 @pytest.mark.parametrize("inputs", ["one two", "one two.gz", "one unpacked", "one two one"])
-def test_surveys_give_the_result_of_their_directories(inputs, brokers):
+def test_recovery_from_surveys_equals_recovery_from_the_surveyed_directories(inputs, brokers):
     def result(*inputs):
         found = json.loads(recover(*inputs)[1])
         segments = [path.read_bytes() for path in Path("new").glob("*/*.log")]
@@ -77,7 +77,7 @@ def test_surveys_give_the_result_of_their_directories(inputs, brokers):
 
 @pytest.mark.parametrize("kind", [None, "gztar", "zip"])
 @pytest.mark.parametrize("beside", ["a survey", "a data directory", "a metadata log"])
-def test_the_surveys_in_a_directory_or_an_archive_count(kind, beside, brokers):
+def test_recover_finds_survey_files_inside_a_directory_or_an_archive(kind, beside, brokers):
     Path("all/hosts").mkdir(parents=True)
     output_of("survey", "b2", "--to=all/hosts/two")
     if beside == "a data directory":
@@ -154,7 +154,9 @@ def test_a_running_node_is_not_surveyed(brokers):
 @given(
     epochs=st.lists(st.integers(0, 5), max_size=60).map(sorted), interval=st.integers(1, 9), zeros=st.integers(0, 99)
 )
-def test_the_search_in_a_sparse_index_finds_every_epoch(epochs, interval, zeros, tmp_path_factory):
+def test_leader_epoch_boundaries_are_found_through_the_index_without_a_full_segment_scan(
+    epochs, interval, zeros, tmp_path_factory
+):
     directory = tmp_path_factory.mktemp("segment")
     batches = [
         encode_batch([b"x"], base_offset=offset, leader_epoch=epoch, timestamp_ms=1)

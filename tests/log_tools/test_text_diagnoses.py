@@ -19,7 +19,7 @@ def findings(path):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("segment", SEGMENTS, ids=lambda path: "-".join(path.relative_to(DATA).parts[:2]))
-def test_what_the_text_of_a_log_says_is_true_of_the_log(segment, tmp_path):
+def test_findings_from_a_text_dump_are_consistent_with_those_from_the_binary_log(segment, tmp_path):
     release = segment.parent.name[:3] if segment.parent.name.startswith("4.") else "3.9"
     (tmp_path / "dump.txt").write_text(dump_text(segment, release))
     of_log, of_text = findings(segment), findings(tmp_path / "dump.txt")

@@ -36,7 +36,7 @@ KEYED, KEYLESS, TOMBSTONE = b"\0\0\0\2k\2v\0", b"\0\0\0\1\2v\0", b"\0\0\0\2k\1\0
     ids=["keyed", "keyless", "tombstone", "renamed", "idempotent", "compressed"],
 )
 @pytest.mark.parametrize("name", ["", SEGMENT], ids=["directory", "segment"])
-def test_a_topics_segment_is_no_metadata_log(directory, data, name, tmp_path, capsys):
+def test_a_regular_topics_segment_is_rejected_without_being_called_corrupt(directory, data, name, tmp_path, capsys):
     (tmp_path / directory).mkdir()
     (tmp_path / directory / SEGMENT).write_bytes(data)
     assert main(["log", "diagnose", str(tmp_path / directory / name)]) == 2
@@ -45,7 +45,7 @@ def test_a_topics_segment_is_no_metadata_log(directory, data, name, tmp_path, ca
     assert "corrupt" not in error
 
 
-def test_a_damaged_log_in_a_directory_with_a_partitions_name_is_corrupt(tmp_path, capsys):
+def test_a_damaged_log_is_reported_as_corrupt_even_in_a_directory_named_like_a_partition(tmp_path, capsys):
     data = bytearray((DATA / "log/demo" / SEGMENT).read_bytes())
     data[70] ^= 1
     (tmp_path / "controller-1").mkdir()
