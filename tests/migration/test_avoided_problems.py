@@ -100,14 +100,14 @@ def test_a_failover_clears_the_stray_replicas_of_unfenced_brokers_only(cluster, 
     assert cluster.commit(UNFENCE, *topic(6, "t", 2)) == ({} if is_back else RECREATED)
 
 
-def test_the_remembered_strays_are_limited(cluster, monkeypatch):
+def test_the_number_of_tracked_stray_replicas_is_limited(cluster, monkeypatch):
     monkeypatch.setattr(avoided_problems, "STRAYS_MAX", 2)
     cluster.undeleted = [(name, 0, topic_id(9)) for name in "abc"]
     cluster.commit(FENCE)
     assert cluster.commit(UNFENCE) == {"STRAY_REPLICA": "topics a, b on broker 1"}
 
 
-def test_a_token_and_a_fenced_broker_matter_only_while_a_broker_is_in_zookeeper_mode(cluster):
+def test_token_and_fencing_problems_are_reported_only_while_a_broker_is_in_zookeeper_mode(cluster):
     token = DelegationTokenRecord(owner="User:u", requester="User:u", token_id="x")
     for each in (token, RemoveDelegationTokenRecord(token_id="x")):
         assert list(cluster.commit(each)) == ["TOKEN_NOT_ANNOUNCED"]

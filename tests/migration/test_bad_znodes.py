@@ -257,7 +257,7 @@ async def test_two_topics_with_the_same_id_prevent_claiming_zookeeper(autojump_c
         assert h.state is S.WAIT_FOR_BROKERS
 
 
-async def test_no_producer_id_is_given_out_twice_when_its_znode_was_emptied(
+async def test_an_empty_producer_id_block_znode_blocks_the_migration(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """Empty data is an error, whereas null data means that no producer id has been allocated yet."""

@@ -109,7 +109,7 @@ async def test_the_migration_znode_is_created_with_unknown_values_and_read_back(
 
 
 @pytest.mark.parametrize("content", ["", "{", '{"version":1}', '{"version":0,"kraft_controller_id":1}'])
-async def test_a_broken_migration_znode_is_named(
+async def test_a_malformed_migration_znode_raises_an_error_with_its_path_and_advice(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, content: str
 ) -> None:
     make(server, {paths.MIGRATION: content})
@@ -166,7 +166,7 @@ async def test_a_claim_is_refused_without_a_controller_epoch_znode(
 
 
 @pytest.mark.parametrize(("path", "content"), [(paths.CONTROLLER_EPOCH, "four"), (paths.CONTROLLER, "{")])
-async def test_a_broken_znode_is_named(
+async def test_a_claim_fails_with_the_path_of_a_malformed_znode(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper, path: str, content: str
 ) -> None:
     if path not in server.tree.nodes:
@@ -207,7 +207,7 @@ def test_an_existing_claim_is_not_trusted_if_the_controller_epoch_changes_betwee
     assert plan == AlreadyClaimed(LEADER.with_zk_controller(5, 5))
 
 
-def test_the_transaction_is_in_kafkas_order() -> None:
+def test_a_claim_sets_controller_epoch_then_deletes_and_recreates_the_controller_znode() -> None:
     plan = plan_claim(found("54", 9), found(controller(1), 3), found("54", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     assert [(type(op), op.path) for op in plan.ops] == [
@@ -260,7 +260,9 @@ async def test_c67_a_claim_is_refused_after_the_migration_was_rolled_back(
     await claimed(zookeeper, LEADER.with_leader(KRAFT_ID, KRAFT_EPOCH + 2))
 
 
-async def test_a_deleted_controller_alone_is_no_roll_back(server: FakeZooKeeper, zookeeper: MigrationZooKeeper) -> None:
+async def test_a_deleted_controller_znode_is_not_mistaken_for_a_rollback(
+    server: FakeZooKeeper, zookeeper: MigrationZooKeeper
+) -> None:
     await claimed(zookeeper)
     server.tree.multi([Delete(paths.CONTROLLER, ANY_VERSION)], 0, ())
     await claimed(zookeeper, LEADER.with_leader(KRAFT_ID, KRAFT_EPOCH + 1))
@@ -483,7 +485,7 @@ async def test_one_znode_beyond_the_limit_is_an_error_with_its_size(server: Fake
         await zookeeper.write(operation(Create("/x", bytes(5_000))), state, store=True)
 
 
-def test_splitting_keeps_order_and_limits() -> None:
+def test_operations_are_split_into_transactions_within_the_count_and_size_limits() -> None:
     ops: list[Op] = [Create(f"/{n}", bytes(100)) for n in range(1_001)]
     parts = list(split(ops, 1_000_000))
     assert [len(part) for part in parts] == [500, 500, 1]
@@ -515,7 +517,7 @@ def test_descendants_are_deleted_once_and_before_their_parents() -> None:
     assert [op.path for op in repaired] == ["/t/p/0/state", "/t/p/0", "/t/p/1", "/t/p", "/t"]
 
 
-def test_a_transaction_is_filled_up_to_the_limit_with_1024_bytes_for_its_fence():
+def test_splitting_reserves_1024_bytes_per_transaction_for_the_fencing_operations():
     ops = [Create("/a", bytes(100))] * 7
     limit = 1024 + 3 * request_bytes(ops[:1])
     assert [[len(part) for part in split(ops, each)] for each in (limit, limit - 1, 0)] == [
@@ -527,7 +529,7 @@ def test_a_transaction_is_filled_up_to_the_limit_with_1024_bytes_for_its_fence()
 
 @pytest.mark.parametrize("broker", [KRAFT_ID - 1, KRAFT_ID, KRAFT_ID + 1])
 @pytest.mark.parametrize("epoch", [KRAFT_EPOCH - 1, KRAFT_EPOCH, KRAFT_EPOCH + 1])
-def test_only_the_same_controller_in_the_same_epoch_has_claimed_already(broker, epoch):
+def test_a_claim_counts_as_already_made_only_for_the_same_controller_id_and_epoch(broker, epoch):
     plan = plan_claim(found("5", 900), found(controller(broker, epoch), 0), found("5", int("900")), LEADER, 1)
     is_own = (broker, epoch) == (KRAFT_ID, KRAFT_EPOCH)
     assert isinstance(plan, AlreadyClaimed if is_own else ClaimAttempt if epoch < KRAFT_EPOCH else ClaimRefusal)
@@ -584,7 +586,7 @@ async def test_a_fenced_write_names_the_kind_of_the_new_controller(server, zooke
 
 
 @pytest.mark.parametrize("code", [ZkCode.NODE_EXISTS, ZkCode.NO_AUTH, ZkCode.INVALID_ACL])
-async def test_only_a_lost_race_to_create_migration_is_tried_again(server, zookeeper, monkeypatch, code):
+async def test_creating_the_migration_znode_is_retried_only_after_node_exists(server, zookeeper, monkeypatch, code):
     async def lose_race(port, path, data):
         make(server, {path: LEADER.encode()})
         raise RequestFailedError(code, "creating", path)
@@ -599,19 +601,21 @@ def test_a_claim_writes_one_more_than_the_higher_of_the_zookeeper_and_kraft_epoc
     assert plan_claim(found(str(held), 9), None, found(str(held), 9), LEADER, 1).zk_controller_epoch == claimed_epoch
 
 
-def test_an_epoch_that_is_missing_in_either_read_refuses_the_claim():
+def test_a_claim_is_refused_if_either_read_of_controller_epoch_finds_no_znode():
     for before, after in (None, found("4", 9)), (found("4", 9), None):
         assert isinstance(plan_claim(before, None, after, LEADER, 1), ClaimRefusal)
 
 
 @pytest.mark.parametrize("kraft_epoch", [None, -1])
-def test_a_zookeeper_controller_gives_way_to_any_kraft_epoch(kraft_epoch):
+def test_a_kraft_controller_with_epoch_0_can_replace_a_zookeeper_controller(kraft_epoch):
     holder, first = found(controller(1, kraft_epoch), 0), EMPTY.with_leader(KRAFT_ID, 0)
     assert isinstance(plan_claim(found("4", 9), holder, found("4", 9), first, 1), ClaimAttempt)
 
 
 @pytest.mark.parametrize("kraft_epoch", [None, -1, 1])
-async def test_only_a_zookeeper_controller_shows_a_rollback(server, zookeeper, kraft_epoch):
+async def test_a_rollback_is_detected_only_if_the_controller_znode_names_a_zookeeper_controller(
+    server, zookeeper, kraft_epoch
+):
     await claimed(zookeeper)
     await elect_in_zookeeper(server, 1, "60")
     server.tree.multi([SetData(paths.CONTROLLER, controller(1, kraft_epoch).encode(), ANY_VERSION)], 0, ())
@@ -638,7 +642,9 @@ async def test_a_claim_that_loses_the_race_with_an_election_writes_nothing(serve
     assert server.tree.nodes.keys().isdisjoint([paths.CONTROLLER, paths.MIGRATION])
 
 
-async def test_a_migration_znode_that_exists_but_is_never_found_ends_the_attempts(server: FakeZooKeeper) -> None:
+async def test_reading_the_migration_znode_gives_up_if_it_can_be_neither_found_nor_created(
+    server: FakeZooKeeper,
+) -> None:
     port = without_znodes(server.connect(), lambda path, _data: path == paths.MIGRATION)
     with pytest.raises(RequestFailedError, match=paths.MIGRATION) as failed:
         await MigrationZooKeeper(port, lambda: 1).read_migration_state()

@@ -63,7 +63,7 @@ async def site():
     return site
 
 
-async def test_the_znode_keeps_its_format(site):
+async def test_the_claim_record_is_stored_in_json_format_1(site):
     first_record = {"epoch": 2, "offset": 40, "timestamp_ms": NOW_MS + 1_000}
     assert json.loads(site.server.get(claim_record.PATH)) == {
         "format": 1,
@@ -131,7 +131,7 @@ async def test_an_unreadable_claim_record_blocks_every_log_until_it_is_deleted(s
     assert not (await site.guard(OWN_LOG)).objection()
 
 
-def test_a_later_format_is_unreadable():
+def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
     record = ClaimRecord(Claimant(NODE, CLAIMED), NOW_MS, 5)
     assert claim_record.decode(record.encode()) == record
     assert isinstance(claim_record.decode(replace(record, format=2).encode()), Unreadable)
@@ -153,7 +153,7 @@ def test_a_log_with_deleted_segments_is_accepted_unless_its_remainder_predates_t
 
 
 @pytest.mark.parametrize(("written_after_claim_ms", "is_refused"), [(-5_000, True), (999, True), (1_000, False)])
-def test_a_log_that_wrote_zookeeper_after_a_lost_logs_claim_is_not_refused_as_a_backup(
+def test_a_log_that_has_written_to_zookeeper_since_the_last_claim_is_not_refused_as_a_backup(
     written_after_claim_ms, is_refused
 ):
     """/controller can still hold the claim of a lost log after the operator has accepted the loss."""

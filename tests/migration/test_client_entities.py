@@ -23,7 +23,7 @@ from pykraft.migration.zk_contents import SecretFormError
 from pykraft.zookeeper.znodes import ZnodeError
 
 
-def test_rates_are_integers_percentages_are_not() -> None:
+def test_byte_and_connection_rates_are_formatted_as_integers_and_other_quotas_as_doubles() -> None:
     assert quota_text("producer_byte_rate", 1024.0) == "1024"
     assert quota_text("consumer_byte_rate", 1023.9999999) == "1024"
     assert quota_text("connection_creation_rate", 5.0) == "5"
@@ -82,7 +82,7 @@ def encoder() -> EncryptingPasswordEncoder:
     return EncryptingPasswordEncoder("the-secret", Random(1))
 
 
-def test_kafkas_secrets_are_read() -> None:
+def test_passwords_encrypted_by_kafka_are_decrypted() -> None:
     assert encoder().decode(FROM_JAVA) == "päss word=1,2"
     assert encoder().decode(FROM_JAVA_SHA1_256) == ""
 
@@ -110,7 +110,7 @@ def test_a_malformed_encrypted_password_is_rejected(encoded: str) -> None:
         encoder().decode(encoded)
 
 
-def test_without_a_secret_there_is_no_encoder() -> None:
+def test_an_empty_password_encoder_secret_gives_no_encoder() -> None:
     assert password_encoder("") is None
 
 
@@ -118,7 +118,7 @@ def parts_of(encoded):
     return dict(each.split(":") for each in encoded.split(","))
 
 
-def test_a_new_secret_has_the_parameters_of_kafkas():
+def test_a_password_is_encrypted_with_the_same_parameters_as_in_kafka():
     ours, kafkas = parts_of(encoder().encode("päss word=1,2")), parts_of(FROM_JAVA)
     for name in ("salt", "initializationVector", "encryptedPassword"):
         assert len(base64.b64decode(ours.pop(name))) == len(base64.b64decode(kafkas.pop(name)))
@@ -127,12 +127,12 @@ def test_a_new_secret_has_the_parameters_of_kafkas():
 
 
 @pytest.mark.parametrize("length", [12, 14])
-def test_a_secret_of_another_length_than_it_states_is_refused(length):
+def test_an_encrypted_password_with_a_wrong_password_length_is_rejected(length):
     with pytest.raises(ValueError):
         encoder().decode(FROM_JAVA.replace("passwordLength:13", f"passwordLength:{length}"))
 
 
-def test_a_secret_in_gcm_is_read():
+def test_an_aes_gcm_password_is_decrypted_only_with_that_cipher_configured():
     key = hashlib.pbkdf2_hmac("sha256", b"the-secret", bytes(3), 2, 24)
     encrypted = base64.b64encode(AESGCM(key).encrypt(bytes(12), b"x" * 300, None)).decode()
     encoded = (

@@ -115,7 +115,7 @@ def test_an_invalid_topic_assignment_raises_an_error_that_names_the_znode(
         topic_records("t", ZkTopic(exists=True, assignment=topic))
 
 
-def test_acls_come_in_kafkas_order_a_hundred_at_a_time() -> None:
+def test_acls_are_copied_in_kafkas_order_in_batches_of_100() -> None:
     def entries(count: int) -> list[AclEntry]:
         return [AclEntry(f"User:{n}", "*", Operation.READ, PermissionType.ALLOW) for n in range(count)]
 
@@ -148,12 +148,12 @@ def test_acls_come_in_kafkas_order_a_hundred_at_a_time() -> None:
         ({"SCRAM-SHA-512": "salt=*,stored_key=,server_key=,iterations=1"}, "has a SCRAM credential"),
     ],
 )
-def test_an_entity_that_cannot_be_read_is_named(properties: dict[str, str], expected: str) -> None:
+def test_an_invalid_user_config_raises_an_error_with_its_znode_path(properties: dict[str, str], expected: str) -> None:
     with pytest.raises(ZnodeError, match=rf"znode /config/users/u {expected}"):
         other_records(ZkContents(client_entities={"/config/users/u": properties}), Random(1))
 
 
-def test_c46_a_batch_is_full_at_its_minimum_and_never_splits_an_entity() -> None:
+def test_c46_a_batch_is_flushed_at_the_minimum_size_and_never_splits_an_entity() -> None:
     def entity(size: int) -> list[ApiMessageAndVersion]:
         return [ApiMessageAndVersion(NoOpRecord(), 0)] * size
 
@@ -282,7 +282,7 @@ async def test_c36_c41_topics_pending_deletion_are_not_copied(autojump_clock: tr
         "/delegation_token/tokens/x",
     ],
 )
-async def test_a_broken_znode_is_named_nothing_is_kept_and_the_copy_waits_for_it(
+async def test_a_malformed_znode_is_reported_and_nothing_is_copied_until_it_is_repaired(
     path: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     server = server_with(topic_nodes("t", 2))
@@ -422,7 +422,7 @@ async def test_c36_the_manifest_counts_each_record_once(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("version", [MetadataVersion.IBP_3_4_IV0, MetadataVersion.IBP_3_5_IV2])
-async def test_without_transactions_a_second_attempt_removes_what_the_first_left(
+async def test_a_retried_non_transactional_copy_removes_the_records_of_the_failed_attempt(
     version: MetadataVersion, autojump_clock: trio.testing.MockClock
 ) -> None:
     server = server_with(
@@ -531,7 +531,9 @@ async def test_a_zookeeper_auth_error_is_reported_and_retried(autojump_clock: tr
 # -- reading ahead -----------------------------------------------------------------------------------------------
 
 
-async def test_reading_ahead_keeps_order_and_overlaps(autojump_clock: trio.testing.MockClock) -> None:
+async def test_read_ahead_runs_source_and_sink_concurrently_and_keeps_the_order(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async def source() -> Any:
         for number in range(5):
             await trio.sleep(1)

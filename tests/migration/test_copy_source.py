@@ -63,7 +63,7 @@ def test_an_unsupported_password_cipher_gets_a_warning_at_startup(cipher, warns,
 
 
 @pytest.mark.parametrize(("setting", "used"), [("0", 4096), ("-1", 4096), ("many", 4096), ("1", 1)])
-def test_an_impossible_number_of_iterations_gives_way_to_the_default(setting, used):
+def test_an_invalid_password_encoder_iteration_count_falls_back_to_the_default(setting, used):
     settings = {"password.encoder.secret": "s", "password.encoder.iterations": setting}
     stored = controllers_passwords(ControllerConfig.from_properties(settings)).encode("x")
     assert f",iterations:{used}," in stored

@@ -134,7 +134,7 @@ def test_too_many_buffered_changes_trigger_a_reconcile(monkeypatch: pytest.Monke
     only(effects.Reconcile, harness.done())
 
 
-def test_unknown_changes_during_the_sync_are_followed_by_another_reconcile() -> None:
+def test_a_metadata_change_without_a_delta_during_the_sync_triggers_another_reconcile() -> None:
     harness = DriverHarness()
     harness.reach(S.SYNC_KRAFT_TO_ZK)
     harness.step(events.MetadataChanged(None))
@@ -142,7 +142,7 @@ def test_unknown_changes_during_the_sync_are_followed_by_another_reconcile() -> 
 
 
 @pytest.mark.defect("no such thing")
-def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_delta_whose_zookeeper_writes_cannot_be_planned_triggers_a_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
     """A full reconciliation runs as soon as the retry timer fires."""
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
@@ -176,7 +176,7 @@ def test_events_and_effects_are_immutable_and_hashable(module):
 
 
 @pytest.mark.parametrize(("leader_id", "stored"), [(None, -1), (3001, 3001), (int("3000"), NODE)])
-def test_the_leadership_names_the_leader_or_minus_1(leader_id, stored):
+def test_the_leadership_state_has_the_leaders_id_or_minus_1_without_a_leader(leader_id, stored):
     harness = DriverHarness()
     harness.leader(leader_id)
     ids = [harness.driver.leadership.kraft_controller_id]
@@ -186,7 +186,7 @@ def test_the_leadership_names_the_leader_or_minus_1(leader_id, stored):
 
 
 @pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (3, 0, "Reconcile"), (1, 3, "Reconcile")])
-def test_topics_partitions_and_configs_count_together_against_the_limit(monkeypatch, topics, configs, job):
+def test_topic_partition_and_config_changes_share_one_limit_on_pending_changes(monkeypatch, topics, configs, job):
     monkeypatch.setattr(merged_changes, "PENDING_KEYS_MAX", 4)
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
@@ -209,7 +209,7 @@ def test_a_driver_goes_on_after_hundreds_of_jobs_and_reports_the_duration_and_th
         assert (report.duration_ms, report.lag, report.snapshot) == (each * 37, 0, False)
 
 
-def test_the_polls_of_a_long_wait_spread_around_a_minute():
+def test_the_poll_interval_of_a_long_wait_is_one_minute_with_jitter():
     harness, waits = DriverHarness(), []
     harness.reach(S.WAIT_FOR_BROKERS)
     for _ in range(200):
@@ -247,7 +247,7 @@ def test_a_loaded_image_with_the_awaited_brokers_ends_the_wait_at_once() -> None
     only(effects.ReadBrokerIds, harness.load_image())
 
 
-def test_changes_concern_zookeeper_only_once_a_reconciliation_has_started() -> None:
+def test_changes_are_buffered_for_zookeeper_only_after_a_reconcile_has_started() -> None:
     merged, change = merged_changes.MergedChanges(), DriverHarness().commit(ConfigRecord(4, "0", "k", "v"))
     merged.add(change)
     assert not merged.concerns_zookeeper

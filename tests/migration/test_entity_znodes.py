@@ -194,7 +194,7 @@ async def test_every_sync_reports_each_unescaped_znode_and_only_the_first_logs_i
 @pytest.mark.parametrize(
     ("removed", "is_deleted"), [("192.0.2.1", False), ("kafka.example", True), ("fe80::1%eth0", True), ("::1", True)]
 )
-async def test_an_address_without_quota_keeps_an_empty_znode_unless_that_would_harm_a_broker(removed, is_deleted):
+async def test_removing_an_ip_quota_leaves_an_empty_znode_unless_that_would_harm_a_broker(removed, is_deleted):
     sides = sides_with({})
     await sides.both(*(quota("connection_creation_rate", 5, {"ip": ip}) for ip in (removed, "0:0:0:0:0:0:0:1")))
     await sides.both(quota("connection_creation_rate", 0, {"ip": removed}, remove=True))
@@ -217,7 +217,7 @@ async def test_a_client_id_that_is_a_dot_is_escaped():
         ({"/config/clients/a:b": {"producer_byte_rate": "+5"}, "/config/clients/a%3Ab": RATE}, False),
     ],
 )
-def test_two_znodes_conflict_if_a_broker_could_take_either_value(held, is_ambiguous):
+def test_two_znodes_of_one_entity_conflict_if_the_value_that_a_broker_reads_is_ambiguous(held, is_ambiguous):
     found = [*conflicts(held | {"/config/users/bob": CURRENT})]
     assert [all(path in str(error) for path in held) for error in found] == [True] * is_ambiguous
 

@@ -180,7 +180,7 @@ async def test_a_migration_without_failures_writes_every_kind_of_change_to_zooke
 
 @pytest.mark.integration
 @pytest.mark.parametrize("kind", [FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE])
-async def test_c11_a_lost_request_loses_and_doubles_nothing(
+async def test_c11_losing_any_one_zookeeper_request_leaves_the_final_znodes_the_same(
     kind: FaultKind, autojump_clock: trio.testing.MockClock
 ) -> None:
     expected, requests = await undisturbed()
@@ -286,7 +286,7 @@ def everything_but_migration(server: FakeZooKeeper) -> dict[str, Any]:
     return {path: node.data for path, node in server.tree.nodes.items() if path != paths.MIGRATION}
 
 
-async def test_a_kraft_controller_of_a_later_epoch_cannot_be_claimed_over(
+async def test_the_driver_waits_if_a_kraft_controller_with_a_later_epoch_has_claimed_zookeeper(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = zookeeper()
@@ -338,7 +338,7 @@ async def test_c11_dual_write_resumes_after_a_session_expiry(autojump_clock: tri
         assert h.states().count("DUAL_WRITE") == 1
 
 
-async def test_a_topic_deleted_by_hand_comes_back_with_the_next_leader(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_next_leader_restores_manually_deleted_topic_znodes(autojump_clock: trio.testing.MockClock) -> None:
     server, log = zookeeper(), Log()
     async with migrating_controller(server.connect(), log=log) as h:
         await h.register_brokers(0, 1)

@@ -48,7 +48,7 @@ def test_each_operator_mistake_triggers_its_guard_once_by_default(name):
 
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("deletion", [["delete-user", "app2"], ["delete-topic", "orders"]], ids=["user", "topic"])
-def test_only_a_restart_after_a_deletion_is_reported_as_a_replayed_log(deletion, like_kafka):
+def test_the_replayed_log_problem_is_reported_only_for_a_restart_after_a_deletion(deletion, like_kafka):
     story = short_story([*MIGRATE, START, deletion, START])
     _, told = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
     assert told.count("replayed-log") == 1
@@ -102,7 +102,9 @@ def test_an_unreachable_broker_or_unsupported_record_blocks_the_claim_unless_lik
 
 
 @pytest.mark.parametrize(("kraft_epochs", "reports"), [([6], 0), ([7], 1), ([6, 7], 0), ([6, 8], 1), ([1, 7], 0)])
-async def test_an_epoch_is_reported_only_if_kafkas_would_be_too_low_after_a_rollback(way, told, kraft_epochs, reports):
+async def test_the_controller_epoch_problem_is_reported_only_if_kafkas_epoch_would_break_a_rollback(
+    way, told, kraft_epochs, reports
+):
     zookeeper = MigrationZooKeeper(small_zookeeper().connect(), lambda: 1, way)  # /controller_epoch is 4.
     await zookeeper.read_migration_state()
     for epoch in kraft_epochs:
@@ -141,7 +143,7 @@ async def test_dead_brokers_are_fenced_in_pre_migration_and_lose_leadership_unle
         assert (leader == 0, told) == ((True, []) if way.like_kafka else (False, ["silent-leader"]))
 
 
-def test_a_change_during_the_sync_is_reported_in_both_modes(way, told):
+def test_a_change_during_the_zookeeper_sync_is_reported_with_and_without_like_kafka(way, told):
     harness = driver_at("SYNC_KRAFT_TO_ZK", way)
     harness.create_topic("meanwhile")
     harness.done()
@@ -149,7 +151,9 @@ def test_a_change_during_the_sync_is_reported_in_both_modes(way, told):
 
 
 @pytest.mark.parametrize("is_applied", [False, True])
-async def test_a_lost_response_is_reported_in_both_modes_if_the_write_was_applied(way, told, monkeypatch, is_applied):
+async def test_a_lost_response_to_an_applied_write_is_reported_with_and_without_like_kafka(
+    way, told, monkeypatch, is_applied
+):
     async def lose_connection(ops):
         monkeypatch.undo()
         if is_applied:

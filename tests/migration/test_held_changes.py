@@ -35,7 +35,7 @@ def test_broker_requests_for_a_topic_without_a_config_wait_for_any_later_zookeep
     assert pauses(harness.responded()) == [None]
 
 
-def test_a_recreated_topic_waits_until_the_deletion_is_written(harness):
+def test_broker_requests_for_a_recreated_topic_wait_until_zookeeper_has_the_deletion(harness):
     harness.delete_topic("old")
     harness.create_topic("old")
     assert pauses(harness.responded()) == []
@@ -43,19 +43,19 @@ def test_a_recreated_topic_waits_until_the_deletion_is_written(harness):
 
 
 @pytest.mark.parametrize(("replicas", "waits"), [([0, 1, 2], True), ([1, 0], False), ([0], False)])
-def test_a_reassignment_waits_only_if_it_adds_a_replica(harness, replicas, waits):
+def test_broker_requests_for_a_reassignment_wait_for_zookeeper_only_if_it_adds_a_replica(harness, replicas, waits):
     change = PartitionChangeRecord(topic_id=topic_id("old"), partition_id=0, replicas=replicas, isr=[0])
     assert bool(pauses(harness.change(change))) == waits
 
 
-def test_a_topic_that_is_deleted_before_its_write_holds_nothing_up(harness):
+def test_a_topic_deleted_before_its_zookeeper_write_does_not_delay_broker_requests(harness):
     harness.change_isr("old", [0])
     harness.create_topic("brief", configured=True)
     harness.delete_topic("brief")
     assert pauses(harness.done() + harness.responded()) == [None]
 
 
-def test_a_lost_connection_releases_nothing_until_the_sync(harness):
+def test_broker_requests_stay_held_after_a_lost_zookeeper_connection_until_the_next_sync(harness):
     harness.create_topic("new", configured=True)
     assert pauses(harness.failed(events.ZkFailure.CONNECTION, "lost") + harness.wait()) == []
     assert pauses(harness.done()) == [None]
@@ -82,7 +82,7 @@ def test_full_metadata_waits_for_a_topic_that_was_created_during_the_sync():
 
 
 @pytest.mark.parametrize(("limit", "value"), [("HELD_CHANGES_MAX", 1), ("UNWRITTEN_NAMES_MAX", 0)])
-def test_no_change_is_released_early_beyond_a_limit(harness, monkeypatch, limit, value):
+def test_exceeding_the_limit_of_held_changes_does_not_release_broker_requests_early(harness, monkeypatch, limit, value):
     monkeypatch.setattr(held_changes, limit, value)
     harness.create_topic("first", configured=True)
     harness.create_topic("second", configured=True)

@@ -53,12 +53,14 @@ async def test_a_repeated_claim_is_reported_as_an_interrupted_write(site):
 
 
 @pytest.mark.parametrize(("like_kafka", "epoch"), [(True, 51), (False, 91)])
-async def test_kafka_ignores_a_quorum_epoch_above_zookeepers(site, like_kafka, epoch):
+async def test_a_claim_raises_the_controller_epoch_above_the_quorum_epoch_except_in_like_kafka_mode(
+    site, like_kafka, epoch
+):
     await site.claim(like_kafka=like_kafka, leader=EMPTY.with_leader(3000, 90))
     assert content(site.server, paths.CONTROLLER_EPOCH) == epoch
 
 
-async def test_a_changed_migration_znode_ends_kafkas_writes_until_the_next_claim(site):
+async def test_in_like_kafka_mode_an_edited_migration_znode_stops_writes_until_the_next_epoch(site):
     zookeeper, state = await site.claim(like_kafka=True)
     site.server.set(paths.MIGRATION, state.encode())
     for attempt in (state, state.with_migration_version(state.migration_zk_version + 1)):
@@ -84,7 +86,7 @@ async def test_pykraft_goes_on_after_the_migration_znode_was_changed_or_deleted(
     assert (text(site.server, paths.topic("t")), site.avoided) == ("new", ["changed-migration"] * 2)
 
 
-async def test_kafka_creates_a_topic_beside_its_leftover_config_and_fails(site):
+async def test_in_like_kafka_mode_a_leftover_config_znode_makes_a_topic_creation_fail_halfway(site):
     zookeeper, state = await site.claim(like_kafka=True)
     make(site.server, {paths.topic_config("t"): "old"})
     with pytest.raises(ReproducedError, match="leftover-config"):
@@ -126,7 +128,7 @@ async def test_the_controller_epoch_problem_is_reported_only_if_the_quorum_is_ov
     assert site.avoided == avoided
 
 
-async def test_kafka_writes_nothing_that_follows_a_topic_with_a_leftover_config(site):
+async def test_in_like_kafka_mode_a_leftover_config_znode_also_aborts_the_following_writes(site):
     zookeeper, state = await site.claim(like_kafka=True)
     make(site.server, {paths.topic_config("t"): "old"})
     following = ZkOperation(ZkOperationType.CREATE_TOPIC, "t2", [Create(paths.topic("t2"), b"new")])

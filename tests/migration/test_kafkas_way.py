@@ -98,7 +98,7 @@ async def test_a_reconcile_plans_the_expected_writes_with_and_without_like_kafka
     assert reported == avoided
 
 
-async def test_kafka_leaves_empty_configs_in_place(sides):
+async def test_in_like_kafka_mode_a_reconcile_keeps_empty_config_znodes(sides):
     make(
         sides.server,
         dict.fromkeys([paths.topic_config("gone"), "/config/brokers/0", "/config/users/u"], '{"config":{}}'),
@@ -151,7 +151,7 @@ def test_a_delta_plans_the_expected_writes_with_and_without_like_kafka(sides, be
 
 
 @pytest.mark.parametrize("op", [Create("/kafka-acl/Topic/t", b""), SetData(paths.topic("t"), b"", -1)])
-def test_kafka_creates_neither_the_parent_of_an_acl_nor_a_missing_topic(op):
+def test_in_like_kafka_mode_missing_acl_parent_and_topic_znodes_are_not_created(op):
     existing = {"/brokers", "/brokers/topics", "/kafka-acl"}
     assert repair([op], existing)[-1] == Create(op.path, b"")
     with pytest.raises(ReproducedError, match="no-acl-paths" if isinstance(op, Create) else "lost-write"):
@@ -159,20 +159,20 @@ def test_kafka_creates_neither_the_parent_of_an_acl_nor_a_missing_topic(op):
 
 
 @pytest.mark.parametrize("parent", ["users", "brokers", "topics"])
-def test_only_kafka_lets_everyone_read_a_new_secret_and_only_with_set_acl(parent):
+def test_a_new_secret_znode_is_world_readable_only_in_like_kafka_mode_with_set_acl(parent):
     ops = [SetData(f"/config/{parent}/0", b"", -1)]
     created = [repair(ops, (), KAFKA, set_acl=True), repair(ops, (), KAFKA), repair(ops, (), set_acl=True)]
     assert [each[-1].acls is not None for each in created] == [parent != "topics", False, False]
 
 
-def test_kafka_announces_only_the_deletion_of_a_config_that_existed():
+def test_in_like_kafka_mode_deleting_a_missing_config_sends_no_change_notification():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes", "/there"}
     ops = [Delete("/there", -1), note, Create("/new"), Delete("/gone", -1), note, Delete("/gone", -1), Create("/z")]
     assert repair(ops, existing, KAFKA) == [*ops[:3], ops[-1]]
     assert repair(ops, existing) == [*ops[:3], note, ops[-1]]
 
 
-def test_a_race_of_kafkas_is_never_reproduced():
+def test_like_kafka_mode_does_not_reproduce_kafkas_race_on_merged_changes():
     assert (KAFKA.as_kafka(Difference.MERGED_CHANGES), KAFKA.as_kafka(Difference.REWRITES)) == (False, True)
 
 
@@ -205,7 +205,7 @@ def requests_of(sides):
 
 
 @pytest.mark.usefixtures("requests_of")
-def test_kafkas_full_requests_list_fenced_brokers_and_leave_out_an_empty_leader_and_isr(sides):
+def test_in_like_kafka_mode_a_full_update_lists_fenced_brokers_and_omits_an_empty_leader_and_isr(sides):
     requests, everything = Propagator(3000, "PLAINTEXT", KAFKA).full(sides.image, [0, 2], 6), [0, 1, 2]
     assert summary(requests[0]) == [("UU", everything), ("LF", [0, 1]), ("UF", everything)]
     assert summary(requests[2]) == [("UU", everything), ("UF", everything)]
@@ -216,14 +216,14 @@ def test_kafkas_full_requests_list_fenced_brokers_and_leave_out_an_empty_leader_
 
 
 @pytest.mark.parametrize("changes", [[], [change(isr=[0])]])
-def test_kafka_sends_a_broker_that_returns_its_partitions_as_a_change(requests_of, changes):
+def test_in_like_kafka_mode_a_reregistered_broker_gets_an_incremental_leader_and_isr(requests_of, changes):
     requests = requests_of(register(1), *changes)
     assert summary(requests[1]) == [("UU", [0, 1, 2]), ("LI", [0, 2]), ("UI", [0, 2])]
     assert summary(requests[2]) == [("UU", [0, 1, 2]), ("UI", [0, 2])]
     assert (requests[2][1].type, summary(requests_of(register(3, fenced=True))[0])) == (1, [("UU", [])])
 
 
-def test_kafka_stops_the_replicas_of_a_deleted_topic_last_unless_the_name_is_used_again(requests_of):
+def test_in_like_kafka_mode_stop_replica_is_sent_last_unless_the_topic_is_recreated(requests_of):
     metadata, _ = requests = requests_of(DELETE)[0]
     assert (summary(requests), metadata.topic_states[0].topic_id) == ([("UI", [0, 1, 2]), ("S", [0, 1])], bytes(16))
     state = metadata.topic_states[0].partition_states[0]
@@ -241,7 +241,7 @@ def harness():
     return made
 
 
-def test_kafka_writes_each_change_by_itself_and_only_then_sends_it(harness):
+def test_in_like_kafka_mode_each_change_is_written_to_zookeeper_separately_before_brokers_get_it(harness):
     first, second = harness.create_topic("a"), harness.create_topic("b")
     assert [list(map(type, each)) for each in (first, second)] == [
         [effects.HoldDeltaRpcs, effects.WriteZk],
@@ -259,7 +259,7 @@ def test_kafka_writes_each_change_by_itself_and_only_then_sends_it(harness):
 
 
 @pytest.mark.parametrize("failure", ["AUTH", "REFUSED", "REPRODUCED", "CONNECTION", "ZNODE"])
-def test_kafka_drops_a_rejected_change_and_repeats_one_that_got_no_response(harness, failure):
+def test_in_like_kafka_mode_a_rejected_write_is_dropped_and_an_unanswered_one_is_retried(harness, failure):
     harness.create_topic("a"), harness.create_topic("b")
     harness.failed(events.ZkFailure[failure], "why")
     is_lost = failure not in ("CONNECTION", "ZNODE")
@@ -267,7 +267,7 @@ def test_kafka_drops_a_rejected_change_and_repeats_one_that_got_no_response(harn
     assert [only(effects.ReleaseRpcs, harness.done()).is_lost for _ in "ab"] == [is_lost, False]
 
 
-def test_too_many_waiting_changes_become_a_reconcile(harness, monkeypatch):
+def test_an_overflowing_zookeeper_write_queue_is_replaced_by_a_reconcile(harness, monkeypatch):
     monkeypatch.setattr(write_queue, "QUEUED_WRITES_MAX", 2)
     kinds = [type(harness.create_topic(name)[0]) for name in "abc"]
     assert kinds == [effects.HoldDeltaRpcs, effects.HoldDeltaRpcs, effects.SendFullRpcs]
@@ -275,19 +275,19 @@ def test_too_many_waiting_changes_become_a_reconcile(harness, monkeypatch):
 
 
 @pytest.mark.parametrize("like_kafka", [False, True])
-def test_only_a_problem_that_was_avoided_is_reported(like_kafka):
+def test_a_kafka_problem_is_reported_as_avoided_only_outside_like_kafka_mode(like_kafka):
     reported = []
     differences = DifferencePolicy(like_kafka, lambda *each: reported.append(each))
     differences.as_kafka(Difference.REWRITES), differences.as_kafka(Difference.LOST_WRITE, "t")
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 
 
-def test_kafka_keeps_a_notification_that_precedes_the_deletion_of_a_missing_znode():
+def test_in_like_kafka_mode_a_notification_before_the_deletion_of_a_missing_znode_is_kept():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
     assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
 
 
-def test_kafka_does_not_rewrite_an_assignment_for_unchanged_directories(sides):
+def test_in_like_kafka_mode_unchanged_directories_do_not_rewrite_the_topic_znode(sides):
     sides.apply(*topic(1, "t", directories=DIRECTORIES))
     sides.image.take_delta()
     sides.apply(change(directories=DIRECTORIES))
@@ -296,7 +296,9 @@ def test_kafka_does_not_rewrite_an_assignment_for_unchanged_directories(sides):
 
 
 @pytest.mark.parametrize(("epoch", "counts"), [(299, {"UpdatePartition": 1}), (300, {}), (301, {"UpdatePartition": 1})])
-async def test_kafka_writes_a_state_whose_version_is_not_its_partition_epoch(sides, epoch, counts):
+async def test_in_like_kafka_mode_a_state_znode_is_rewritten_if_its_version_is_not_the_partition_epoch(
+    sides, epoch, counts
+):
     await sides.follow(*topic(1, "t"))
     contents = await read_contents(sides.port, PlainPasswords(), strict=False)
     contents.topics["t"].partition_epochs[0] = int("300")
@@ -323,7 +325,7 @@ def test_a_rejected_change_is_dropped_even_if_storing_its_offset_fails_too():
     assert (queue.on_rejected(), queue.has_changes) == (effects.ReleaseRpcs(is_lost=True), False)
 
 
-def test_kafka_rewrites_a_topic_if_one_of_several_changed_partitions_has_other_directories(sides):
+def test_in_like_kafka_mode_one_partitions_directory_change_rewrites_the_topic_znode(sides):
     sides.apply(*topic(1, "t", 2))
     sides.image.take_delta()
     sides.apply(change(directories=DIRECTORIES), replace(change(isr=[0]), partition_id=1))
@@ -331,14 +333,14 @@ def test_kafka_rewrites_a_topic_if_one_of_several_changed_partitions_has_other_d
     assert count_by_type(operations)["UpdateTopic"] == 1
 
 
-async def test_kafkas_sync_rewrites_a_topic_if_one_of_its_replicas_has_a_directory(sides):
+async def test_in_like_kafka_mode_a_reconcile_rewrites_a_topic_if_a_replica_has_a_directory(sides):
     await sides.follow(*topic(1, "t", 2), change(directories=[DIRECTORY_MIGRATING, DIRECTORIES[0]]))
     contents = await read_contents(sides.port, PlainPasswords(), strict=False)
     operations = ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)
     assert count_by_type(operations) == {"UpdateTopic": 1, "UpdatePartition": 1}
 
 
-async def test_kafkas_sync_fails_if_one_of_several_missing_partitions_has_changed(sides):
+async def test_in_like_kafka_mode_a_reconcile_fails_on_a_changed_partition_without_a_znode(sides):
     await sides.follow(*topic(1, "t"))
     sides.apply(partition(1, 1, **FRESH), partition(1, 2, partition_epoch=1))
     contents = await read_contents(sides.port, PlainPasswords(), strict=False)
@@ -346,7 +348,7 @@ async def test_kafkas_sync_fails_if_one_of_several_missing_partitions_has_change
         ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)
 
 
-def test_kafka_writes_no_quota_of_a_delta_that_removes_the_last_quota_of_an_entity(sides):
+def test_in_like_kafka_mode_removing_an_entitys_last_quota_drops_all_quota_writes_of_the_delta(sides):
     sides.apply(quota("k", 1, {"ip": "1"}))
     sides.image.take_delta()
     sides.apply(quota("k", 0, {"ip": "1"}, remove=True), quota("k", 1, {"user": "u"}))

@@ -21,7 +21,7 @@ from tests.migration.zk_sides import BROKER, EPOCH, TOPIC, Sides, acl, config, q
 
 
 @pytest.mark.parametrize("is_removal", [False, True])
-async def test_the_write_of_one_acl_converts_only_those_of_its_resource(monkeypatch, is_removal):
+async def test_writing_one_acl_converts_only_the_acls_of_the_same_resource(monkeypatch, is_removal):
     sides, converted, entry = Sides(), [], zk_planner.AclEntry
     others = (acl(number, f"other-{number}") for number in range(10, 60))
     await sides.follow(acl(1, "t", "User:kept"), acl(2, "t", "User:changed"), acl(3, "t", pattern=4), *others)

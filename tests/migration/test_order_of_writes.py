@@ -100,20 +100,20 @@ async def test_the_sync_after_a_failed_recreation_reports_no_leftover_config(sid
     assert (avoided, content(sides.server, paths.topic_config("t"))["config"], await sides.reconcile()) == ([], {}, {})
 
 
-async def test_the_deletion_of_a_topic_is_not_announced(sides):
+async def test_deleting_a_topic_creates_no_config_change_notification(sides):
     await sides.both(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
     await sides.both(RemoveTopicRecord(topic_id(1)))
     assert (children(sides.server, paths.CONFIG_TOPICS), sides.config_changes()) == ([], ["topics/t"])
 
 
-async def test_like_kafka_a_topic_without_a_config_is_not_announced(sides):
+async def test_in_like_kafka_mode_a_new_topic_without_configs_gets_no_change_notification(sides):
     sides.apply(*topic(1, "t"))
     planner = ZkPlanner(EPOCH, differences=DifferencePolicy(like_kafka=True))
     await sides.run(planner.delta(sides.image, sides.image.take_delta()))
     assert (content(sides.server, paths.topic_config("t"))["config"], sides.config_changes()) == ({}, [])
 
 
-async def test_a_comparison_names_the_config_of_a_missing_topic(sides):
+async def test_a_diff_lists_both_a_missing_topic_and_its_config(sides):
     sides.apply(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
     found = ZkPlanner(EPOCH, tidies=False).reconcile_topics(sides.image, ["t"], {})
     assert [f"{each.type} {each.subject}" for each in found] == ["CreateTopic t", "UpdateTopicConfig topics/t"]
@@ -132,7 +132,7 @@ async def test_a_reconcile_deletes_many_acls_whose_names_have_a_slash(sides):
     assert children(sides.server, "/kafka-acl/Group") == []
 
 
-async def test_each_transaction_of_a_long_write_may_need_a_repair(sides):
+async def test_a_long_write_succeeds_even_if_every_transaction_finds_its_znodes_missing(sides):
     sides.port.request_bytes_max = 3_000
     writes = tuple(SetData(f"/missing/{n}", bytes(1_000), ANY_VERSION) for n in MANY)
     await sides.run([ZkOperation(ZkOperationType.UPDATE_CONFIG, "missing", writes)])

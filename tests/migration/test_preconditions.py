@@ -26,7 +26,7 @@ def image():
 
 @pytest.mark.parametrize("check", [preconditions.replicas_not_registered, preconditions.brokers_not_registered])
 @pytest.mark.parametrize("other", [IN_KRAFT_MODE, UNKNOWN])
-def test_only_a_registration_in_migration_mode_counts(image, check, other):
+def test_the_migration_waits_for_a_broker_that_is_not_registered_in_migration_mode(image, check, other):
     assert check(image, {MIGRATING: "orders-0"}) is None
     assert f"broker {other}" in check(image, {MIGRATING: "orders-0", other: "orders-1"})
 
@@ -55,7 +55,7 @@ def test_offset_0_counts_as_metadata_but_a_completed_migration_needs_offset_1(im
 
 
 @pytest.mark.parametrize(("count", "rest"), [(10, ""), (11, " and 1 more"), (24, " and 14 more")])
-def test_a_message_has_ten_names_and_counts_the_rest(count, rest):
+def test_a_list_of_names_is_shortened_to_ten_and_a_count_of_the_rest(count, rest):
     assert preconditions.some(["n"] * count) == ", ".join("n" * 10) + rest
 
 

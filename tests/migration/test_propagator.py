@@ -117,7 +117,9 @@ def test_c41_l18_a_broker_without_replicas_gets_an_empty_full_leader_and_isr(clu
     assert leadership.type == RequestType.FULL
 
 
-def test_a_changed_partition_goes_to_its_replicas_and_its_metadata_to_all(cluster: Cluster) -> None:
+def test_a_partition_change_sends_leader_and_isr_to_replicas_and_update_metadata_to_all_brokers(
+    cluster: Cluster,
+) -> None:
     change = PartitionChangeRecord(partition_id=0, topic_id=ORDERS, leader=1, isr=[1])
     requests = cluster.changed(change)
     assert kinds(requests[0]) == kinds(requests[1]) == ["LeaderAndIsr", "UpdateMetadata"]
@@ -140,7 +142,7 @@ def test_c47_a_replica_that_was_moved_away_is_stopped_and_deleted_last(cluster: 
     assert state.delete_partition
 
 
-def test_c60_controllers_are_no_live_brokers(cluster: Cluster) -> None:
+def test_c60_controllers_are_not_listed_as_live_brokers_in_update_metadata(cluster: Cluster) -> None:
     """KAFKA-16515: brokers know their controller from the quorum; clients would take a listed one for a broker."""
     end = ControllerEndpoint(name="CONTROLLER", host="c", port=9093, security_protocol=0)
     cluster.apply(RegisterControllerRecord(controller_id=3000, zk_migration_ready=True, end_points=[end]))
@@ -212,7 +214,7 @@ def test_c51_l23_a_topic_deleted_and_made_again_is_stopped_before_it_is_started(
     ]
 
 
-def test_a_fenced_broker_is_offline_to_the_others_once_it_leads_nothing(cluster: Cluster) -> None:
+def test_update_metadata_lists_a_fenced_broker_as_offline_once_it_leads_no_partition(cluster: Cluster) -> None:
     fence = BrokerRegistrationChangeRecord(broker_id=0, broker_epoch=100, fenced=1)
     still_leading = cluster.changed(fence, brokers=(1,))[1]
     assert kinds(still_leading) == ["UpdateMetadata"]

@@ -42,23 +42,23 @@ def test_accepting_data_loss_or_rolling_back_clears_a_stored_refusal(stored, mig
     assert refused_logs.after_claim(REFUSED_LOG, stored, migration) is None
 
 
-def test_the_refused_log_cannot_return_after_the_newest_has_led():
+def test_a_refused_log_stays_refused_after_the_newest_log_has_claimed_zookeeper():
     stored, later = refused_logs.after_claim(NEWEST_LOG, REFUSAL, MIGRATION), MIGRATION.with_offset(2_001, 6)
     assert refused_logs.is_refused(REFUSED_LOG, stored, later)
     assert not refused_logs.is_refused([EpochStart(6, 2_000, 9_900)], stored, later)
 
 
-def test_a_refusal_ends_when_a_controller_that_ignores_it_has_written_zookeeper():
+def test_a_stored_refusal_expires_when_an_unaware_controller_updates_the_migration_znode():
     assert not refused_logs.is_refused(REFUSED_LOG, REFUSAL, MIGRATION.with_leader(NODE, 6))
 
 
-def test_two_backups_are_both_refused():
+def test_refusing_a_second_restored_log_keeps_the_first_one_refused():
     other = EpochStart(2, 40, 12_000)
     stored = refused_logs.with_refusal(other, REFUSAL, MIGRATION)
     assert all(refused_logs.is_refused(log, stored, MIGRATION) for log in (REFUSED_LOG, [SHARED, other]))
 
 
-def test_the_znode_keeps_its_format():
+def test_the_refusal_znode_round_trips_in_format_1_and_other_content_is_unreadable():
     content = {"format": 1, "migration": [NODE, 5, 900, 5], "logs": [{"epoch": 2, "offset": 40, "timestamp_ms": 9_000}]}
     assert json.loads(REFUSAL.encode()) == content
     assert refused_logs.decode(json.dumps(content | {"later": 1}).encode()) == REFUSAL

@@ -101,7 +101,7 @@ async def test_fencing_a_broker_reports_the_avoided_kafka_problem(autojump_clock
     assert emitted(c, "kafka_problem_avoided", "problem") == ["fenced-broker-listed"]
 
 
-async def test_the_channels_get_each_change_before_the_next_one(autojump_clock, c):
+async def test_each_delta_is_passed_to_the_broker_channels_immediately_and_unmerged(autojump_clock, c):
     """A later image can lack the topic from which a change has moved a replica."""
     deltas = []
     c.writer.subscribe(lambda image, delta: deltas.append(delta))
@@ -213,7 +213,7 @@ async def test_a_topic_that_is_recreated_in_one_commit_is_reported(autojump_cloc
     assert "merged-changes" in emitted(c, "kafka_problem_avoided", "problem")
 
 
-async def test_a_job_of_a_term_that_ends_at_once_is_never_started(autojump_clock, c, server):
+async def test_no_zookeeper_request_is_sent_if_leadership_is_won_and_lost_at_once(autojump_clock, c, server):
     def win_and_lose(image):
         c.runner._step(LeaderChanged(NODE_ID, 2), image)
         c.runner._step(LeaderChanged(NODE_ID + 1, 3), image)

@@ -59,7 +59,7 @@ def test_the_initial_leadership_state_has_unknown_znode_versions_and_no_migratio
     assert EMPTY.with_offset(1, 0).initial_migration_complete
 
 
-def test_a_new_leader_forgets_the_claim_but_not_the_migration() -> None:
+def test_a_leader_change_resets_the_zookeeper_controller_epoch_but_keeps_the_migrated_offset() -> None:
     claimed = EMPTY.with_leader(3, 4).with_offset(100, 4).with_zk_controller(7, 9).with_migration_version(5)
     followed = claimed.with_leader(8, 5)
     assert (followed.kraft_controller_id, followed.kraft_controller_epoch) == (8, 5)

@@ -47,6 +47,6 @@ def test_an_oversized_throttled_replica_list_suggests_kafka_reassign_partitions(
         require_encodable([ApiMessageAndVersion(record, 0)])
 
 
-def test_a_record_without_a_znode_keeps_its_own_error():
+def test_an_unencodable_record_without_a_source_znode_raises_a_plain_encode_error():
     with pytest.raises(EncodeError):
         require_encodable([ApiMessageAndVersion(FeatureLevelRecord("feature", 2**15), 0)])

@@ -53,7 +53,7 @@ async def test_concurrent_changes_that_reach_zookeeper_are_not_reported(seed, au
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_reading_again_loses_no_difference(seed, autojump_clock):
+async def test_persistent_differences_are_still_reported_after_zookeeper_is_reread(seed, autojump_clock):
     sides, rng = Sides(), Random(seed)
     await change_at_random(sides, rng)
     await change_at_random(sides, rng, is_written=False)
@@ -67,7 +67,7 @@ async def test_reading_again_loses_no_difference(seed, autojump_clock):
     assert await compared(sides, nothing, settle_s=5) == expected
 
 
-async def test_only_what_differed_is_read_again_even_without_a_timeout(autojump_clock, monkeypatch):
+async def test_the_comparison_rereads_only_the_znodes_that_differed(autojump_clock, monkeypatch):
     sides, read_paths = Sides(), []
     await sides.follow(*(record for number in range(1, 30) for record in topic(number, f"t{number}")))
     read_many = sides.port.read_many

@@ -41,12 +41,12 @@ def test_quotas_are_copied_in_kafkas_order():
     assert [each.message.value for [each] in batches] == list(range(len(names)))
 
 
-def test_kafka_escapes_only_the_address_of_an_ip_quota():
+def test_with_escaped_address_changes_only_ip_quota_paths():
     given = ["/config/ips/::1", "/config/ips/<default>", "/config/clients/::1", "/config/users/::1"]
     assert list(map(with_escaped_address, given)) == ["/config/ips/%3A%3A1", *given[1:]]
 
 
-def test_the_config_of_the_default_broker_alone_has_no_name():
+def test_only_the_default_broker_config_gets_an_empty_resource_name():
     given = {f"/config/brokers/{name}": {"k": "v"} for name in ("1", "<default>", "x")}
     assert [each.message.resource_name for [each] in other_records(ZkContents(broker_configs=given), Random(0))] == [
         "1",
@@ -56,11 +56,11 @@ def test_the_config_of_the_default_broker_alone_has_no_name():
 
 
 @pytest.mark.parametrize("entity", [(), (("ip", "1.1.1.1"), ("user", "u")), (("other", "o"),)])
-def test_an_entity_of_no_known_combination_has_no_znode(entity):
+def test_an_unsupported_combination_of_quota_entity_types_has_no_znode_path(entity):
     assert entity_path(entity) is None
 
 
-def test_the_leftovers_of_a_copy_are_removed_with_their_topic_or_else_one_by_one(sides):
+def test_cleanup_after_a_failed_copy_deletes_configs_separately_unless_their_topic_is_removed(sides):
     sides.apply(*topic(1, "0"), *(config(*each, "k", "v") for each in ((TOPIC, "0"), (TOPIC, "u"), (BROKER, "0"))))
     removal, *others = (each.message for each in leftover_records(sides.image))
     assert (type(removal).__name__, others) == (

@@ -139,7 +139,7 @@ async def test_c31_c54_configs_are_written_and_deleted_with_change_notifications
     }
 
 
-async def test_a_config_set_and_taken_back_is_not_written(sides: Sides) -> None:
+async def test_a_config_that_is_set_and_deleted_in_one_delta_is_not_written(sides: Sides) -> None:
     assert await sides.both(config(BROKER, "0", "k", "v"), config(BROKER, "0", "k", None)) == {}
 
 
@@ -148,7 +148,7 @@ async def test_client_metrics_and_group_configs_are_left_out(sides: Sides) -> No
     assert await sides.both(config(CLIENT_METRICS, "m", "k", "v"), config(GROUP, "g", "k", "v")) == {}
 
 
-async def test_c21_secrets_are_encoded_and_compared_in_clear(sides: Sides) -> None:
+async def test_c21_secrets_are_written_encrypted_and_compared_after_decryption(sides: Sides) -> None:
     class Reversed:
         def encode(self, password: str) -> str:
             return password[::-1]
@@ -233,7 +233,7 @@ async def test_a_reconcile_writes_only_entities_that_differ(sides: Sides) -> Non
 # -- producer ids, ACLs, tokens ----------------------------------------------------------------------------------
 
 
-async def test_c34_producer_ids_are_written_so_that_none_is_given_out_twice(sides: Sides) -> None:
+async def test_c34_the_producer_id_block_znode_starts_at_the_next_unallocated_id(sides: Sides) -> None:
     assert await sides.both(ProducerIdsRecord(broker_id=2, broker_epoch=5, next_producer_id=6000)) == {
         "UpdateProducerId": 1
     }
@@ -283,7 +283,7 @@ async def test_a_reconcile_removes_a_revoked_acl_whose_resource_has_another(side
     assert [entry["principal"] for entry in content(sides.server, "/kafka-acl/Topic/foo")["acls"]] == ["User:kept"]
 
 
-async def test_tokens_come_with_a_notification(sides: Sides) -> None:
+async def test_writing_or_deleting_a_delegation_token_creates_a_change_notification(sides: Sides) -> None:
     token = DelegationTokenRecord(
         owner="User:a b",
         requester="User:r",

@@ -42,7 +42,7 @@ async def test_writing_random_deltas_leaves_nothing_to_reconcile(seed: int, size
 @pytest.mark.reaches("a topic is only in ZooKeeper", "a topic has another id")
 @settings(max_examples=60)
 @given(seed=st.integers(0, 2**32))
-async def test_a_reconcile_leads_from_any_state_to_any_other(seed: int) -> None:
+async def test_one_reconcile_makes_zookeeper_match_any_random_image(seed: int) -> None:
     rng, sides = Random(seed), Sides()
     for _ in range(3):
         in_zookeeper = set(sides.image.topics_by_name)
