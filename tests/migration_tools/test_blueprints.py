@@ -147,7 +147,9 @@ def test_controllers_cannot_be_older_than_the_brokers_protocol_version(tmp_path)
         (8_000, 5_000, "10000"),
     ],
 )
-def test_the_controllers_get_the_session_that_zookeeper_grants(requested_ms, tick_ms, expected, tmp_path):
+def test_broker_session_timeout_ms_is_set_to_the_session_timeout_that_zookeeper_grants(
+    requested_ms, tick_ms, expected, tmp_path
+):
     planned = Planned(Blueprint(requested_session_ms=requested_ms, tick_ms=tick_ms), tmp_path)
     assert (parse(planned.controller_text)["broker.session.timeout.ms"], planned.findings()) == (expected, [])
 
@@ -158,6 +160,6 @@ def test_a_controller_gets_the_key_store_that_the_brokers_use_now(tmp_path):
     assert stores | {planned.client["ssl.keystore.location"]} == {str(tmp_path / "new.p12")}
 
 
-def test_a_new_plan_keeps_the_listener_name_that_the_dynamic_map_was_given(tmp_path):
+def test_a_new_plan_reuses_the_controller_listener_name_from_the_dynamic_protocol_map(tmp_path):
     planned = Planned(Blueprint(changes=frozenset({"added-listener"})).repaired(), tmp_path)
     assert (planned.controller["controller.listener.names"], planned.findings()) == ("CONTROLLER", [])

@@ -101,7 +101,9 @@ def with_certificates(directory, store_of_c1, store_of_broker):
     [("c1", "b1", "blocker"), ("c1", "c1", "blocker"), ("b1", "b1", "warning"), ("absent", "b1", "warning")],
     ids=["its own path", "one path, on its host", "one path, on a broker's host", "not on this machine"],
 )
-def test_a_key_store_counts_only_if_it_is_the_controllers(tmp_path, own, brokers, severity):
+def test_a_key_store_is_used_for_the_principal_check_only_if_it_belongs_to_the_controller(
+    tmp_path, own, brokers, severity
+):
     assert verdicts(with_certificates(tmp_path, own, brokers), {}) == {"c1": severity}
 
 
@@ -116,7 +118,7 @@ def test_without_zookeepers_acls_the_command_warns_and_names_the_principal(tmp_p
 
 
 @pytest.mark.parametrize("has_one_store", [True, False])
-async def test_a_running_controller_shows_the_certificate_of_a_store_that_is_elsewhere(
+async def test_the_certificate_of_a_remote_key_store_is_read_from_the_running_controller(
     nursery, tmp_path, has_one_store
 ):
     issued = authority().issue_cert(HOST)

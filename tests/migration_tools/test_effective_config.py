@@ -123,7 +123,7 @@ def test_a_handwritten_controller_file_gets_the_brokers_effective_values():
     assert found(cluster, {"": {UNCLEAN: "false"}, "1": {UNCLEAN: "true"}})[f"per-broker-config:{UNCLEAN}"] == "blocker"
 
 
-def test_a_controllers_session_is_compared_only_with_the_one_that_zookeeper_grants():
+def test_broker_session_timeout_is_compared_with_the_granted_zookeeper_timeout_not_the_requested():
     files = (
         {1: broker(1, "zookeeper.session.timeout.ms=90000\n")},
         {3000: f"{CONTROLLER}broker.session.timeout.ms=40000"},
@@ -132,7 +132,7 @@ def test_a_controllers_session_is_compared_only_with_the_one_that_zookeeper_gran
     assert results == [[], [], ["controller-value:broker.session.timeout.ms"]]
 
 
-def test_files_that_differ_in_a_setting_which_a_cluster_wide_config_replaces_block_nothing():
+def test_differing_broker_settings_are_only_a_warning_if_a_cluster_wide_config_overrides_them():
     cluster, id_ = (
         planned({1: broker(1, "min.insync.replicas=2\n"), 2: broker(2)}),
         "brokers-differ:min.insync.replicas",
@@ -147,13 +147,13 @@ def test_encoder_secrets_have_to_agree_only_where_something_is_encrypted(owners,
     assert found(cluster, secrets=secrets) == {f"not-the-same:{SECRET}": severity}
 
 
-def test_a_secret_that_agents_hide_blocks_nothing_where_nothing_is_encrypted():
+def test_a_redacted_encoder_secret_is_only_a_warning_if_no_config_is_encrypted():
     cluster = cluster_of({1: broker(1, f"{SECRET}=s\n")}, {3000: CONTROLLER})
     cluster = cluster._replace(nodes={id_: node.without_secrets() for id_, node in cluster.nodes.items()})
     assert found(cluster) == {f"controller-setting:{SECRET}": "warning"}
 
 
-def test_acls_that_no_broker_reads_need_no_authorizer():
+def test_acls_in_zookeeper_require_no_controller_authorizer_if_no_broker_has_one():
     assert found(planned({1: broker(1)}), has_acls=True) == {}
     assert "authorizer" in [
         each.code for each in check_properties({"c": parse(CONTROLLER)}, SurveyedCluster(has_acls=True))
@@ -179,7 +179,7 @@ def test_acls_that_no_broker_reads_need_no_authorizer():
         ({"deleted_topics": ["t"]}, "pending-deletions", 5, "warning"),
     ],
 )
-def test_what_older_controllers_lose_is_named_up_to_the_last_such_release(facts, name, last, severity):
+def test_a_limitation_of_older_controllers_is_reported_only_for_the_affected_releases(facts, name, last, severity):
     cluster, id_ = planned({1: broker(1, version="3.4")}), f"controller-release:{name}"
     assert id_ not in found(cluster)
     assert found(cluster, **facts)[id_] == "warning"

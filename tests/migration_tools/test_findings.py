@@ -6,13 +6,13 @@ import tomllib
 from pykraft.migration_tools.findings import Acceptances, Severity, blocker, blockers, finding_id, warning
 
 
-def test_id_names_the_check_and_the_subject():
+def test_a_finding_id_consists_of_its_check_and_its_subject():
     assert blocker("broken-znode", "/config/topics/a", "p", "r").id == "broken-znode:/config/topics/a"
     assert warning("missing", "broker 4", "p", "r", about="log.dirs").id == "missing:broker-4:log.dirs"
     assert blocker("topic-without-id", ["b", "a"], "p", "r").id == "topic-without-id:a,b"
 
 
-def test_id_of_many_names_changes_with_any_name_and_not_with_their_order():
+def test_a_finding_id_for_many_subjects_depends_on_each_name_but_not_on_their_order():
     names = [f"orders-{number}" for number in range(100)]
     id_ = finding_id("offline", *names)
     assert id_.startswith("offline:orders-0+99.")
@@ -20,7 +20,7 @@ def test_id_of_many_names_changes_with_any_name_and_not_with_their_order():
     assert finding_id("offline", *names[:-1], "other") != id_
 
 
-def test_id_needs_no_quoting():
+def test_a_finding_id_needs_no_escaping_in_a_shell_or_toml():
     id_ = finding_id("code", "/a$(b) \"c\" 'd'\\\x1b[31m\n\udc80é*")
     assert shlex.quote(id_) == id_
     assert tomllib.loads(f'accept = ["{id_}"]') == {"accept": [id_]}
@@ -35,6 +35,6 @@ def test_only_the_accepted_blocker_passes_and_an_unmatched_id_is_reported():
     assert [finding.subject for finding in accepted.unmatched()] == ["code:typo"]
 
 
-def test_beginning_of_an_id_accepts_only_up_to_a_colon():
+def test_an_accepted_id_prefix_matches_only_at_a_colon_boundary():
     accepted = Acceptances(["code:orders"])
     assert [accepted.accepts(id_) for id_ in ("code:orders:3", "code:orders-eu", "code")] == [True, False, False]

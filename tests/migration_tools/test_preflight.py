@@ -299,7 +299,7 @@ def test_c33_several_log_dirs_are_fine_where_directories_have_ids() -> None:
     assert check_properties(files, facts(), CONNECT) == []
 
 
-def test_secrets_in_zookeeper_need_their_key_on_their_broker_and_the_controllers() -> None:
+def test_encrypted_configs_require_the_encoder_secret_on_their_broker_and_the_controllers() -> None:
     tree = recorded()
     put(tree, "/config/brokers/0", SECRET)
     _, found = check_zookeeper(Survey(tree=tree))
@@ -329,7 +329,7 @@ def test_a_kraft_mode_broker_after_the_copy_has_no_findings() -> None:
 
 @pytest.mark.parametrize("changes", [{"broker.id": None}, {"broker.id": "-1"}, {"broker.id": ""}])
 @pytest.mark.parametrize("generation", [None, "true", "false"])
-def test_c65_c68_an_id_that_zookeeper_generated_must_be_written_down(
+def test_c65_c68_a_generated_broker_id_must_be_set_explicitly_in_the_properties(
     changes: dict[str, str | None], generation: str | None
 ) -> None:
     """A broker with an explicit id may keep broker.id.generation.enable (KAFKA-17543, KAFKA-17042)."""
@@ -351,7 +351,7 @@ def kraft_mode(**changes: str) -> dict[str, str]:
     }
 
 
-def test_c66_a_control_plane_listener_stays_while_migrating_and_goes_with_kraft_mode() -> None:
+def test_c66_a_control_plane_listener_is_a_warning_in_migration_mode_and_blocks_kraft_mode() -> None:
     """control.plane.listener.name is a warning while migrating and blocks KRaft mode (KAFKA-17788, KAFKA-17790)."""
     control = {
         "control.plane.listener.name": "CONTROL",

@@ -112,7 +112,7 @@ async def test_znodes_of_other_services_and_notifications_are_not_read():
     ],
     ids=lambda value: value[:30],
 )
-async def test_what_the_copy_leaves_behind_is_named(path, text, id_, severity):
+async def test_znodes_that_the_migration_does_not_copy_are_reported(path, text, id_, severity):
     assert [(each.id, each.severity) for each in await found({path: text})] == [(id_, severity)]
 
 
@@ -131,7 +131,7 @@ async def test_topic_with_the_name_of_the_metadata_log_is_a_blocker():
     assert [each.id for each in blockers(findings)] == ["reserved-topic:__cluster_metadata"]
 
 
-async def test_survey_has_the_features_that_older_controllers_lose():
+async def test_the_survey_detects_features_that_older_controllers_migrate_incorrectly():
     znodes = {
         "/config/topics/clicks": config(unclean__leader__election__enable="True"),
         "/admin/delete_topics/old": "",

@@ -108,7 +108,7 @@ async def test_a_large_survey_finds_partitions_that_another_controller_has_added
     assert await ids(zookeeper) == [TOPICS]
 
 
-def test_only_partitions_of_one_topic_and_one_history_share_a_read(monkeypatch):
+def test_znodes_share_an_acl_read_only_within_one_topic_and_with_the_same_acl_history(monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     histories = {
         "a": (1, 0),

@@ -6,7 +6,7 @@ from pykraft.testing import small_zookeeper
 from pykraft.zookeeper.dump import dump_tree
 
 
-async def test_only_a_slow_reading_is_reported_and_its_result_is_the_same(monkeypatch, autojump_clock):
+async def test_progress_is_reported_only_for_slow_reads_and_does_not_change_their_result(monkeypatch, autojump_clock):
     monkeypatch.setattr(read_progress, "READS_PER_STEP", 10)
     port, lines = small_zookeeper(brokers=[1], topics={"orders": 40}).connect(), []
     expected = await dump_tree(ReportingPort(port, lines.append), with_acls=True)

@@ -12,7 +12,7 @@ from pykraft.migration_tools.setting_readers import ALLOW_EVERYONE, GROUPS, SUPE
 KEYS = [*BROKER_CONFIGS, SUPER_USERS, ALLOW_EVERYONE]
 
 
-def test_every_key_has_a_group_and_every_pattern_a_key():
+def test_every_config_key_belongs_to_a_group_and_every_group_pattern_matches_a_key():
     assert [key for key in KEYS if group_of(key) is None] == []
     for group in GROUPS:
         keys = [key for key in KEYS if group_of(key) is group]

@@ -118,12 +118,12 @@ def test_only_an_unfenced_zookeeper_mode_broker_blocks_a_finalized_migration(fen
     assert verdict(stages(facts)) == expected
 
 
-def test_the_first_restart_in_kraft_mode_needs_a_change_that_reaches_zookeeper():
+def test_status_advises_a_max_lag_0_check_before_the_first_restart_in_kraft_mode():
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=True))
     assert "--max-lag 0" in stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED).steps[0]
 
 
-def test_a_broker_that_has_the_flag_and_has_not_registered_is_not_told_to_set_it():
+def test_an_unregistered_broker_with_migration_enabled_is_reported_as_a_connection_problem():
     found = stage_of(StageName.BROKERS, image_of(ZkMigrationState.PRE_MIGRATION), brokers={10: "a"}, ready=[10])
     assert (found.state, "broker-to-controller connection" in found.detail, found.steps) == ("blocked", True, ())
 

@@ -30,7 +30,9 @@ RELEASED = replace(COPIED, controller=None)
         pytest.param([DURING, CLAIMED] * 2, {StageName.DUAL_WRITE}, id="a leftover log"),
     ],
 )
-async def test_only_a_contradiction_that_lasts_blocks_a_stage(reads, blocked, monkeypatch, autojump_clock):
+async def test_a_mismatch_between_the_log_and_zookeeper_blocks_a_stage_only_if_it_persists(
+    reads, blocked, monkeypatch, autojump_clock
+):
     results = iter(reads)
     quorum = SimpleNamespace(leader_id=1, leader_epoch=1, high_watermark=4, voters={1: 4}, observers={})
 

@@ -31,7 +31,7 @@ async def stored(head: bytes, part: bytes = b""):
     return port
 
 
-async def test_format_1_is_read():
+async def test_a_baseline_stored_in_format_1_is_read():
     baseline = await read_baseline(await stored(b'{"format":1,"parts":["a-0"]}', zlib.compress(FORMAT_1)))
     assert (baseline.recorded_s, baseline.is_late, baseline.fallen[0].id) == (1.5, True, "changed:end-offset:t:0")
     assert baseline.observation.end_offsets == {"t": EndOffsets("x", [7])}

@@ -73,11 +73,11 @@ def test_a_changed_value_is_one_difference_with_a_stable_id(change, id_):
         ("controller-config", "", "log.retention.hours", "168"),
     ],
 )
-def test_what_every_migration_or_normal_use_changes_is_no_difference(change):
+def test_changes_expected_from_a_migration_or_normal_use_are_not_reported(change):
     assert ids(observation(change)) == []
 
 
-def test_a_controller_that_differed_in_a_late_baseline_is_told_apart_from_a_new_difference():
+def test_a_controller_config_that_already_differed_in_the_baseline_is_not_reported_as_new():
     deletes, single = (
         ("controller-config", "", "delete.topic.enable", "true"),
         ("controller-config", "", "num.partitions", "1"),

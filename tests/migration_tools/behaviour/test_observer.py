@@ -46,7 +46,7 @@ async def test_no_topic_is_validated_where_that_would_use_a_mutation_quota(broke
     assert ApiKey.CREATE_TOPICS not in [request.API_KEY for request in broker.requests]
 
 
-async def test_missing_rights_are_named(broker, nursery):
+async def test_aspects_that_acls_deny_are_recorded_as_gaps_in_the_observation(broker, nursery):
     broker.is_denied, broker.fetch_error = True, ErrorCode.TOPIC_AUTHORIZATION_FAILED
     target = await broker.start(nursery)
     found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "", "hidden": ""}))
@@ -78,7 +78,7 @@ async def test_another_topic_id_is_noticed_on_disk_and_in_zookeeper(broker, nurs
     assert (await observe(Logins(), target)).wrong_ids == {"orders": "the log orders-0 on broker 1"}
 
 
-async def test_an_end_offset_is_requested_again_but_not_for_ever(broker, nursery):
+async def test_a_failed_end_offset_request_is_retried_a_limited_number_of_times(broker, nursery):
     target, broker.offset_errors = await broker.start(nursery), observer.OFFSET_ATTEMPTS_MAX - 1
     assert (await observe(Logins(), target)).end_offsets["orders"].offsets == [42]
     broker.offset_errors = observer.OFFSET_ATTEMPTS_MAX

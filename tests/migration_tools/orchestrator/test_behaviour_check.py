@@ -144,9 +144,7 @@ async def test_a_wrong_topic_id_stops_the_run_before_any_restart(autojump_clock,
     assert (cluster.model.done, "id: wrong-topic-id:orders" in cluster.output) == ([], True)
 
 
-async def test_a_migration_without_a_baseline_goes_on_with_a_warning_and_is_compared_from_there(
-    autojump_clock, cluster
-):
+async def test_a_missing_baseline_gives_a_warning_and_later_steps_are_compared_with_a_new_one(autojump_clock, cluster):
     await cluster.run(DUAL_WRITE)
     await cluster.clean_up()
     cluster.behave = lambda done: observation(NO_DENIAL) if done == 9 else observation()
@@ -155,14 +153,14 @@ async def test_a_migration_without_a_baseline_goes_on_with_a_warning_and_is_comp
     assert cluster.output.count("id: not-compared:earlier-steps") == 1
 
 
-async def test_brokers_that_never_responded_are_one_warning(autojump_clock, cluster):
+async def test_brokers_that_could_never_be_queried_cause_a_single_warning(autojump_clock, cluster):
     cluster.behave = lambda _: Observation(gaps={"behaviour": "the brokers cannot be queried (no login)"})
     assert await cluster.run(FORWARD) is Outcome.REACHED
     assert cluster.output.count("id: not-compared") == 1
     assert "broker_command_config" in cluster.output
 
 
-async def test_brokers_that_no_longer_respond_hold_the_run_and_not_the_rollback(autojump_clock, cluster):
+async def test_unreachable_brokers_block_the_migration_until_accepted_but_not_a_rollback(autojump_clock, cluster):
     def unreachable(_steps):
         raise NodeRequestError("b1:9093 cannot be reached")
 

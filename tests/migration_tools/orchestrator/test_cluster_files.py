@@ -211,7 +211,7 @@ def test_pykraft_as_the_controller_cannot_run_a_policy():
     assert cluster.blockers() == ["not-obeyed:alter.config.policy.class.name"]
 
 
-def test_a_controller_that_already_runs_is_checked_as_it_is():
+def test_a_running_controllers_settings_are_checked_without_inheriting_the_brokers():
     cluster = by_hand(ACLS + "num.partitions=6\n", "zookeeper.metadata.migration.enable=true\n")
     files = ClusterFiles(cluster.nodes, cluster.plan, {3000: True})
     assert "controller-setting:num.partitions" in [finding.id for finding in files.findings(cluster.facts, None)]
@@ -219,13 +219,13 @@ def test_a_controller_that_already_runs_is_checked_as_it_is():
     assert STANDARD_AUTHORIZER not in files.text_for(3000, Mode.KRAFT)
 
 
-def test_a_controller_whose_file_was_put_back_gets_the_settings_again():
+def test_a_controller_whose_properties_file_was_reset_inherits_the_broker_settings_again():
     cluster = by_hand("num.partitions=6\n")
     cluster.nodes[3000] = NodeProperties(Kind.CONTROLLER, CONTROLLER + "# deployed\n", CONTROLLER)
     assert parse(cluster.files.text_for(3000, Mode.MIGRATION))["num.partitions"] == "6"
 
 
-def test_agents_carry_over_all_but_secrets():
+def test_agents_pass_broker_settings_to_controllers_except_for_secrets():
     cluster = by_hand(f"num.partitions=6\n#ssl.key.password={PASSWORD}\nldap.credentials={PASSWORD}\n")
     given = with_agents(cluster).files.published_for(3000)
     assert parse(cluster.nodes[3000].text_for(Mode.MIGRATION, given, ZOOKEEPER))["num.partitions"] == "6"
@@ -279,7 +279,7 @@ def test_a_rollback_restores_the_bytes_and_keeps_edits():
     assert restored > 60
 
 
-def test_the_notes_name_every_key_with_the_principal_of_one_broker():
+def test_the_plans_notes_list_each_controller_setting_that_reuses_a_brokers_principal():
     lines = SASL_BROKER.replace(PLAIN, with_keytab("kafka/b{id}@EXAMPLE", "keytab"))
     texts = brokers(lines.replace("=PLAIN\n", "=GSSAPI\n").replace(".plain.", ".gssapi."))
     configs = {f"b{node_id}": parse(text) for node_id, text in texts.items()}

@@ -11,7 +11,7 @@ from tests.migration_tools.orchestrator.model_cluster import Cluster
 
 
 @pytest.mark.parametrize(("named", "behind"), [([2], []), ([2, 2, 2, 3], [1]), ([-1], [1])])
-async def test_a_broker_that_names_any_other_controller_is_behind(nursery, named, behind):
+async def test_a_broker_that_reports_another_controller_id_is_listed_as_not_following(nursery, named, behind):
     broker = ScriptedBroker()
     broker.controller_ids = cycle(named)
     target = await broker.start(nursery)
@@ -25,7 +25,7 @@ async def test_a_broker_without_a_usable_listener_does_not_hold_up_the_rollback(
     assert broker.requests == []
 
 
-def test_the_first_restart_waits_for_a_broker_that_is_behind():
+def test_a_rollback_waits_until_brokers_have_metadata_from_the_zookeeper_controller():
     cluster = Cluster()
     cluster.go(FORWARD, 6)
     while (step := next_step(cluster.facts(), ROLLBACK)).action is not Action.RELEASE:

@@ -134,7 +134,7 @@ async def test_a_broker_that_still_leads_a_partition_that_was_moved_away_is_foun
     assert (await site.poll()).at_risk == {"t0-0": former}
 
 
-async def test_a_broker_that_has_got_only_changes_since_its_restart_is_found(autojump_clock):
+async def test_a_restarted_broker_that_never_received_full_metadata_is_detected(autojump_clock):
     site = Site()
     await site.poll()
     site.append(replace(broker(10, zk=True), broker_epoch=site.status.image.offset + 1))
@@ -149,7 +149,7 @@ async def test_a_broker_that_has_got_only_changes_since_its_restart_is_found(aut
     assert site.asked[10] < TOPICS
 
 
-async def test_healthy_brokers_are_asked_about_all_topics_only_once_and_only_behind_a_snapshot():
+async def test_brokers_are_queried_for_all_topics_only_once_and_only_if_a_snapshot_hides_the_history():
     site = Site()
     await site.poll()
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)

@@ -61,14 +61,14 @@ def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
         (["no-spare-replica"], Action.CHANGE),
     ],
 )
-def test_nothing_begins_until_a_partition_without_a_spare_replica_is_accepted(accept, action):
+def test_a_partition_without_a_spare_replica_blocks_the_first_step_until_accepted(accept, action):
     tight = without_spare_replica([Partition("orders", 0, 1, [1, 2], [1, 2], 2)], Acceptances(accept))
     step = next_step(Cluster().facts(without_spare=tight), FORWARD)
     assert step.action is action
     assert action is Action.CHANGE or 'accept = ["no-spare-replica:orders"]' in step.reasons[0]
 
 
-def test_zookeeper_is_not_taken_from_controllers_that_reject_pykraft():
+def test_a_rollback_waits_if_a_controller_rejects_the_orchestrators_requests():
     cluster = Cluster()
     cluster.go(FORWARD, 6)
     cluster.modes |= dict.fromkeys((3000, 3001, 3002), Mode.ZOOKEEPER)

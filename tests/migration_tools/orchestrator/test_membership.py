@@ -194,7 +194,7 @@ def registration(directory, *, zk):
         ([registration([1], zk=True)], True, "unknown"),
     ],
 )
-def test_the_registrations_tell_how_a_directory_was_formatted(records, is_snapshot, verdict):
+def test_broker_registrations_show_whether_a_log_directory_was_formatted_for_kraft(records, is_snapshot, verdict):
     history, image = DirectoryHistory(), image_of(ZkMigrationState.MIGRATION, *records)
     for offset, record in enumerate([NoOpRecord(), *records]):
         history.add(record, 50 if is_snapshot else offset)

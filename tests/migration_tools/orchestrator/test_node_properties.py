@@ -48,7 +48,7 @@ def controller(mode: Mode, now: str = CONTROLLER_TEXT) -> str:
     return in_mode(mode, Kind.CONTROLLER, now, CONTROLLER_TEXT, CONTROLLER, ZOOKEEPER)
 
 
-def test_a_broker_learns_how_to_reach_the_controllers() -> None:
+def test_migration_mode_adds_the_controller_quorum_settings_to_a_brokers_properties() -> None:
     assert differences(BROKER_TEXT, broker(Mode.MIGRATION)) == [
         "+ controller.listener.names=CONTROLLER",
         "+ controller.quorum.voters=3000@c1:9093,3001@c2:9093",
@@ -75,7 +75,7 @@ def test_kraft_mode_removes_a_brokers_zookeeper_settings() -> None:
     assert "log.segment.bytes = 1000000\n" in text
 
 
-def test_a_controller_gets_zookeeper_for_the_migration_only() -> None:
+def test_a_controller_has_zookeeper_settings_only_in_migration_mode() -> None:
     migrating = controller(Mode.MIGRATION)
     assert differences(CONTROLLER_TEXT, migrating) == [
         "+ zookeeper.connect=zk:2181/kafka",
@@ -86,13 +86,13 @@ def test_a_controller_gets_zookeeper_for_the_migration_only() -> None:
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_every_way_to_a_mode_gives_the_same_text(mode: Mode) -> None:
+def test_the_properties_for_a_mode_do_not_depend_on_the_previous_mode(mode: Mode) -> None:
     """The result does not depend on the previous mode, so an interrupted step can be repeated."""
     assert {broker(mode, broker(through)) for through in Mode} == {broker(mode)}
     assert mode_of(parse(broker(mode))) is mode
 
 
-def test_what_was_changed_during_the_migration_stays_on_the_rollback() -> None:
+def test_a_rollback_keeps_settings_that_were_edited_during_the_migration() -> None:
     changed = broker(Mode.KRAFT).replace("1000000", "2000000") + "num.io.threads=16\n"
     back = broker(Mode.ZOOKEEPER, changed)
     assert differences(BROKER_TEXT, back) == [

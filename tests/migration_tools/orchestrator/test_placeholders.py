@@ -41,7 +41,7 @@ async def notified(directory, notify):
         ("sh -c 'cat > out'", f"{MESSAGE}\n"),
     ],
 )
-async def test_a_message_arrives_whole_and_is_not_run(tmp_path, notify, expected):
+async def test_the_notify_message_is_passed_intact_and_not_executed_by_the_shell(tmp_path, notify, expected):
     assert await notified(tmp_path, notify) == expected
 
 
@@ -95,7 +95,7 @@ def script(tmp_path):
         """sh -c 'printf %s "$1" > out' _ {message}""",
     ],
 )
-async def test_any_program_gets_the_message_as_one_word(tmp_path, notify):
+async def test_the_notify_command_receives_the_message_as_a_single_argument(tmp_path, notify):
     assert await notified(tmp_path, notify) == MESSAGE
 
 

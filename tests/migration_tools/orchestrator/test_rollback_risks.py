@@ -41,7 +41,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-async def test_messages_are_at_risk_unless_the_next_leader_has_them(name, autojump_clock):
+async def test_messages_are_reported_as_unreplicated_unless_the_next_leader_has_them(name, autojump_clock):
     leader, second, second_end, restarting, is_at_risk = CASES[name]
     image = image_of(ZkMigrationState.MIGRATION)
     image.apply(TopicRecord(name="orders", topic_id=TOPIC_ID), 10, 1)

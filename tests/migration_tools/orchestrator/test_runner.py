@@ -161,7 +161,9 @@ async def test_a_long_wait_and_a_prompt_send_a_notification(autojump_clock: trio
     assert cluster.messages[-1][1].endswith("Waiting for your approval.")
 
 
-async def test_each_line_has_the_step_and_a_normal_restart_raises_no_alarm(autojump_clock: trio.abc.Clock) -> None:
+async def test_progress_lines_show_the_step_number_and_describe_a_normal_restart_as_waiting(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     cluster = TimedCluster(settle_s=0, sync_s=0)
     cluster.cluster.go(FORWARD, 6)
     cluster.sync_s, cluster.times = 70, [-100.0]
@@ -181,7 +183,7 @@ class WindowCluster(TimedCluster):
 
 
 @pytest.mark.parametrize(("timeout_s", "outcome"), [(99, Outcome.TIMED_OUT), (101, Outcome.REACHED)])
-async def test_finalizing_ends_at_once_unless_the_rollback_window_closes_in_time(
+async def test_finalizing_times_out_at_once_if_the_rollback_window_outlasts_the_timeout(
     autojump_clock: trio.abc.Clock, timeout_s: float, outcome: Outcome
 ) -> None:
     cluster = WindowCluster(settle_s=0, sync_s=0)

@@ -77,7 +77,7 @@ def test_a_rollback_begins_with_the_node_whose_restart_failed(steps: int, mode: 
     assert (step.action, step.node.node_id, step.mode) == (Action.CHANGE, cluster.due, mode)
 
 
-def test_a_broker_that_is_registered_is_not_down() -> None:
+def test_a_registered_broker_is_not_treated_as_down_when_its_check_command_fails() -> None:
     """The plan's `check` command can fail although the broker runs."""
     cluster = Cluster()
     cluster.go(FORWARD, 7)
@@ -94,7 +94,7 @@ def test_a_rollback_is_refused_after_finalizing() -> None:
 
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
 @pytest.mark.parametrize("steps", range(len(TO_KRAFT)))
-def test_a_change_that_was_interrupted_comes_first(steps: int, phases: Sequence[Phase]) -> None:
+def test_an_interrupted_node_restart_is_resumed_before_any_other_step(steps: int, phases: Sequence[Phase]) -> None:
     """The node of the interrupted change may be down, and so be the cause of under-replicated partitions."""
     cluster = Cluster()
     step = cluster.go(FORWARD, steps)
@@ -113,7 +113,9 @@ def test_a_change_that_was_interrupted_comes_first(steps: int, phases: Sequence[
 
 
 @pytest.mark.parametrize(("runs", "expected"), [(True, Action.WAIT), (False, Action.CHANGE)])
-def test_an_interrupted_change_waits_for_the_others_unless_its_node_is_down(runs: bool, expected: Action) -> None:
+def test_an_interrupted_restart_waits_for_under_replicated_partitions_unless_its_node_is_down(
+    runs: bool, expected: Action
+) -> None:
     """The cluster may have become unhealthy since the interrupted change began."""
     cluster = Cluster()
     cluster.go(FORWARD, 7)
@@ -122,7 +124,7 @@ def test_an_interrupted_change_waits_for_the_others_unless_its_node_is_down(runs
     assert next_step(cluster.facts(under_replicated={"orders-0": [0, 2]}), FORWARD).action is expected
 
 
-def test_only_one_process_orchestrates() -> None:
+def test_the_next_step_waits_while_another_orchestrator_holds_the_lock() -> None:
     step = next_step(Cluster().facts(lock_owner="host b, process 7"), FORWARD)
     assert (step.action, step.reasons) == (Action.WAIT, ("another orchestrator is running: host b, process 7",))
 
@@ -201,7 +203,7 @@ def test_an_unready_cluster_makes_the_next_step_wait_with_a_reason(
     assert reason in " ".join((*step.reasons, *step.advice))
 
 
-def test_zookeeper_is_not_taken_from_a_controller_that_leads() -> None:
+def test_a_rollback_does_not_hand_zookeeper_back_while_a_kraft_controller_still_leads() -> None:
     """The plan's `check` command can fail although the controller runs."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
@@ -232,14 +234,14 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
     assert step.advice[-1].kind is Wait.STUCK_ISR, "a broker may have lost the thread that reports who is in sync"
 
 
-def test_a_migration_that_is_being_finalized_is_not_held_up() -> None:
+def test_the_rollback_window_does_not_delay_a_finalization_that_has_begun() -> None:
     """Each restart during finalization is a recent change, which must not reopen the rollback window."""
     cluster = Cluster()
     cluster.go(FORWARD, 10)
     assert next_step(cluster.facts(reversible_until="Friday"), FORWARD).action is Action.CHANGE
 
 
-def test_an_election_is_the_remedy_for_old_controllers_that_do_not_copy() -> None:
+def test_an_election_is_proposed_if_old_controllers_never_start_the_metadata_copy() -> None:
     step = next_step(ready_for_the_copy(), FORWARD)
     assert (step.action, step.remedy) == (Action.WAIT, Action.ELECT)
     assert "Missing apiVersion from nodes" in step.reasons[0]
@@ -254,6 +256,6 @@ def test_an_election_is_the_remedy_for_old_controllers_that_do_not_copy() -> Non
         pytest.param({"holder": Controller(broker_id=3000, kraft_controller_epoch=1)}, id="the copy has begun"),
     ],
 )
-def test_no_election_is_called_that_cannot_help(changes: dict[str, Any]) -> None:
+def test_no_election_is_proposed_if_it_would_not_start_the_metadata_copy(changes: dict[str, Any]) -> None:
     step = next_step(ready_for_the_copy(**changes), FORWARD)
     assert (step.action, step.remedy) == (Action.WAIT, None)

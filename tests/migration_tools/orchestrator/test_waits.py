@@ -41,7 +41,7 @@ ERROR = (
 
 
 @pytest.mark.parametrize("kind", [kind for kind in Wait if kind is not Wait.FINDING], ids=lambda kind: kind.name)
-def test_a_reason_passes_by_itself_or_shows_its_remedy_and_its_id(kind):
+def test_each_wait_reason_is_transient_or_shows_a_remedy_and_any_id_to_accept(kind):
     """Wait.FINDING is left out, because every preflight finding has its own remedy and id."""
     row = kind.value
     values = dict.fromkeys(re.findall(r"\{(\w+)", row.text + row.remedy), 1)
@@ -136,7 +136,7 @@ def test_the_plans_log_command_is_not_run_at_every_poll(tmp_path):
         ("partition-offline:a-3", "01234"),
     ],
 )
-def test_a_finding_of_the_preflight_does_not_block_again_as_under_replicated(accepted, left):
+def test_a_partition_accepted_in_the_preflight_does_not_block_later_as_under_replicated(accepted, left):
     states = (-1, [1], ()), (-1, [2], ()), (-1, [], ()), (1, [1, 2], [3]), (1, [1], [3])
     found = [
         partitions.Partition("a", number, leader, [1, 2, 3], isr, 1, adding)
@@ -149,7 +149,7 @@ def test_a_finding_of_the_preflight_does_not_block_again_as_under_replicated(acc
 
 
 @pytest.mark.parametrize(("planned", "left"), [({1, 2}, {"a-1": {2}}), ({1, 2, 3}, {"a-0": {3}, "a-1": {2, 3}})])
-def test_a_broker_that_is_accepted_as_missing_excuses_only_its_own_replicas(planned, left):
+def test_accepting_a_missing_broker_ignores_only_the_under_replication_that_it_causes(planned, left):
     found = [partitions.Partition("a", number, 1, [1, 2, 3], isr, 1) for number, isr in enumerate(([1, 2], [1]))]
     acceptances = Acceptances(["broker-with-replicas-missing:broker-3"])
     gone = partitions.accepted_as_gone(found, planned, acceptances)
@@ -164,21 +164,21 @@ def test_a_broker_that_is_accepted_as_missing_excuses_only_its_own_replicas(plan
         {"following": Following(lags={0: Lag(FENCED)})},
     ],
 )
-def test_no_restart_is_advised_of_a_leader_that_no_other_broker_may_replace(facts):
+def test_restarting_a_leader_is_not_advised_if_no_other_broker_can_take_over(facts):
     step = next_step(in_dual_write(under_replicated={"orders-0": [2]}, isr_leaders=[1], **facts), FORWARD)
     assert step.action is Action.WAIT
     assert Wait.STUCK_ISR not in [reason.kind for reason in step.advice]
 
 
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
-def test_brokers_that_cannot_be_queried_stop_nothing(phases):
+def test_brokers_that_cannot_be_queried_do_not_block_the_next_restart(phases):
     gaps = dict.fromkeys([0, 1, 2], "no login")
     state = in_dual_write(following=Following(unproven=gaps, unqueried=gaps))
     assert next_step(state, phases).action is Action.CHANGE
     assert any("not checked" in text for text in warnings(state, phases)) is (phases is FORWARD)
 
 
-def test_a_rollback_past_a_cut_off_broker_needs_the_view_of_every_broker():
+def test_a_rollback_with_a_cut_off_broker_waits_if_another_broker_cannot_be_queried():
     following = Following(lags={0: Lag(FENCED, is_cut_off=True)}, unqueried={1: "no login"})
     [reason] = next_step(in_dual_write(following=following), ROLLBACK).reasons
     assert reason.kind is Wait.LEADERS_UNKNOWN
@@ -208,7 +208,7 @@ def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
 @pytest.mark.parametrize(
     ("closed", "link"), [([], Link.CONTROLLER_TO_CONTROLLER), (["c:9093"], Link.CONTROLLER_TO_ZOOKEEPER)]
 )
-def test_a_quorum_without_a_leader_names_one_connection_to_check(closed, link):
+def test_the_wait_for_a_quorum_leader_names_one_connection_to_check(closed, link):
     cluster = Cluster()
     cluster.go(FORWARD, 3)
     text = "".join(next_step(cluster.facts(status=None, closed_addresses=closed), FORWARD).all_reasons)
@@ -219,7 +219,7 @@ def test_a_quorum_without_a_leader_names_one_connection_to_check(closed, link):
 @pytest.mark.parametrize(
     ("steps", "facts"), [(2, {"other_cluster_id": ""}), (4, {"other_cluster_id": "x"}), (7, {"is_log_behind": True})]
 )
-def test_not_even_an_interrupted_change_goes_forward_with_a_wrong_log(steps, facts, down):
+def test_a_wrong_metadata_log_blocks_even_an_interrupted_restart_but_not_a_rollback(steps, facts, down):
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     cluster.down = cluster.due = down

@@ -72,13 +72,13 @@ from pykraft.zookeeper.znodes import ZnodeError
         ),
     ],
 )
-def test_a_znode_states_its_format_and_is_read_without_one(content, stored):
+def test_a_znode_is_written_with_a_format_version_and_can_be_read_without_one(content, stored):
     assert json.loads(encode(content)) == {"format": 1, **stored}
     for fields in (stored, {"format": 1, "added_later": 0, **stored}):
         assert decode(ROOT, json.dumps(fields).encode(), type(content)) == content
 
 
 @pytest.mark.parametrize("data", [b"{", b"[]", b'{"mode":7}'])
-def test_an_unreadable_znode_is_named(data):
+def test_a_malformed_state_znode_raises_an_error_with_its_path(data):
     with pytest.raises(ZnodeError, match=f"znode {ROOT} cannot be read"):
         decode(ROOT, data, SharedState)
