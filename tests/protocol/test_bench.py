@@ -41,7 +41,7 @@ def test_the_read_benchmark_accesses_the_fields_of_the_message(one: codec.Case) 
         read(Nothing())
 
 
-def test_one_slower_message_fails_the_goal() -> None:
+def test_the_benchmark_goal_fails_if_another_library_is_faster_for_any_message() -> None:
     one = codec.Case("one", case("BrokerHeartbeat v1").value, 1)
     one.times_us |= {("pykraft", "decode"): 2.0, ("kio", "decode"): 1.9}
     assert not one.good("kio", "decode")

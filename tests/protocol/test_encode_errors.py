@@ -94,7 +94,9 @@ REGISTRATION = BrokerRegistrationRequestData
         ),
     ],
 )
-def test_error_names_the_field(message: Message, version: int, path: str, reason: str) -> None:
+def test_an_encode_error_has_the_field_path_and_the_reason(
+    message: Message, version: int, path: str, reason: str
+) -> None:
     with pytest.raises(EncodeError) as caught:
         message.encode(version)
     assert (caught.value.path, caught.value.reason) == (path, reason)

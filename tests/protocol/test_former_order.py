@@ -83,6 +83,6 @@ def test_the_former_order_can_be_followed_by_keywords():
         TxnOffsetCommitRequestTopic("t", [], partitions=[])
 
 
-def test_the_current_order_wins_where_both_fit():
+def test_ambiguous_positional_arguments_use_the_current_field_order():
     assert DescribeShareGroupOffsetsResponsePartition(1, 2, 3, 4).lag == 4
     assert PartitionResult(1, 0, None, 2, 3).leader_epoch == 3

@@ -113,7 +113,7 @@ def test_an_unknown_api_key_raises_unsupported_version() -> None:
         frame.decode_request(bytes.fromhex("03e7000000000001ffff"))
 
 
-def test_errors_count_from_the_start_of_the_frame() -> None:
+def test_decode_error_offsets_are_relative_to_the_start_of_the_frame() -> None:
     header = RequestHeaderData(request_api_key=18, request_api_version=3, correlation_id=7, client_id="c")
     raw = frame.encode_request(header, ApiVersionsRequestData(client_software_name="n", client_software_version="v"))
     with pytest.raises(DecodeError) as caught:

@@ -93,7 +93,7 @@ def test_both_decoders_agree_on_mutated_messages(cls: type[Message]) -> None:
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_memory_stays_within_what_the_input_allows(cls: type[Message]) -> None:
+def test_decoding_false_lengths_uses_memory_in_proportion_to_the_input_size(cls: type[Message]) -> None:
     version = cls.MAX_VERSION
     for lie in LIES:
         raw = lie * 40
@@ -168,7 +168,7 @@ def test_memory_stays_within_what_the_input_allows(cls: type[Message]) -> None:
         (LeaderAndIsrRequestData, 0, "00", "controllerId", 0, "needs 4 bytes, 1 are left"),
     ],
 )
-def test_error_names_path_and_offset(
+def test_a_decode_error_has_the_field_path_and_the_byte_offset(
     cls: type[Message], version: int, raw: str, path: str, offset: int, reason: str
 ) -> None:
     with pytest.raises(DecodeError) as caught:

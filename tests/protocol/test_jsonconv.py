@@ -160,7 +160,7 @@ def spots(obj: Any) -> list[tuple[Any, Any]]:
 
 
 @pytest.mark.parametrize("cls", every_class(), ids=lambda cls: cls.__name__)
-def test_any_json_is_a_message_or_a_typed_error(cls: type[Message]) -> None:
+def test_mutated_json_either_converts_to_a_message_or_raises_json_error(cls: type[Message]) -> None:
     rng = random.Random(cls.__name__)
     junk: tuple[Any, ...] = (None, True, -1, 2**70, 1.5, "", "x" * 40000, "\ud800", [], [[]], {}, {"a": 1}, math.nan)
     for version in (cls.MIN_VERSION, cls.MAX_VERSION):

@@ -59,7 +59,7 @@ def test_every_version_round_trips_through_json(cls: type[Message]) -> None:
 @pytest.mark.integration
 @given(st.sampled_from(EVERY_VERSION), st.randoms(use_true_random=False))
 @settings(max_examples=200)
-def test_drawn_values_round_trip(which: tuple[type[Message], int], rng: random.Random) -> None:
+def test_messages_with_random_values_round_trip(which: tuple[type[Message], int], rng: random.Random) -> None:
     check(*which, rng)
 
 
@@ -88,7 +88,7 @@ def test_more_than_700_message_versions_are_covered() -> None:
     assert len(EVERY_VERSION) > 700
 
 
-def test_a_list_that_several_structs_share_is_written_for_each() -> None:
+def test_structs_that_share_a_list_object_round_trip() -> None:
     def configs(count: int) -> list[CreatableTopicConfigs]:
         return [CreatableTopicConfigs(name="n" * each, value=None if each % 3 else "v") for each in range(count)]
 

@@ -186,7 +186,9 @@ def partition(number: int) -> MetadataResponsePartition:
         ("unknown_tagged_fields", ((5, b""), (5, b"")), "taggedFields: tag 5 is there twice"),
     ],
 )
-def test_a_bad_element_in_a_run_is_named(at: int, attr: str, value: object, reason: str) -> None:
+def test_bulk_encoding_reports_the_path_of_an_invalid_array_element(
+    at: int, attr: str, value: object, reason: str
+) -> None:
     partitions = [partition(number) for number in range(1000)]
     metadata(partitions).encode(METADATA)
     setattr(partitions[at], attr, value)
@@ -195,7 +197,7 @@ def test_a_bad_element_in_a_run_is_named(at: int, attr: str, value: object, reas
     assert f"topics[0].partitions[{at}].{reason}" in str(caught.value)
 
 
-def test_a_short_uuid_in_a_run_is_named() -> None:
+def test_bulk_encoding_reports_the_path_of_a_uuid_that_is_too_short() -> None:
     topics = [ForgottenTopic(topic_id=bytes(16), partitions=[1]) for _ in range(200)]
     for _ in range(2):
         FetchRequestData(forgotten_topics_data=topics).encode(17)
@@ -221,7 +223,7 @@ def test_truncation_inside_a_run_is_a_decode_error() -> None:
             MetadataResponseData.decode(raw[:length], METADATA)
 
 
-def test_a_run_of_leader_and_isr_keeps_the_uuid_and_the_flags() -> None:
+def test_leader_and_isr_with_many_similar_partitions_round_trips() -> None:
     states = [
         LeaderAndIsrPartitionState(partition_index=number, isr=[1, 2], replicas=[1, 2, 3], is_new=number % 2 == 0)
         for number in range(400)
@@ -292,7 +294,7 @@ def test_the_number_of_compiled_struct_shapes_is_limited() -> None:
     assert total - one_by_one.count > codec_runs.SHAPES_MAX * 2 * 70
 
 
-def test_the_number_of_counted_shapes_is_limited() -> None:
+def test_the_table_that_counts_struct_shapes_has_a_bounded_size() -> None:
     partitions = [
         MetadataResponsePartition(replica_nodes=[0] * replicas, isr_nodes=[1] * isr)
         for replicas in range(32)
@@ -323,7 +325,7 @@ def test_run_detection_backs_off_if_no_shapes_repeat() -> None:
         assert shapes.next_pause == codec_runs.MET_MIN
 
 
-def test_a_run_does_not_read_past_the_end_of_its_array() -> None:
+def test_bulk_decoding_does_not_read_past_the_end_of_its_array() -> None:
     partitions = [partition(number) for number in range(200)]
     raw, one_by_one = content(partitions), Counted()
     reads = reader(one_by_one)
@@ -359,7 +361,7 @@ def test_length_bytes_that_are_regex_metacharacters_are_matched_literally(first:
     assert reads.read(raw, 0, len(topics)) == (topics, len(raw))
 
 
-def test_after_structs_of_an_unknown_shape_runs_are_looked_for_again() -> None:
+def test_bulk_coding_resumes_after_a_struct_with_an_unknown_shape() -> None:
     partitions = [partition(number) for number in range(1000)]
     one_by_one = Counted()
     reads, writes = reader(one_by_one), writer(one_by_one)
