@@ -109,7 +109,7 @@ def test_an_impossible_response_is_reported_and_changes_no_leader(follower, resp
     assert (follower.node.leader_id, follower.node.epoch) == (LEADER, 5)
 
 
-def test_the_leader_is_live_only_after_its_first_response(follower):
+def test_a_follower_considers_the_leader_live_only_after_its_first_fetch_response(follower):
     assert not follower.node.has_live_leader
     follower.respond(fetched())
     assert follower.node.has_live_leader
@@ -126,7 +126,7 @@ def test_a_vote_outlasts_a_restart_and_a_pre_vote_without_responses(voted_id, ro
     assert (node.role, node.epoch, node.voted_id) == (role, 5, voted_id)
 
 
-def test_a_candidate_follows_the_winner_that_a_refused_vote_names():
+def test_a_candidate_follows_the_leader_named_in_a_rejected_vote_response():
     node = samples.node(samples.FactLog([1]), voters=VOTERS)
     node.step(events.Started(), 0)
     sent, _ = of(events.SendRequest, node.step(events.Tick(), 60_000))

@@ -19,7 +19,7 @@ def test_the_high_watermark_of_one_voter_is_its_flushed_end_once_the_epoch_has_a
     assert moved == [(False, None), (True, 11), (False, 11), (True, 15)]
 
 
-def test_the_high_watermark_of_three_voters_is_what_two_hold() -> None:
+def test_the_high_watermark_of_three_voters_is_the_offset_that_a_majority_has_reached() -> None:
     three = leads(1, 2, 3)
     assert not three.flushed(20)
     assert not three.fetched(ReplicaKey(2), 10, 20, 0)
@@ -32,7 +32,7 @@ def test_the_high_watermark_of_three_voters_is_what_two_hold() -> None:
     assert three.high_watermark == 20
 
 
-def test_a_replica_is_caught_up_when_it_has_what_the_leader_has_or_had_at_its_last_fetch() -> None:
+def test_last_caught_up_time_advances_when_a_replica_reaches_the_current_or_previous_log_end() -> None:
     alone = leads(1)
     key = ReplicaKey(7, b"d" * 16)
     steps = [

@@ -72,7 +72,7 @@ def test_a_voter_set_without_this_node_is_refused(voters: tuple[int, ...]) -> No
         node(voters=voters)
 
 
-def test_the_state_of_another_voter_set_is_refused() -> None:
+def test_a_quorum_state_file_with_different_voters_raises_voter_set_error() -> None:
     with pytest.raises(VoterSetError, match=r"quorum-state says that the voters are \[1, 2, 3000\]"):
         node(stored=stored(3, leader_id=1, voters=(1, 2, NODE)))
 

@@ -37,7 +37,7 @@ from tests.raft.quorum_samples import (
         (vote(6, -1), ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_a_leader_gives_no_vote(request_: Any, error: ErrorCode) -> None:
+def test_a_leader_rejects_vote_requests_and_returns_its_own_id_and_epoch(request_: Any, error: ErrorCode) -> None:
     quorum = led()
     response = ask(quorum, request_)
     answer = partition(response)
@@ -153,7 +153,7 @@ def test_requests_of_another_cluster_or_topic_are_refused_as_a_whole(request_of:
     assert ask(led(), request).error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_the_only_voter_starts_no_epoch_in_the_step_that_handles_a_request() -> None:
+def test_a_sole_voter_does_not_elect_itself_while_handling_a_request() -> None:
     """The request could end that epoch before its LeaderChange record is appended."""
     quorum = led()
     ask(quorum, end(6, 7, [NODE]))

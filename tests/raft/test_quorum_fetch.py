@@ -112,7 +112,7 @@ def test_a_diverging_fetch_gets_the_diverging_epoch_and_its_end_offset(
     assert (answer.error_code, answer.high_watermark, answer.records) == (0, 10, b"")
 
 
-def test_no_more_fetches_wait_than_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fetches_beyond_the_limit_of_waiting_fetches_get_an_immediate_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "PARKED_FETCHES_MAX", 2)
     quorum = caught_up(FactLog())
     answered = [bool(quorum.step(received(fetch(1, 1, epoch=1, replica_id=-1), token=token), 0)) for token in range(4)]

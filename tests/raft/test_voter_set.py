@@ -8,7 +8,7 @@ from pykraft.raft.voter_set import KRAFT_VOTERS, RecordedVoters, ReplicaKey, Vot
 ONE, TWO, THREE = (VoterNode(ReplicaKey(each, bytes([each]) * 16), {"C": ("host", each)}) for each in range(1, 4))
 
 
-def test_voters_are_written_and_read() -> None:
+def test_a_voter_set_round_trips_through_its_control_record() -> None:
     voters = VoterSet([ONE, TWO])
     ((_, _), (kind, value)) = voters.control_records()
     assert kind == KRAFT_VOTERS
