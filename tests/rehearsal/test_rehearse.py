@@ -72,7 +72,7 @@ def test_comparison_stops_a_rehearsal_whose_copy_loses_an_acl(tmp_path, real_nod
     assert "changed:acl:TOPIC:LITERAL:clicks" in log
 
 
-def test_fault_in_a_replaced_setting_is_found_in_the_real_file(tmp_path, real_nodes, rehearse):
+def test_a_rehearsal_checks_the_real_value_of_a_setting_that_it_overrides_locally(tmp_path, real_nodes, rehearse):
     arguments = write_cluster(tmp_path, real_nodes)
     with (tmp_path / "controller-9000.properties").open("a") as file:
         file.write("super.users=User:somebody-else\n")
@@ -82,7 +82,7 @@ def test_fault_in_a_replaced_setting_is_found_in_the_real_file(tmp_path, real_no
     assert "pykraft-rehearsal-" not in log
 
 
-def test_secret_of_a_former_broker_is_a_blocker(tmp_path, real_nodes, rehearse):
+def test_an_undecryptable_secret_of_a_removed_broker_blocks_the_rehearsal(tmp_path, real_nodes, rehearse):
     former = {"/config/brokers/7": config({"listener.name.a.ssl.key.password": "not-encrypted"})}
     code, result, _ = rehearse(write_cluster(tmp_path, real_nodes, former))
     blockers = [each["id"] for each in result["findings"] if each["severity"] == "blocker"]
@@ -98,7 +98,7 @@ def test_a_rehearsal_without_a_brokers_file_uses_default_settings(tmp_path, real
     assert "Kafka's default settings" in log
 
 
-def test_local_file_keeps_every_other_line_and_has_nothing_of_the_real_site():
+def test_rehearsal_properties_replace_the_real_addresses_and_keep_unrelated_settings():
     more = "authorizer.zookeeper.url=real.example:2181\nsasl.oauthbearer.jwks.endpoint.url=https://real.example/keys\n"
     broker, controller = (text.replace("{address}", "real.example:9092") for text in (BROKER + more, CONTROLLER))
     copy = LocalCopy({1001: broker.replace("{other_port}", "9093"), 9000: controller}, [9000], are_real=True)

@@ -152,7 +152,7 @@ class Deaths:
 
 
 @pytest.mark.parametrize("ways", [[FORWARD], [FORWARD[:3], ROLLBACK]], ids=["forward", "back"])
-def test_an_orchestrator_that_dies_at_every_point_gets_to_the_end(
+def test_an_orchestrator_that_is_killed_and_restarted_at_every_point_still_finishes(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, ways: Sequence[Sequence[Phase]]
 ) -> None:
     deaths = Deaths(cluster, monkeypatch)
@@ -238,7 +238,9 @@ def test_a_second_orchestrator_waits_during_the_last_restart_too(cluster: Cluste
 # -- without a central machine -----------------------------------------------------------------------------------
 
 
-def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agents_reach_the_target_stage_although_the_leading_agent_is_killed_repeatedly(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """After each restart of a node the agent that orchestrates is ended, and started again."""
     for module in ("agents", "migrate"):
         monkeypatch.setattr(f"pykraft.migration_tools.orchestrator.{module}.POLL_INTERVAL_S", 0.01)
@@ -347,7 +349,9 @@ def test_no_state_znode_is_behind_its_partition_epoch_after_a_rollback(cluster: 
     assert (state.version, state.data) == (9, content)
 
 
-def test_a_rollback_warns_if_the_log_was_out_of_reach(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_rollback_warns_if_the_metadata_log_could_not_be_read(
+    cluster: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
     cluster.nodes.operate("stop", CONTROLLER)
     assert trio.run(partial(cluster.orchestrate, ROLLBACK, timeout_s=0)) is Outcome.TIMED_OUT
@@ -466,7 +470,7 @@ def test_an_edit_on_the_node_during_a_run_is_fetched_before_its_restart(cluster:
 
 
 @pytest.mark.parametrize(("runs", "restarts"), [(True, 0), (False, 1)])
-async def test_an_agent_that_was_away_does_not_stop_its_node_for_an_old_request(
+async def test_a_returning_agent_does_not_restart_a_running_node_for_a_stale_request(
     cluster: Cluster, autojump_clock: trio.abc.Clock, runs: bool, restarts: int
 ) -> None:
     """The health checks behind the request may be hours old."""
