@@ -59,7 +59,7 @@ def authenticate(kdc, security, *, host="localhost", service="kafka", offer=b"\x
     return str(server.initiator_name).removesuffix(f"@{REALM}")
 
 
-def test_one_login_serves_all_connections(kdc):
+def test_one_kerberos_login_is_reused_for_all_connections(kdc):
     jaas = with_keytab("ann", kdc.add("ann"))
     for host in ("localhost", "127.0.0.1", "LOCALHOST."):
         assert authenticate(kdc, client(jaas), host=host) == "ann"
@@ -133,7 +133,7 @@ def test_a_ticket_cache_is_renewed_without_connections(kdc, tmp_path):
     until(lambda: log.read_text().count(f"hal@{REALM} for krbtgt") >= 4, "two renewals", log.read_text, deadline_s=60)
 
 
-def test_errors_say_what_to_do(kdc):
+def test_each_kerberos_handshake_error_explains_its_cause_or_remedy(kdc):
     stale = kdc.add("ida")
     keytab = kdc.new_key("ida", "current.keytab")
     removed = kdc.add("jo")
@@ -158,7 +158,7 @@ def test_errors_say_what_to_do(kdc):
 
 
 @pytest.mark.parametrize("response", [b"", b"no token"])
-def test_a_server_has_to_prove_its_name(kdc, response):
+def test_the_client_rejects_a_server_that_fails_mutual_authentication(kdc, response):
     name = f"lu{len(response)}"
     messages = client(with_keytab(name, kdc.add(name))).log_in("localhost", "127.0.0.1")
     next(messages)
@@ -166,7 +166,7 @@ def test_a_server_has_to_prove_its_name(kdc, response):
         messages.send(response)
 
 
-def test_a_wrong_key_is_not_tried_for_every_connection(kdc, monkeypatch):
+def test_a_failed_kerberos_login_is_not_retried_for_each_new_connection(kdc, monkeypatch):
     monkeypatch.setattr(kerberos, "FAILED_LOGIN_PAUSE_S", 3600)
     security = client(with_keytab("mo", kdc.add("mo")))
     kdc.new_key("mo", "elsewhere.keytab")

@@ -83,7 +83,7 @@ def test_an_unusable_replay_cache_is_named(keytabs, tmp_path, monkeypatch):
         new_server(listener(keytabs)).answer(client_of_ann(keytabs).step())
 
 
-def test_a_client_without_mutual_authentication_cannot_choose_its_user(keytabs):
+def test_a_client_without_mutual_authentication_cannot_impersonate_another_user(keytabs):
     client, server = client_of_ann(keytabs), new_server(listener(keytabs))
     offer = client.unwrap(server.answer(client.step())).message
     assert server.identity is None
@@ -98,7 +98,7 @@ def test_a_message_without_a_ticket_is_rejected(keytabs, message):
 
 
 @pytest.mark.parametrize("wrong", [{"principal": "other/localhost"}, {"rules": "RULE:x"}, {"rules": "RULE:[1:$1](*)"}])
-def test_settings_that_admit_nobody_are_refused_at_the_start(keytabs, wrong):
+def test_kerberos_settings_that_no_client_could_authenticate_with_fail_at_startup(keytabs, wrong):
     with pytest.raises(SecurityError):
         new_server(listener(keytabs, **wrong))
 

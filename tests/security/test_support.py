@@ -69,7 +69,7 @@ def key_of(name):
     return f"{LISTENER}plain.{name}" if name in per_mechanism else name
 
 
-def test_each_setting_is_in_one_part_of_the_table():
+def test_each_security_setting_is_in_exactly_one_support_category():
     parts = (support.OBEYED, support.JAVA_CODE, support.REFUSED, support.WITHOUT_EFFECT)
     assert sum(map(len, parts)) == len(support.ALL)
     assert {name for name in BROKER_CONFIGS if name.startswith(support.PREFIXES)} <= support.ALL
@@ -132,7 +132,7 @@ def test_settings_that_kafka_would_not_find_get_a_warning(caplog):
     assert [line.split()[0] for line in caplog.messages] == lost
 
 
-def test_the_time_to_re_authenticate_is_per_mechanism():
+def test_connections_max_reauth_ms_can_be_set_per_sasl_mechanism():
     settings = {
         "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
         "connections.max.reauth.ms": "1",

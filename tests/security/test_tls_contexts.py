@@ -135,7 +135,7 @@ def test_a_damaged_jks_file_is_refused_or_gives_the_same_key():
             assert {jks.decrypt_key(each, KEY_PASSWORD) for each in jks.read_jks(damaged, None).keys} <= {key}
 
 
-def test_old_protocols_are_left_out(caplog):
+def test_tls_versions_below_1_2_are_dropped_with_a_warning(caplog):
     assert handshake(JKS | {"ssl.enabled.protocols": "TLSv1.2,TLSv1.1,TLSv1"}, JKS).version() == "TLSv1.2"
     assert "TLSv1.1, TLSv1 will not be offered" in caplog.text
 

@@ -217,7 +217,7 @@ async def test_malformed_dynamic_tls_configs_keep_the_previous_certificate(
 
 
 @pytest.mark.integration
-async def test_many_unfinished_handshakes_hold_up_nobody(
+async def test_unfinished_tls_handshakes_do_not_block_other_clients_and_time_out(
     nursery: trio.Nursery, tmp_path: Path, caplog: pytest.LogCaptureFixture, mock_clock: trio.testing.MockClock
 ) -> None:
     """Heartbeats get responses while the handshakes are pending, and those connections are closed after ten seconds."""
@@ -239,7 +239,9 @@ async def test_many_unfinished_handshakes_hold_up_nobody(
 
 
 @pytest.mark.integration
-async def test_a_dynamic_config_holds_after_a_restart(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_dynamically_configured_key_store_is_still_used_after_a_restart(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level("INFO")
     certificates: list[bytes] = []
     settings = tls(tmp_path, data_directory=tmp_path / "data")
