@@ -150,7 +150,7 @@ async def create(client: Any, acl: AclCreation) -> int:
     return int(response.results[0].error_code)
 
 
-async def test_a_refused_voter_does_not_learn_the_leader(nursery: trio.Nursery) -> None:
+async def test_an_unauthorized_update_raft_voter_response_does_not_reveal_the_leader(nursery: trio.Nursery) -> None:
     node = await serve(nursery)
     async with connected(node) as client:
         response = await client.ask(UpdateRaftVoterRequestData(), 0)

@@ -146,7 +146,9 @@ async def set_limit(client: Client, name: str, value: str | None) -> None:
     ("name", "value"),
     [("max.connections.per.ip", "1"), ("max.connections.per.ip.overrides", "localhost:1"), ("max.connections", "1")],
 )
-async def test_a_limit_can_change_while_the_controller_runs(nursery: trio.Nursery, name: str, value: str) -> None:
+async def test_a_connection_limit_can_be_changed_while_the_controller_runs(
+    nursery: trio.Nursery, name: str, value: str
+) -> None:
     node = await serve_controller(nursery)
     async with connected(node) as first:
         await set_limit(first, name, value)
@@ -257,7 +259,7 @@ async def test_a_broker_id_in_use_is_refused_while_its_session_lasts(node: Node)
 
 
 @pytest.mark.parametrize("epoch", [2, 2**31 - 2, 2**31 - 1])
-async def test_a_candidate_from_outside_does_not_depose_the_controller(node: Node, epoch: int) -> None:
+async def test_a_vote_request_from_a_non_voter_does_not_depose_the_leader(node: Node, epoch: int) -> None:
     asked = vote_request.PartitionData(candidate_epoch=epoch, candidate_id=7, last_offset=2**40, last_offset_epoch=1)
     topic = vote_request.TopicData(topic_name="__cluster_metadata", partitions=[asked])
     async with connected(node) as client:
@@ -283,7 +285,7 @@ async def test_a_registration_with_another_brokers_directory_id_is_rejected(node
         assert refused.error_code == ErrorCode.INVALID_REGISTRATION
 
 
-async def test_a_stale_epoch_is_refused(node: Node) -> None:
+async def test_a_heartbeat_with_an_old_epoch_gets_stale_broker_epoch(node: Node) -> None:
     async with connected(node) as client:
         epoch = await register(client, node)
         assert (await heartbeat(client, 1, epoch - 1, node)).error_code == ErrorCode.STALE_BROKER_EPOCH

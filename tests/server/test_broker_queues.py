@@ -50,7 +50,9 @@ async def test_a_request_is_sent_again_100_ms_after_its_timeout(nursery, autojum
 @pytest.mark.parametrize(
     ("epoch", "port", "expected"), [(5, 5, "U0"), (4, 5, "U2 U1 L2"), (6, 5, "U2 U1 L2"), (5, 4, "U2 U1 L2")]
 )
-async def test_another_epoch_or_address_gets_a_new_channel(nursery, autojump_clock, epoch, port, expected):
+async def test_a_broker_that_registers_with_a_new_epoch_or_address_gets_a_new_channel(
+    nursery, autojump_clock, epoch, port, expected
+):
     cluster = await started(nursery)
     cluster.channels.publish_delta(*cluster.commit(register(epoch, port)))
     sent = (await cluster.sent()).removesuffix(" U0")  # The change may also follow the full requests.
@@ -70,7 +72,7 @@ async def test_a_channel_sends_nothing_to_another_incarnation_than_its_own(nurse
 
 
 @pytest.mark.parametrize(("limit", "value"), [("QUEUED_REQUESTS_MAX", 6), ("UNSENT_PARTS_MAX", 3)])
-async def test_changes_up_to_a_limit_are_sent_and_more_are_replaced_by_all_metadata(nursery, monkeypatch, limit, value):
+async def test_queued_changes_beyond_the_limit_are_replaced_by_full_metadata(nursery, monkeypatch, limit, value):
     monkeypatch.setattr(broker_channels, limit, value)
     cluster = await started(nursery)
     for count, expected in (3, "L1 U1 L1 U1 L1 U1"), (4, "U2 U1 L2"):
@@ -153,7 +155,7 @@ async def test_a_late_response_removes_no_request_from_a_replaced_queue(nursery)
     assert await cluster.sent() == "L1 U0 L2 U2"
 
 
-async def test_full_metadata_replace_a_change_that_waits_for_a_busy_writer(nursery, monkeypatch):
+async def test_full_metadata_replaces_a_change_whose_requests_are_not_built_yet(nursery, monkeypatch):
     async def read_when_idle(_writer, reader, *_):
         await is_idle.wait()
         return reader(cluster.image)

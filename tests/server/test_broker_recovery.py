@@ -64,7 +64,7 @@ def old_log(number=1):
 
 
 @pytest.mark.parametrize(("later", "expected"), [(DELETE, "U1 S U1"), (MOVE_BACK, "U1 S L1 U1")])
-async def test_a_moved_replica_is_stopped_whatever_happens_before_its_requests_are_built(nursery, later, expected):
+async def test_a_moved_replica_gets_stop_replica_even_if_another_change_follows_at_once(nursery, later, expected):
     cluster = await started(nursery)
     publish(cluster, MOVE_AWAY, later)
     assert (await cluster.sent(), stops(cluster)) == (expected, [("t", 0, 4)])
@@ -156,7 +156,7 @@ async def test_a_pending_stop_replica_is_forgotten_when_a_later_leader_and_isr_i
     assert await cluster.sent() == FULL
 
 
-async def test_the_requests_for_an_earlier_topic_do_not_settle_the_deletion_of_a_later_one(nursery):
+async def test_stop_replica_for_a_recreated_topic_stays_pending_after_responses_for_the_old_topic(nursery):
     def respond(request):
         if len(stops(cluster)) > 1:
             raise trio.BrokenResourceError
@@ -205,7 +205,7 @@ async def test_a_rejected_full_update_metadata_is_not_repeated(nursery):
 
 
 @pytest.mark.parametrize(("later", "expected"), [([], "S U2 U1 U1 L2"), ([topic(3, "t")], "S U2 U1 L2")])
-async def test_a_broker_that_may_lack_metadata_gets_it_before_any_deleted_topic(nursery, later, expected):
+async def test_a_returning_broker_that_may_have_no_metadata_gets_it_before_topic_deletions(nursery, later, expected):
     """A new controller cannot know whether a fenced broker has been sent metadata since its start."""
     cluster = await started(nursery)
     publish(cluster, FENCE)
@@ -299,7 +299,7 @@ async def test_full_leader_and_isr_is_not_resent_after_a_stale_epoch_or_in_like_
     assert (await cluster.sent(), [error.name in each for each in warnings(caplog)]) == (expected, [True])
 
 
-async def test_an_old_log_under_a_new_topics_name_gets_one_warning(nursery, caplog):
+async def test_inconsistent_topic_id_from_a_broker_is_logged_as_one_warning(nursery, caplog):
     cluster = await started(nursery)
     cluster.leader_and_isr = old_log()
     publish(cluster, SHRINK, SHRINK)
@@ -308,7 +308,7 @@ async def test_an_old_log_under_a_new_topics_name_gets_one_warning(nursery, capl
     assert all(each in warning for each in ("Broker 1", "t-0", "INCONSISTENT_TOPIC_ID", "log.dirs"))
 
 
-async def test_an_old_log_gets_a_warning_although_an_earlier_full_request_was_rejected_too(nursery, caplog):
+async def test_inconsistent_topic_id_is_logged_even_after_a_rejected_full_leader_and_isr(nursery, caplog):
     def reject_full(request):
         is_full = request.API_KEY == ApiKey.LEADER_AND_ISR and request.type == RequestType.FULL
         return led.LeaderAndIsrResponseData(error_code=ErrorCode.UNKNOWN_SERVER_ERROR) if is_full else None

@@ -268,7 +268,7 @@ class KilledWriter(RecordedMetadata):
         super().__init__(MetadataImage())
 
 
-async def test_an_upgrade_that_was_killed_half_way_is_undone(tmp_path: Path) -> None:
+async def test_a_kraft_version_upgrade_interrupted_by_a_kill_is_undone_at_restart(tmp_path: Path) -> None:
     """The controller is killed after quorum-state was written and before the log was."""
     options: dict[str, Any] = {"data_directory": tmp_path, "release": "4.1", **STATIC}
     async with trio.open_nursery() as nursery:

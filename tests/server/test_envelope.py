@@ -78,7 +78,7 @@ async def test_an_envelope_error_has_no_inner_response(node: Node, name: str) ->
         assert (await forward(client, TOPIC, 7))[0] is ErrorCode.NONE
 
 
-async def test_an_address_may_be_ipv6(node: Node) -> None:
+async def test_an_envelope_with_an_ipv6_client_address_is_accepted(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)
         assert (await forward(client, TOPIC, 7, client_host_address=bytes(15) + b"\x01"))[0] is ErrorCode.NONE

@@ -67,7 +67,7 @@ async def test_an_observer_reads_the_log_from_its_start(node: Node, version: int
     assert endpoints == ([(1, node.services.endpoint.host, node.services.endpoint.port)] if version >= 17 else [])
 
 
-async def test_version_12_is_refused_as_kafka_does(node: Node) -> None:
+async def test_fetch_version_12_gets_invalid_request_as_in_kafka(node: Node) -> None:
     request = fetch(node, 0)
     request.topics[0].topic, request.replica_state = TOPIC, ReplicaState()
     async with connected(node) as client:

@@ -158,7 +158,7 @@ async def test_an_interceptor_sees_every_request_to_zookeeper() -> None:
     assert gated.session is port.session
 
 
-async def test_after_a_transaction_without_answer_no_later_one_is_sent() -> None:
+async def test_a_zookeeper_pipeline_sends_no_more_transactions_after_a_connection_loss() -> None:
     async def lose_the_second(message: Any, deliver: Deliver) -> Any:
         if message.ops[0].path == "/b":
             raise ConnectionLossError("lost")

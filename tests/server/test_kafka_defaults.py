@@ -62,7 +62,9 @@ def test_each_setting_has_the_default_of_the_release(release):
         (7, ["--override=log.dirs=kafka-logs"], "kafka-logs"),
     ],
 )
-def test_the_directory_is_kafkas_unless_an_earlier_release_used_another(node_in_pykraft_data, arguments, expected):
+def test_the_data_directory_defaults_to_kafkas_unless_the_former_default_has_this_nodes_data(
+    node_in_pykraft_data, arguments, expected
+):
     format_directory("kafka-logs")
     if node_in_pykraft_data:
         format_directory("pykraft-data", node_in_pykraft_data)
@@ -76,7 +78,7 @@ def test_a_named_directory_is_not_replaced_by_the_default(argument):
         configure(argument)
 
 
-def test_a_limit_in_the_file_is_kept():
+def test_a_configured_max_connections_overrides_the_default():
     format_directory("kafka-logs")
     assert configure("--override=max.connections=5")[0].max_connections == 5
 

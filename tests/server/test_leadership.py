@@ -175,7 +175,7 @@ def applied(monkeypatch):
     return counts
 
 
-async def test_a_new_leader_applies_only_the_rest_of_its_log(tmp_path, nursery, applied):
+async def test_a_new_leader_replays_only_the_records_that_it_has_not_yet_applied(tmp_path, nursery, applied):
     voter = Voter(tmp_path)
     voter.fetch_batch(500)
     await voter.follow(nursery)
@@ -211,7 +211,9 @@ async def test_other_tasks_run_while_one_large_batch_is_applied(tmp_path, nurser
     assert max(after - before for before, after in pairwise(seen)) <= 21
 
 
-async def test_a_loading_node_rejects_changes_at_once_and_hides_half_a_batch(tmp_path, nursery, applied, monkeypatch):
+async def test_a_loading_node_rejects_writes_at_once_and_reads_never_see_a_partly_applied_batch(
+    tmp_path, nursery, applied, monkeypatch
+):
     monkeypatch.setattr(image_loader, "SLICE_RECORDS", 10)
     voter = Voter(tmp_path)
     await voter.follow(nursery)

@@ -67,7 +67,7 @@ async def register_and_unfence(running: Running, client: Client) -> None:
 
 
 @pytest.mark.integration
-async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
+async def test_acknowledged_topics_survive_sigkill(tmp_path: Path) -> None:
     acknowledged: list[str] = []
     for life, more in enumerate((1, 30)):
         goal = len(acknowledged) + more

@@ -120,7 +120,7 @@ async def follow_node_2(driver: QuorumDriver) -> None:
     assert driver.leader_id == 2
 
 
-async def test_a_voter_set_that_was_truncated_before_its_flush_was_reported_does_not_count(tmp_path: Path) -> None:
+async def test_a_voters_record_truncated_before_its_flush_completes_does_not_change_the_voters(tmp_path: Path) -> None:
     gate = HeldFlush()
     async with former_majority(tmp_path, gate) as (driver, log), trio.open_nursery() as nursery:
         records = VoterSet(VoterNode(ReplicaKey(each)) for each in (1, 3)).control_records()[1:]

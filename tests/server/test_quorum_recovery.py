@@ -96,7 +96,7 @@ def test_the_simulation_detects_each_injected_bug(mistake, error, first_seed, tm
 
 
 @pytest.mark.expiry
-def test_a_new_leader_serves_its_snapshot_to_the_voter_that_it_needs():
+def test_a_new_leader_sends_its_snapshot_to_a_wiped_voter_to_form_a_majority():
     with testing.quorum(3, metadata_log_max_snapshot_interval_ms=500) as quorum:
         absent = quorum.leader
         kept, empty = (each for each in quorum.controllers.values() if each is not absent)

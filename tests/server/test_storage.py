@@ -81,7 +81,7 @@ def config_batch(offset: int, name: str) -> bytes:
 
 
 @pytest.mark.parametrize("delta_from", [-1, 0, 1, 2, 3])
-def test_a_replay_gives_what_changed_since_an_offset(tmp_path: Path, delta_from: int) -> None:
+def test_replaying_the_log_yields_a_delta_of_the_changes_after_a_given_offset(tmp_path: Path, delta_from: int) -> None:
     with MetadataLog.open(tmp_path) as log:
         control = encode_control_batch([(2, b"\x00")], base_offset=0, leader_epoch=1, timestamp_ms=1)
         log.append([control, *(config_batch(offset, name) for offset, name in ((1, "a"), (2, "b"), (3, "c")))])

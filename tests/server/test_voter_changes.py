@@ -73,7 +73,7 @@ async def test_a_single_controller_can_add_voters_and_then_leave_the_quorum(
 
 
 @pytest.mark.integration
-async def test_a_broker_without_kraft_version_registers_until_the_quorum_grows(
+async def test_a_new_broker_without_kraft_version_support_is_rejected_once_a_voter_is_added(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", 0)

@@ -167,7 +167,7 @@ async def test_an_operation_that_raises_leaves_everything_as_it_was(
 
 
 @pytest.mark.defect("its records do not apply")
-async def test_records_that_do_not_apply_leave_no_trace(
+async def test_records_that_cannot_be_applied_reach_neither_the_log_nor_the_image(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     writer = await harness.start(nursery)
@@ -393,7 +393,9 @@ async def test_low_priority_work_runs_after_a_limited_number_of_time_slices(
     assert second < 20
 
 
-async def test_long_work_ends_when_leadership_is_lost(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_time_sliced_operation_fails_with_not_controller_when_leadership_is_lost(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     writer = await harness.start(nursery)
 
     def for_ever(ctx: OperationContext) -> ControllerResult[None]:
@@ -510,7 +512,7 @@ async def test_nothing_is_written_if_leadership_is_lost_during_a_threaded_operat
     assert harness.appends == []
 
 
-async def test_others_are_served_during_a_long_read(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_long_read_in_a_thread_does_not_block_other_reads(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
     others_served = threading.Event()
 

@@ -66,7 +66,7 @@ def test_container_variables_configure_a_controller_without_warnings(start, vari
     assert caplog.messages == []
 
 
-def test_each_image_ignores_the_variables_of_the_other(start, caplog):
+def test_apache_variables_are_ignored_in_a_bitnami_environment_and_vice_versa(start, caplog):
     config, settings = start(APACHE | {"KAFKA_CFG_NUM_PARTITIONS": "5", "KAFKA_CLUSTER_ID": ID})
     assert (config.num_partitions, settings.cluster_id) == (1, "5L6g3nShT-eMCtK--X86sw")
     config, settings = start(
