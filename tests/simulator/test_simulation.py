@@ -54,7 +54,9 @@ def test_the_same_seed_gives_the_same_run(scenario: str) -> None:
 
 
 @pytest.mark.integration
-def test_a_wrong_epoch_in_a_fetch_shows_as_lost_records(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulator_detects_lost_records_if_a_follower_fetches_with_a_wrong_epoch(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     mutant = MUTANTS["a_follower_sends_the_epoch_of_its_last_batch"]
     mutant.change(monkeypatch)
     assert any("record is lost" in (play("replication", seed).failure or "") for seed in range(mutant.seed, 201))
