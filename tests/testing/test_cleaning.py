@@ -178,7 +178,7 @@ def test_users_topics_are_cleaned_only_once_an_interval_is_set():
         assert not c._brokers.call(lambda: services.part(LogCleaner)._timers)
 
 
-def test_committed_offsets_do_not_fill_the_brokers(monkeypatch):
+def test_the_offsets_topic_is_compacted_automatically_and_expired_offsets_are_removed(monkeypatch):
     monkeypatch.setattr(partition, "INTERNAL_SEGMENT_BYTES_MAX", 4000)
     with cluster(2, offsets_topic_num_partitions=1, **SETTINGS) as c:
         create(c, "t", (1, 2))
@@ -208,7 +208,7 @@ def test_committed_offsets_do_not_fill_the_brokers(monkeypatch):
         assert offsets(c, OFFSETS, 3 - first) == []
 
 
-def test_transactional_ids_expire_and_leave_their_topic():
+def test_expired_transactional_ids_are_removed_from_the_transaction_state_topic():
     with cluster(1, transaction_state_log_num_partitions=1, **SETTINGS) as c:
         send = partial(target(c).send, 1)
         eventually(lambda: send(FindCoordinatorRequestData("x", 1), 3).node_id, 1)

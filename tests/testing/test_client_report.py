@@ -71,7 +71,7 @@ def test_lives_across_a_reset():
 """
 
 
-def test_the_cause_is_in_the_first_five_lines(tmp_path):
+def test_a_failed_tests_report_shows_the_client_error_in_its_first_five_lines(tmp_path):
     (tmp_path / "test_user.py").write_text(SUITE)
     output = subprocess.run(
         [sys.executable, "-m", "pytest", "--tb=short"], cwd=tmp_path, capture_output=True, text=True

@@ -85,7 +85,7 @@ def test_brokers_get_ids_ports_and_racks():
         ({"broker_session_timeout_ms": 500, "broker_heartbeat_interval_ms": 500}, "would be fenced"),
     ],
 )
-def test_a_wrong_option_is_refused(options, message):
+def test_an_invalid_cluster_option_raises_config_error(options, message):
     with pytest.raises(ConfigError) as raised, cluster(**options):
         pass
     assert message in str(raised.value)
@@ -175,7 +175,7 @@ def test_a_rule_rejects_a_clients_requests_and_the_journal_has_them():
 
 
 @slow
-def test_a_rule_that_no_client_meets_fails_the_test():
+def test_a_rule_that_matches_no_client_request_raises_unmet_rule_error():
     with pytest.raises(UnmetRuleError, match="Produce"), cluster() as c:  # noqa: PT012 - the end of the block raises
         c.create_topic("orders", assignments=[[2, 3]])
         c.on("Produce", broker=1, error="NOT_ENOUGH_REPLICAS")

@@ -129,7 +129,7 @@ def test_fenced_brokers_are_down_and_catch_up_when_they_start():
         c.wait(lambda image: all(set(p.isr) == set(p.replicas) for p in partitions_of(image).values()), WAIT_S)
 
 
-def test_secrets_and_addresses_stay_out_and_are_listed():
+def test_a_cluster_from_a_log_omits_recorded_secrets_and_addresses_and_lists_the_omissions():
     image = open_log(CONTROLLER_DATA).image()
     private = {"listener.name.a.ssl.key.password": "swordfish", "advertised.listeners": "A://127.0.0.9:1"}
     records = [ConfigRecord(ResourceType.BROKER, "1", key, value) for key, value in private.items()]
@@ -181,7 +181,7 @@ def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
         assert c.read(facts) == facts(migrated)
 
 
-def test_an_excerpt_of_a_text_gives_partitions_that_take_writes(tmp_path):
+def test_a_cluster_built_from_a_dump_excerpt_has_writable_partitions(tmp_path):
     text = dump_text(INCIDENT / "__cluster_metadata-0" / SEGMENT, "3.9")
     (tmp_path / "ticket.txt").write_text(text[text.index("baseOffset: 424 ") :])
     with (
@@ -195,7 +195,7 @@ def test_an_excerpt_of_a_text_gives_partitions_that_take_writes(tmp_path):
 
 
 @pytest.mark.parametrize(("release", "expected"), [(None, "3.4"), ("3.9-IV0", "3.9")])
-def test_the_default_release_replaces_that_of_the_log_only_if_it_is_given(release, expected):
+def test_a_cluster_from_a_log_uses_the_logs_release_unless_one_is_given(release, expected):
     with controller(release="3.4") as c, simulated_brokers(c), cluster(from_log=c.address, release=release) as copy:
         assert copy.read(lambda image: image.metadata_version.release) == expected
 
@@ -210,7 +210,7 @@ def test_a_running_quorum_can_be_copied_to_a_cluster_of_another_release():
             }
 
 
-def test_the_release_is_the_oldest_of_the_brokers_and_the_metadata_version_stays():
+def test_a_cluster_from_a_log_uses_its_oldest_brokers_release_and_keeps_the_metadata_version():
     image = MetadataImage()
     brokers = [
         RegisterBrokerRecord(broker_id=key, fenced=False, features=[BrokerFeature("metadata.version", 1, highest)])
@@ -233,7 +233,7 @@ def test_the_release_is_the_oldest_of_the_brokers_and_the_metadata_version_stays
         {"from_log": DATA / "zookeeper/zookeeper-before.json", "until": 5},
     ],
 )
-def test_options_that_cannot_be_obeyed_are_refused(options):
+def test_invalid_options_for_a_cluster_from_a_log_raise_config_error(options):
     with pytest.raises(ConfigError), cluster(**options):
         pass
 

@@ -114,7 +114,7 @@ def test_the_reason_for_a_failure_is_reported(monkeypatch: pytest.MonkeyPatch) -
             c.stop()
 
 
-def test_a_wait_without_the_event_ends_and_lists_the_events() -> None:
+def test_wait_event_times_out_with_a_list_of_the_events_seen() -> None:
     with pykraft.testing.controller() as c, pytest.raises(ControllerError, match="ready"):
         c.wait_event("broker_registered", timeout_s=0.05)
 

@@ -65,7 +65,7 @@ def pytest_on(source, directory):
 
 
 @pytest.mark.parametrize("clock", CLOCKS)
-def test_sessions_waits_and_timestamps_keep_the_real_time(c, write, clock):
+def test_sessions_waits_and_timestamps_use_real_time_when_the_test_mocks_the_clock(c, write, clock):
     begun_ms = int(time.time() * 1000)
     with CLOCKS[clock]():
         c.broker(1).kill()
@@ -232,7 +232,7 @@ def test_after():
         "from pykraft.testing import pytest_plugin as p; next(p.kraft_cluster.__wrapped__(None))",
     ],
 )
-def test_on_windows_one_sentence_names_wsl_and_the_container(use):
+def test_the_error_on_windows_suggests_wsl_or_the_container(use):
     windows = "sys.platform = 'win32'; sys.modules['fcntl'] = sys.modules['resource'] = None; del signal.SIGHUP"
     code, output = python("-c", f"import signal, sys, pytest, trio; {windows}; {use}")
     assert code
@@ -240,6 +240,6 @@ def test_on_windows_one_sentence_names_wsl_and_the_container(use):
 
 
 @pytest.mark.parametrize(("platform", "is_held"), [("linux", True), ("darwin", False)])
-def test_a_port_is_held_only_where_that_refuses_connections(platform, is_held):
+def test_a_port_is_reserved_only_on_platforms_where_a_reserved_port_refuses_connections(platform, is_held):
     with patch.object(sys, "platform", platform), closing(HeldPort("127.0.0.1", 0)) as held:
         assert (held._socket.fileno() >= 0) == is_held

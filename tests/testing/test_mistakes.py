@@ -90,12 +90,12 @@ def test_a_controller_method_called_on_a_migration_suggests_its_controller(m):
         m.create_topic("payments")
 
 
-def test_the_error_of_a_tests_own_function_stays_as_it_is(c):
+def test_a_type_error_from_a_users_callback_propagates_unchanged(c):
     with pytest.raises(TypeError, match=r"^unsupported operand"):
         c.read(lambda image: image + 1)
 
 
-def test_the_error_of_a_callback_stays_although_an_argument_seems_wrong(c):
+def test_a_callbacks_exception_propagates_even_if_its_signature_looks_wrong(c):
     @mock.patch("os.getcwd")
     def patched(image, getcwd):
         raise LookupError
@@ -104,7 +104,7 @@ def test_the_error_of_a_callback_stays_although_an_argument_seems_wrong(c):
         c.read(patched)
 
 
-def test_the_error_of_a_subclass_stays_although_an_argument_seems_wrong():
+def test_an_exception_from_a_subclass_method_is_not_replaced_by_an_argument_hint():
     class Tagged(testing.SimulatedBroker):
         def tag(self, name):
             raise LookupError(name)
@@ -142,7 +142,7 @@ def test_the_controller_context_manager_works_as_a_decorator():
 
 
 @LOOPS
-def test_only_a_wait_that_has_blocked_an_event_loop_says_so(c, run):
+def test_a_timeout_suggests_async_cluster_only_if_the_wait_blocked_an_event_loop(c, run):
     rule = c.on("DeleteAcls", drop=True, optional=True)
 
     def mentions():
@@ -165,7 +165,7 @@ def test_only_a_wait_that_has_blocked_an_event_loop_says_so(c, run):
 
 
 @LOOPS
-def test_async_with_ends_a_fault(c, run):
+def test_leaving_an_async_with_block_ends_the_injected_fault(c, run):
     async def main():
         async with testing.AsyncCluster(c).inject("freeze", broker=2) as fault:
             assert fault.sync.ended_ms is None
@@ -174,7 +174,7 @@ def test_async_with_ends_a_fault(c, run):
     assert run(main) is not None
 
 
-def test_an_injection_is_still_a_coroutine_for_a_task(c):
+def test_async_inject_can_be_passed_to_asyncio_create_task(c):
     async def main():
         async with await asyncio.create_task(testing.AsyncCluster(c).inject("freeze", broker=2)) as fault:
             return fault.sync.brokers
@@ -271,7 +271,7 @@ def test_stopped_broker(kafka_migration, monkeypatch):
 """
 
 
-def test_pytest_names_marks_without_effect(tmp_path):
+def test_the_plugin_reports_pytest_marks_that_have_no_effect(tmp_path):
     (tmp_path / "test_it.py").write_text(NEWCOMER)
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error"]
     printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout

@@ -22,7 +22,7 @@ def members(handle):
 
 
 @pytest.mark.integration
-def test_the_handles_have_the_same_members(kraft_quorum):
+def test_controller_quorum_and_async_handles_have_the_same_public_members(kraft_quorum):
     q, c = kraft_quorum, kraft_quorum[1]
     assert members(c) - members(q) == {"error", "has_ended_by_itself"}
     fronts = [(c, testing.AsyncController(c)), (q, testing.AsyncQuorum(q))]
@@ -96,7 +96,7 @@ def test_sync_and_async_controller_and_quorum_handles_give_the_same_results(kind
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_rules_and_waits_span_an_election(kraft_quorum, simulated_brokers):
+def test_a_quorums_rules_and_waits_keep_working_after_a_leader_election(kraft_quorum, simulated_brokers):
     q = kraft_quorum
     simulated_brokers(1)
     q.fence(4, hold=True)
@@ -120,7 +120,7 @@ def test_rules_and_waits_span_an_election(kraft_quorum, simulated_brokers):
 
 
 @pytest.mark.integration
-def test_traffic_that_a_single_controller_would_not_see_uses_up_no_rule(kraft_quorum, simulated_brokers):
+def test_requests_between_voters_or_to_a_standby_do_not_trigger_a_quorums_rules(kraft_quorum, simulated_brokers):
     q = kraft_quorum
     leader = q.leader
     standby = next(each for each in q.controllers.values() if each is not leader)
@@ -161,7 +161,7 @@ def test_a_partition_isolates_the_leader_despite_other_rules(kraft_quorum):
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_crash_hits_the_leader(kraft_quorum):
+def test_crash_on_a_quorum_stops_only_its_leader(kraft_quorum):
     q = kraft_quorum
     leader = q.leader
     q.crash(at="fsync")
@@ -173,7 +173,7 @@ def test_a_crash_hits_the_leader(kraft_quorum):
 
 
 @pytest.mark.integration
-def test_a_rule_of_a_quorum_that_never_fired_fails_the_block():
+def test_leaving_a_quorum_with_an_unused_rule_raises_unmet_rule_error():
     with pytest.raises(UnmetRuleError, match="CreateTopics"), testing.quorum(1) as q:
         q.on("CreateTopics", drop=True)
 

@@ -72,7 +72,7 @@ def test_positions_from_history_and_diagnose_include_their_change_in_other_comma
         assert_included_everywhere(capsys, path, clock(time_ms, with_day=True, with_ms=True), offset)
 
 
-def test_the_offset_and_time_of_bisect_work_everywhere_and_in_bisect(capsys):
+def test_the_offset_and_time_printed_by_bisect_select_the_same_change_in_other_commands(capsys):
     has_leader = "import json, sys; sys.exit(json.load(sys.stdin)['topics']['orders']['partitions']['7']['leader'] < 0)"
 
     def bisected(*options):
@@ -122,7 +122,7 @@ def test_a_timestamp_that_goes_backwards_gets_a_hint_with_its_offset(tmp_path, c
     assert f"give offset {offset}" in caplog.text
 
 
-def test_serve_advance_and_a_cluster_have_a_change_from_the_middle_of_a_batch():
+def test_serving_or_replaying_until_an_offset_inside_a_batch_includes_its_change():
     def leader_at(address):
         partitions = metadata_at(int(address.rpartition(":")[2]))[1]
         return next(state[0] for (name, _, number), state in partitions.items() if (name, number) == ("orders", 7))

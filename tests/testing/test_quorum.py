@@ -35,7 +35,7 @@ def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> 
 
 
 @pytest.mark.integration
-def test_an_election_can_be_called_while_all_run(kraft_quorum: Quorum) -> None:
+def test_call_election_raises_the_epoch_while_all_controllers_keep_running(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     addresses, epoch = [each.address for each in q.controllers.values()], q.leader.read(lambda image: image.epoch)
     with pytest.raises(NodeRequestError, match="INCONSISTENT_CLUSTER_ID"):
@@ -115,7 +115,7 @@ def test_set_up_succeeds_when_the_leader_crashes_after_the_commit(kraft_quorum: 
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_quorum_of_separately_started_controllers_keeps_its_released_members() -> None:
+def test_a_quorum_of_separately_started_controllers_supports_failover_but_not_shared_rules() -> None:
     ports = dict(enumerate(free_ports(HOST, 3), 1))
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in ports.items())
     shared = {"controller_quorum_voters": voters, "cluster_id": "MkU3OEVBNTcwNTJENDM2Qg", **QUICK}

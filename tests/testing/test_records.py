@@ -66,7 +66,7 @@ def test_keys_are_partitioned_as_by_javas_client():
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
-def test_the_records_are_those_of_a_read_committed_consumer(c, clients, seed):
+def test_the_records_method_returns_what_a_read_committed_consumer_reads(c, clients, seed):
     rng, producers, is_open = Random(seed), [transactional(clients, each) for each in "ab"], [False, False]
     for number in range(24):
         if (turn := rng.randrange(3)) == 2:
@@ -117,7 +117,7 @@ def test_a_wrong_argument_writes_nothing(c, options):
     assert c.records("orders") == []
 
 
-def test_the_handles_produce_gets_the_same_errors_as_a_producer(c):
+def test_the_produce_method_raises_the_errors_that_a_real_producer_would_get(c):
     def code(*arguments):
         with pytest.raises(RejectedError) as raised:
             c.produce(*arguments)
@@ -203,7 +203,7 @@ def test_wait_consumed_still_sees_lag_after_a_member_leaves(c, clients, protocol
         broker.resume_replication()
 
 
-def test_an_unknown_name_is_not_taken_for_an_empty_one(c):
+def test_reading_an_unknown_topic_or_group_raises_with_a_suggestion(c):
     with pytest.raises(FaultError, match="did you mean 'orders'"):
         c.records("order")
     with pytest.raises(WaitTimeoutError, match="did you mean 'orders'"):

@@ -53,7 +53,7 @@ def test_a_simulated_broker_agrees_with_the_image_after_each_step(path):
         assert (r.offset, r.step()) == (log.image().offset, [])
 
 
-def test_advance_goes_to_a_point_or_a_change(kraft_replay):
+def test_advance_stops_at_a_given_offset_time_or_kind_of_change(kraft_replay):
     log, r = open_log(INCIDENT), kraft_replay(INCIDENT, start=33)
     assert r.offset == 33
     assert r.advance(until=68)[-1].text == "Broker 14 fenced"  # The end of that batch.
@@ -92,7 +92,7 @@ def test_a_replay_supports_rules_and_restarts_and_rejects_metadata_changes(kraft
             change()
 
 
-def test_a_rule_that_never_applies_fails():
+def test_leaving_a_replay_with_an_unused_rule_raises_unmet_rule_error():
     with pytest.raises(UnmetRuleError), replay(INCIDENT) as r:
         r.on("Fetch", drop=True)
 
@@ -139,7 +139,9 @@ def with_a_fetched_snapshot(tmp_path, segment):
         ("empty", {}, 7, ["a", "b"]),
     ],
 )
-def test_a_replay_keeps_to_one_side_of_the_gap_before_a_snapshot(tmp_path, caplog, segment, options, end, topics):
+def test_a_log_with_a_gap_before_its_snapshot_is_replayed_either_before_or_after_the_gap(
+    tmp_path, caplog, segment, options, end, topics
+):
     with replay(with_a_fetched_snapshot(tmp_path, segment), **options) as r, simulated_brokers(r, [7]) as [broker]:
         assert r.last_offset == end
         r.advance(wait_for=7, timeout_s=WAIT_S)
@@ -154,7 +156,7 @@ def test_a_replay_across_the_gap_before_a_snapshot_is_refused(tmp_path, options)
         pass
 
 
-def test_brokers_get_no_recorded_address_unless_told(tmp_path):
+def test_a_replay_replaces_recorded_addresses_unless_isolate_is_false(tmp_path):
     with controller(data_directory=tmp_path) as c, simulated_brokers(c, [11, 12]) as brokers:
         c.create_topic("orders", 1, 2)
     recorded_ports = {each.port for each in brokers}
@@ -186,7 +188,7 @@ def test_brokers_get_no_recorded_address_unless_told(tmp_path):
         assert (controllers, {port for _, port in found.values()}) == ({c.address}, recorded_ports)
 
 
-def test_idle_time_is_released_in_bulk_and_byte_for_byte(tmp_path, kraft_replay, monkeypatch):
+def test_no_op_batches_are_replayed_in_bulk_with_their_recorded_bytes(tmp_path, kraft_replay, monkeypatch):
     log = Log(tmp_path)
     for name in "ab":
         log.idle(700)
@@ -204,5 +206,5 @@ def test_idle_time_is_released_in_bulk_and_byte_for_byte(tmp_path, kraft_replay,
     assert (served == recorded, len(released) < 30) == (True, True)
 
 
-def test_a_kind_can_be_given_as_the_diagnosis_names_it(kraft_replay):
+def test_advance_accepts_the_kind_names_that_diagnose_prints(kraft_replay):
     assert kraft_replay(INCIDENT).advance(topic="orders", kind="offline-partition")[-3].offset == 208

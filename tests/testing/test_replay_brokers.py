@@ -64,7 +64,7 @@ def test_kafka_cluster_has_the_listener_and_the_directories_of_broker_properties
         assert "broker.heartbeat.interval.ms" not in found
 
 
-def test_the_overrides_of_kafka_cluster_are_unchecked_and_win(settings_of, tmp_path, caplog):
+def test_kafka_cluster_overrides_take_precedence_over_replay_settings_without_validation(settings_of, tmp_path, caplog):
     with replay(SHAPES / "sasl-listeners") as r:
         own = {"log_dirs": tmp_path / "own", "listeners": "INTERNAL://127.0.0.1:7", "of_a_plugin": 1}
         broker, found = settings_of(r, node_id=1, authorizer_class_name=None, **own)
@@ -170,7 +170,7 @@ def test_zookeeper_mode_is_refused(settings_of):
         ("three-combined-dynamic", {"node_id": 3000, "isolate": False}),
     ],
 )
-def test_each_voter_set_has_the_replay_and_no_directory_of_a_broker(shape, options):
+def test_each_served_voter_set_has_the_replays_address_and_no_brokers_directory_id(shape, options):
     log = open_log(SHAPES / shape)
     of_brokers = {each for broker in log.image().brokers.values() for each in broker.directories}
     with replay(log, **options) as r:
@@ -184,7 +184,7 @@ def test_each_voter_set_has_the_replay_and_no_directory_of_a_broker(shape, optio
             assert of_brokers.isdisjoint(each.voter_directory_id for each in voters)
 
 
-def test_a_step_that_a_broker_has_fetched_and_does_not_survive_fails(monkeypatch):
+def test_a_replay_step_times_out_if_the_broker_dies_after_fetching_it(monkeypatch):
     monkeypatch.setattr(followers, "SILENCE_S", 0.1)
     with replay(INCIDENT) as r, simulated_brokers(r, [99]) as [broker]:
         r.step(wait_for=99, timeout_s=WAIT_S)
@@ -210,7 +210,9 @@ def test_a_step_that_a_broker_has_fetched_and_does_not_survive_fails(monkeypatch
         ([("heartbeat", 4, -99), ("fetch", 6, 1), ("fetch", 6, 2)], True),
     ],
 )
-def test_silence_is_excused_only_while_a_broker_goes_on_fetching(monkeypatch, requests, is_enough):
+def test_a_broker_without_heartbeats_passes_a_replay_step_only_while_it_keeps_fetching(
+    monkeypatch, requests, is_enough
+):
     """Each request has an offset and a time. Offset 5 is released at time 0."""
     seen = Followers()
     with monkeypatch.context() as patch:

@@ -63,7 +63,7 @@ def test_each_set_up_method_changes_the_metadata(release, simulated_brokers):
 @pytest.mark.kraft_controller(
     authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer", super_users="User:nobody"
 )
-def test_set_up_needs_no_acls(kraft_controller):
+def test_set_up_methods_succeed_without_acls_when_the_authorizer_is_enabled(kraft_controller):
     kraft_controller.alter_configs({"log.retention.ms": 5}, broker="default")
     assert kraft_controller.read(lambda image: image.configs[4, ""]) == {"log.retention.ms": "5"}
 

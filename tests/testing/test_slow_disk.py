@@ -23,7 +23,7 @@ def syncs(monkeypatch):
 
 
 @pytest.mark.parametrize("fixture", ["kraft_controller", "kraft_quorum", "kraft_cluster"])
-def test_a_fixture_starts_without_a_sync(request, syncs, fixture):
+def test_starting_a_fixture_calls_no_fsync(request, syncs, fixture):
     request.getfixturevalue(fixture)
     assert syncs == []
 
@@ -46,7 +46,7 @@ def test_each_commit_in_a_given_directory_is_synced(tmp_path, syncs):
             assert syncs
 
 
-def test_only_paths_inside_a_temporary_directory_and_its_block_are_not_synced(tmp_path):
+def test_without_sync_disables_fsync_only_below_its_directory_and_until_it_exits(tmp_path):
     paths = [tmp_path / name for name in ("own", "own/log", "own-2", "own/../other", ".")]
     with without_sync(tmp_path / "own"):
         assert [is_synced(path) for path in paths] == [False, False, True, True, True]

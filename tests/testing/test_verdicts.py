@@ -34,7 +34,7 @@ def test_simulated_brokers_join_the_quorum(kraft_quorum, simulated_brokers):
     assert {each.cluster_id for each in brokers} == {kraft_quorum.cluster_id}
 
 
-def test_the_fixture_takes_the_arguments_of_the_function(kraft_quorum, simulated_brokers):
+def test_the_simulated_brokers_fixture_accepts_a_controller_and_a_broker_count(kraft_quorum, simulated_brokers):
     assert [each.broker_id for each in simulated_brokers(kraft_quorum, 2)] == [4, 5]
     assert [each.broker_id for each in simulated_brokers(kraft_quorum.leader, brokers=1)] == [6]
 
@@ -50,7 +50,7 @@ def test_simulated_brokers_join_a_shared_controller(shared, simulated_brokers):
     assert simulated_brokers(1)[0].cluster_id == shared.cluster_id
 
 
-def test_simulated_brokers_join_the_controller_of_a_block(simulated_brokers):
+def test_the_simulated_brokers_fixture_uses_the_only_running_controller(simulated_brokers):
     with pykraft.testing.controller() as first:
         assert simulated_brokers(1)[0].cluster_id == first.cluster_id
         with pykraft.testing.controller(), pytest.raises(pytest.fail.Exception, match="several clusters"):
@@ -78,13 +78,13 @@ def test_only_a_mark(simulated_brokers):
     assert "@pytest.mark.kraft_quorum would have no effect" in printed
 
 
-def test_a_broker_knows_all_voters(kraft_quorum):
+def test_broker_properties_lists_all_voters_of_a_quorum(kraft_quorum):
     q = kraft_quorum
     for handle in (q.leader, q):
         assert handle.broker_properties(node_id=7)["controller.quorum.voters"] == q.voters
 
 
-def test_a_simulated_broker_leaves_a_real_broker_its_id(c, simulated_brokers):
+def test_simulated_brokers_skip_an_id_that_broker_properties_has_assigned(c, simulated_brokers):
     c.broker_properties(2)
     assert simulated_brokers(1)[0].broker_id == 3
 
@@ -97,7 +97,7 @@ def test_a_simulated_broker_creates_a_topic_at_the_next_leader(kraft_quorum, sim
     assert kraft_quorum.read(lambda image: image.topic_configs("t")) == {"retention.ms": "5"}
 
 
-def test_two_brokers_with_one_id_are_two_incarnations(c, simulated_brokers):
+def test_a_second_simulated_broker_with_the_same_id_gets_duplicate_broker_registration(c, simulated_brokers):
     simulated_brokers([2])
     m = c.mark()
     simulated_brokers([2], wait=False)
@@ -128,7 +128,7 @@ def test_a_simulated_broker_survives_malformed_requests_and_responses(c, simulat
 # -- waits -------------------------------------------------------------------------------------------------------
 
 
-def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c, simulated_brokers):
+def test_a_wait_with_since_ignores_earlier_events_and_requests(c, simulated_brokers):
     simulated_brokers(1)
     c.fence(2, hold=True)
     assert c.wait_event("broker_unfenced", broker_id=2)
@@ -165,7 +165,7 @@ class Snapshot:
     topics: dict
 
 
-def test_the_result_of_read_never_changes(c, simulated_brokers):
+def test_the_result_of_read_is_unaffected_by_later_metadata_changes(c, simulated_brokers):
     [broker] = simulated_brokers(1)
     broker.create_topic("first")
     reads = [

@@ -7,7 +7,7 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import SessionState
 
 
-async def test_a_connection_ends_with_its_block() -> None:
+async def test_leaving_the_context_manager_closes_the_zookeeper_session() -> None:
     async with connected(FakeZooKeeper()) as port:
         during = port.session.status.state
     assert (during, port.session.status.state) == (SessionState.CONNECTED, SessionState.CLOSED)

@@ -136,7 +136,7 @@ async def test_a_response_that_cannot_be_sent_is_reported(c: Controlled, nursery
 
 
 @pytest.mark.integration
-async def test_the_migration_is_held_step_by_step(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_migration_can_be_paused_and_stepped_over_http(nursery: trio.Nursery, tmp_path: Path) -> None:
     """This tests only the HTTP routes. Each state's work is tested through the Python handle."""
     c = Controlled(tmp_path, fake_zookeeper())
 
@@ -227,7 +227,7 @@ async def test_the_metrics_port_stays_after_a_restart(nursery, tmp_path):
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("path", "allowed"), [("/rules", b"GET, HEAD, DELETE"), ("/restart", b"POST")])
-async def test_a_wrong_method_gets_the_allowed_ones(c, path, allowed):
+async def test_a_wrong_http_method_gets_405_with_an_allow_header(c, path, allowed):
     async with await trio.open_tcp_stream(*c.address) as stream:
         await stream.send_all(f"PUT {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         response = await stream.receive_some()

@@ -28,7 +28,7 @@ def c(shared):
     return shared
 
 
-def test_a_wait_since_a_mark_is_not_satisfied_by_the_past(c):
+def test_a_wait_with_since_ignores_earlier_events(c):
     c.post("/fence", broker=2)
     c.wait("/events?event=broker_unfenced&broker=2")
     c.post("/fence", broker=2, hold=True)
@@ -50,7 +50,7 @@ def test_requests_are_counted_and_filtered_by_their_error(c):
     assert c.get(f"/requests?error=NETWORK_EXCEPTION&since={c.get('/mark')['mark']}") == []
 
 
-def test_a_wait_for_a_rule_is_not_satisfied_by_another(c):
+def test_waiting_for_a_rule_times_out_even_if_another_rule_has_fired(c):
     fires = c.post("/on", api="BrokerHeartbeat", delay_s=0.001)["rule"]
     never = c.post("/on", api="BrokerHeartbeat", broker=9, drop=True)["rule"]
     assert c.wait(f"/rules/{fires}")["applied"] == 1
@@ -101,7 +101,7 @@ def test_a_crash_rule_ends_the_process_as_sigkill_does(tmp_path):
         c.process.wait(TIMEOUT_S)  # The next NoOp record meets the rule.
 
 
-def test_rules_and_waits_span_the_failures_of_a_quorum(tmp_path):
+def test_http_rules_and_waits_keep_working_across_controller_failovers(tmp_path):
     with remote(tmp_path, "--controllers", "3") as q, q.brokers(7):
         assert q.post("/broker_properties", node_id=8)["properties"]["controller.quorum.voters"] == q.ready["voters"]
         assert q.ready["voters"].count("@") == 3

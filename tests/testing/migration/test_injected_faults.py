@@ -43,7 +43,7 @@ def test_advance_tolerates_the_effects_of_a_rule_that_was_removed(m, is_reset):
     m.advance("dual-write", timeout_s=30)
 
 
-def test_a_rule_excuses_no_other_broker_and_no_other_connection(m, monkeypatch):
+def test_advance_tolerates_a_stale_broker_only_if_a_rule_blocks_the_controllers_requests_to_it(m, monkeypatch):
     async def without_metadata(*_):
         return BrokerView(has_metadata=False, has_kraft_controller=False, partitions={})
 
@@ -64,7 +64,7 @@ def test_a_paused_driver_does_not_stop_the_finalization(m):
 
 
 @pytest.mark.parametrize("accepted", ["zookeeper-lacks", "log-unreadable"])
-def test_a_change_that_only_a_dead_controller_has_stops_the_rollback(m, accepted):
+def test_a_rollback_waits_if_a_killed_controller_has_a_change_that_zookeeper_lacks(m, accepted):
     m.advance("dual-write")
     m.controller.migration.hold(before="DUAL_WRITE")
     m.controller.create_topic("payments")
@@ -116,7 +116,7 @@ def test_a_rollback_succeeds_although_a_rule_blocks_describe_quorum(m):
 
 
 @pytest.mark.parametrize("responds", [True, False])
-def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch, responds):
+def test_a_rollback_waits_if_a_deposed_partition_leader_has_unreplicated_messages(m, monkeypatch, responds):
     async def no_response(*_):
         raise NodeRequestError("no response")
 
@@ -136,7 +136,7 @@ def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch, resp
 
 
 @pytest.mark.kafka_migration(simulated=True, like_kafka=True, brokers=1)
-def test_a_restart_does_not_read_the_znode_that_the_test_has_emptied(m):
+def test_nodes_can_be_restarted_while_the_migration_znode_has_no_data(m):
     """A /migration znode without data stalls Kafka's controller (KAFKA-19480)."""
     m.zookeeper.create("/migration", None)
     m.controllers.restart("migration")

@@ -86,7 +86,7 @@ def test_a_test_can_restart_single_brokers_between_stages(kafka_migration):
 
 @pytest.mark.integration
 @simulated
-def test_zk_diff_names_a_write_that_is_held(kafka_migration):
+def test_zk_diff_reports_a_topic_until_its_held_zookeeper_write_is_released(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     held = m.controller.on_zookeeper("create", "/brokers/topics/payments", hold=True)
@@ -99,7 +99,7 @@ def test_zk_diff_names_a_write_that_is_held(kafka_migration):
 
 @pytest.mark.integration
 @simulated
-def test_a_stage_that_is_not_reached_says_why(kafka_migration):
+def test_an_advance_timeout_says_why_the_stage_was_not_reached(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     m.broker(2).kill()
@@ -136,7 +136,7 @@ def test_settings_reach_the_controller_as_in_a_real_migration(kafka_migration_fa
     assert not m.controller.is_running
 
 
-def test_a_rule_that_never_fired_fails_the_block():
+def test_leaving_kafka_migration_with_an_unused_rule_raises_unmet_rule_error():
     with pytest.raises(UnmetRuleError), kafka_migration(simulated=True) as m:
         m.controller.on("LeaderAndIsr", delay_s=1)
 
@@ -165,7 +165,7 @@ def test_a_rule_that_never_fired_fails_the_block():
         ({"topics": {"orders": 0}}, "orders"),
     ],
 )
-def test_an_option_that_cannot_be_obeyed_is_an_error(options, named):
+def test_kafka_migration_rejects_an_unsupported_option(options, named):
     with pytest.raises((PykraftError, ValueError), match=named), kafka_migration(simulated=True, **options):
         pass
 

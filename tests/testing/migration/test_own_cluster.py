@@ -17,7 +17,7 @@ DUMP = Path(__file__).parents[2] / "data/zookeeper/zookeeper-before.json"
 
 
 @pytest.mark.integration
-def test_a_cluster_begins_with_a_dump_and_without_its_addresses(tmp_path):
+def test_a_cluster_started_from_a_zookeeper_dump_has_its_metadata_but_not_its_addresses(tmp_path):
     tree = tree_from_json(DUMP.read_bytes(), "dump")
     config = {"advertised.listeners": "PLAINTEXT://production.invalid:9092", "log.cleaner.threads": "2"}
     tree["/config/brokers/0"] = ZnodeDump(json.dumps({"version": 1, "config": config}).encode(), 0, False)
@@ -78,7 +78,7 @@ def test_a_change_that_cannot_be_made_leaves_the_brokers_as_they_are(kafka_migra
         ("3.9.0.redhat-00007", "3.9.0"),
     ],
 )
-def test_a_build_may_have_any_suffix(tmp_path, monkeypatch, build, version):
+def test_a_local_kafka_build_is_found_with_any_version_suffix(tmp_path, monkeypatch, build, version):
     (tmp_path / "libs").mkdir()
     for suffix in ("", "-test"):
         (tmp_path / f"libs/kafka_2.13-{build}{suffix}.jar").touch()

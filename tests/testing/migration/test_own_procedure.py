@@ -50,7 +50,7 @@ def test_a_quorum_is_started_replaced_and_finalized_one_by_one(kafka_migration):
 
 
 @pytest.mark.kafka_migration(simulated=True)
-def test_a_wrong_argument_stops_and_erases_nothing(kafka_migration):
+def test_an_invalid_argument_to_replace_or_restart_leaves_the_controllers_running(kafka_migration):
     controllers = kafka_migration.controllers
     controllers.start()
     for wrong in (

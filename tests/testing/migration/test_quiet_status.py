@@ -188,7 +188,7 @@ def test_dual_write_is_not_stalled_while_the_migration_znode_advances(migrated, 
     assert (found["verdict"], found["dual_write_lag"] > 0) == ("on track", True)
 
 
-def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
+def test_records_that_need_no_zookeeper_write_do_not_count_as_dual_write_lag(migrated, status, monkeypatch):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write")
 
@@ -313,7 +313,9 @@ def test_unreadable_znodes_are_named_and_neither_block_nor_hide_a_dropped_write(
 
 
 @pytest.mark.parametrize("is_written", [True, False])
-def test_a_config_that_changes_before_every_reading_passes_if_it_is_written(is_written, migrated, status, monkeypatch):
+def test_status_is_on_track_for_a_constantly_changing_config_only_if_dual_write_works(
+    is_written, migrated, status, monkeypatch
+):
     m = migrated("dual-write", like_kafka=True)
     read_image, values = leaders_log.LeadersLog.image, count(1)
 
@@ -346,7 +348,9 @@ def lose_the_response_to_an_idle_write(m, **fields):
     idle_beyond_the_limit(m)
 
 
-def test_stopped_idle_writes_hold_a_run_unless_accepted_and_never_a_rollback(migrated, status, monkeypatch):
+def test_dual_write_that_stopped_while_idle_blocks_advance_unless_accepted_but_not_a_rollback(
+    migrated, status, monkeypatch
+):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
     lose_the_response_to_an_idle_write(m)
@@ -359,7 +363,7 @@ def test_stopped_idle_writes_hold_a_run_unless_accepted_and_never_a_rollback(mig
     m.rollback(timeout_s=DEADLINE_S)
 
 
-def test_an_idle_controller_of_3_4_is_not_blocked(migrated, status, monkeypatch):
+def test_status_does_not_report_an_idle_3_4_controller_as_blocked(migrated, status, monkeypatch):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write", like_kafka=True, release="3.4.1", controller_settings=OFTEN_IDLE)
     lose_the_response_to_an_idle_write(m)
@@ -367,7 +371,9 @@ def test_an_idle_controller_of_3_4_is_not_blocked(migrated, status, monkeypatch)
 
 
 @pytest.mark.parametrize("is_after_failover", [False, True])
-def test_a_controller_in_its_sync_is_not_blocked_for_being_idle(is_after_failover, migrated, status, monkeypatch):
+def test_status_does_not_report_a_controller_as_blocked_during_its_zookeeper_sync(
+    is_after_failover, migrated, status, monkeypatch
+):
     m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
     log = leaders_log.LeadersLog([m.controller.address])
     image = trio.run(log.image)
@@ -380,7 +386,7 @@ def test_a_controller_in_its_sync_is_not_blocked_for_being_idle(is_after_failove
     assert status(m)["verdict"] == "on track"
 
 
-def test_a_silent_first_address_holds_up_no_command(migrated, monkeypatch):
+def test_commands_succeed_if_the_first_controller_address_never_responds(migrated, monkeypatch):
     monkeypatch.setattr(live_log, "RESPONSE_TIMEOUT_S", 3600)
     m = migrated("dual-write")
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -414,7 +420,9 @@ def test_a_voter_without_migration_settings_does_not_stop_a_rollback(migrated):
     assert {broker.mode for broker in m.brokers} == {"zookeeper"}
 
 
-def test_a_dead_voter_is_named_and_a_deposed_leader_has_no_older_log(migrated, status, monkeypatch, capsys):
+def test_status_reports_a_dead_voter_and_does_not_take_a_deposed_leader_for_a_restored_log(
+    migrated, status, monkeypatch, capsys
+):
     m = migrated("dual-write", controllers=3, controller_settings={"controller.quorum.fetch.timeout.ms": 600_000})
     quorum, old = m.controller, m.controller.leader
     successor, third = (each for each in quorum.controllers.values() if each is not old)

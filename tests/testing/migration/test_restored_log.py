@@ -94,7 +94,9 @@ def test_dual_write_goes_on_after_the_steps_of_a_recovery(kafka_migration, tmp_p
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
 @pytest.mark.parametrize("is_restored", [True, False], ids=["backup", "newest-log"])
-def test_only_the_newest_log_continues_an_interrupted_sync(kafka_migration, tmp_path, is_restored):
+def test_an_interrupted_zookeeper_sync_can_be_resumed_by_the_newest_log_but_not_by_a_backup(
+    kafka_migration, tmp_path, is_restored
+):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
     m.controllers.stop()
@@ -130,7 +132,7 @@ def test_only_the_newest_log_continues_an_interrupted_sync(kafka_migration, tmp_
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_a_refusal_outlasts_restarts_and_ends_with_the_newest_directory(kafka_migration, tmp_path):
+def test_a_restored_backup_stays_refused_across_restarts_until_the_newest_log_is_put_back(kafka_migration, tmp_path):
     refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
 
 
@@ -151,7 +153,7 @@ def test_a_rollback_keeps_the_newer_topic_and_ends_the_refusal(kafka_migration, 
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_an_unreadable_refusal_holds_until_the_loss_is_accepted(kafka_migration, tmp_path):
+def test_an_unreadable_refusal_znode_blocks_dual_write_until_data_loss_is_accepted(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)
@@ -199,7 +201,7 @@ def grow(m):
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_the_directory_of_an_earlier_attempt_is_refused(kafka_migration, tmp_path):
+def test_a_data_directory_from_a_rolled_back_migration_attempt_is_refused(kafka_migration, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
     grow(m)
@@ -214,7 +216,7 @@ def test_the_directory_of_an_earlier_attempt_is_refused(kafka_migration, tmp_pat
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_the_lost_directory_is_refused_once_its_loss_is_accepted(kafka_migration, tmp_path):
+def test_the_original_data_directory_is_refused_after_a_backup_was_accepted_in_its_place(kafka_migration, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
     m.controllers.stop()
@@ -237,7 +239,7 @@ def test_the_lost_directory_is_refused_once_its_loss_is_accepted(kafka_migration
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controller_settings=FREQUENT_SNAPSHOTS)
-def test_the_newest_log_goes_on_after_it_has_deleted_its_beginning(kafka_migration):
+def test_dual_write_resumes_after_retention_has_deleted_the_start_of_the_log(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     (directory,) = m.controllers.log_dirs
@@ -258,7 +260,7 @@ def test_the_newest_log_goes_on_after_it_has_deleted_its_beginning(kafka_migrati
     controllers=3,
     controller_settings={"controller.quorum.fetch.timeout.ms": 5_000},
 )  # The copied quorum-state may name the voter that starts last as the leader.
-def test_the_advice_keeps_the_newest_log_even_if_its_voter_starts_last(kafka_migration, tmp_path):
+def test_the_advised_repair_keeps_the_newest_log_even_if_its_voter_starts_last(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)

@@ -41,7 +41,7 @@ def announce(c, name):
         c.wait_request("UpdateMetadata", broker=broker, timeout_s=TIMEOUT_S, **of_topic)
 
 
-def test_the_repetition_of_a_full_leader_and_isr_neither_undoes_nor_uses_up_a_rule(m):
+def test_a_full_leader_and_isr_that_a_rule_rejects_is_not_resent_and_counts_once_for_the_rule(m):
     c = m.controller
     rule = c.on("LeaderAndIsr", broker=2, error="UNKNOWN_SERVER_ERROR", times=2)
     before = fail_over(c)

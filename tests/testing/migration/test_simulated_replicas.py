@@ -63,7 +63,7 @@ def test_a_follower_that_does_not_fetch_leaves_the_isr(kafka_migration):
 
 
 @pytest.mark.parametrize("is_unclean", [False, True])
-def test_leaders_change_before_the_copy(is_unclean):
+def test_partition_leaders_are_elected_in_zookeeper_mode_before_the_migration(is_unclean):
     with kafka_migration(simulated=True, topics={"orders": 1}, unclean_leader_election_enable=is_unclean) as m:
         m.broker(1).stop()
         assert in_zookeeper(m) == (2, [2])

@@ -70,7 +70,7 @@ def restart_controller(m):
 
 
 @migration(controller_settings=AUTHORIZER)
-def test_what_kafka_copies_and_writes_reaches_zookeeper_as_a_broker_reads_it(kafka_migration):
+def test_unusual_names_and_quota_values_are_dual_written_in_a_form_that_brokers_can_read(kafka_migration):
     m = kafka_migration
     write(m, "users/alice@example.com", CREDENTIAL)
     write(m, "users/mirror", {"producer_byte_rate": LONG_MAX, "request_percentage": "Infinity"})
@@ -166,7 +166,9 @@ UNSUPPORTED = encrypted("changeit", "AES/CBC/PKCS5Padding").replace("AES/CBC/PKC
 
 @migration(password_encoder_secret="s")
 @pytest.mark.parametrize("stored", [encrypted("changeit", GCM_ALGORITHM), UNSUPPORTED], ids=["gcm", "ctr"])
-def test_a_secret_in_another_form_stays_and_is_reported_while_dual_write_continues(kafka_migration, stored, caplog):
+def test_a_secret_with_an_unknown_encoding_is_kept_and_reported_while_dual_write_continues(
+    kafka_migration, stored, caplog
+):
     m = kafka_migration
     m.advance("dual-write")
     m.controller.alter_configs({KEY_PASSWORD: "changeit"}, broker=1)

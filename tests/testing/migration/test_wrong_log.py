@@ -70,7 +70,9 @@ def test_no_broker_restarts_for_controllers_of_another_cluster(kafka_migration, 
     )
 
 
-def test_only_a_rollback_accepts_a_refused_log(kafka_migration, command, tmp_path, monkeypatch):
+def test_the_older_log_finding_can_be_accepted_for_a_rollback_but_not_to_go_forward(
+    kafka_migration, command, tmp_path, monkeypatch
+):
     monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0)
     m = kafka_migration
     restore_a_backup(m, tmp_path)
@@ -198,7 +200,7 @@ def test_finalize_goes_on_without_zookeeper_and_says_so(kafka_migration, monkeyp
         assert (out.startswith("finalized"), "not checked" in err) == (True, is_first)
 
 
-def test_a_failover_fails_no_wait_and_no_run(kafka_migration, command):
+def test_migration_wait_and_advance_succeed_after_a_controller_failover(kafka_migration, command):
     m = kafka_migration
     m.advance("dual-write")
     m.controller.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")

@@ -39,7 +39,7 @@ def test_zookeeper_has_the_config_when_a_broker_learns_of_the_topic(m):
     assert b"3000000" in m.zookeeper.get("/config/topics/large")
 
 
-def test_without_zookeeper_an_election_waits_behind_a_new_topic_and_no_problem_is_reported(m, caplog):
+def test_in_a_zookeeper_outage_a_leader_change_after_a_new_topic_is_withheld_from_brokers(m, caplog):
     c = m.controller
     m.zookeeper.stop()
     before = c.mark()
@@ -53,7 +53,7 @@ def test_without_zookeeper_an_election_waits_behind_a_new_topic_and_no_problem_i
     assert "zookeeper-first" not in caplog.text
 
 
-def test_without_zookeeper_an_election_alone_reaches_the_brokers_and_is_reported(m):
+def test_in_a_zookeeper_outage_a_lone_leader_change_reaches_the_brokers_and_is_reported(m):
     c = m.controller
     m.zookeeper.stop()
     before = c.mark()
