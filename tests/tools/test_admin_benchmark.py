@@ -83,7 +83,7 @@ def test_rpcs_are_done_when_every_broker_got_all_partitions_in_both_request_type
     assert progress.rpcs_s == 7.0
 
 
-def test_the_end_is_the_latest_of_all_measurements() -> None:
+def test_last_ms_is_the_latest_of_an_operations_measured_times() -> None:
     assert Times(3.0, 2.0).last_ms == 3.0
     assert Times(3.0, 2.0, 8.0, 5.0).last_ms == 8.0
 

@@ -6,13 +6,13 @@ from tools.benchmarks.against import figures, rows
 from tools.benchmarks.compare import Figure
 
 
-def test_medians_of_the_figures_that_both_have_are_compared() -> None:
+def test_benchmarks_present_in_both_runs_are_compared_by_their_medians() -> None:
     before = {"same": [10.0, 10.0, 1.0], "worse": [10.0, 10.0, 99.0], "gone": [1.0]}
     now = {"same": [10.4, 10.4, 99.0], "worse": [10.6, 10.6, 1.0], "new": [1.0]}
     assert [(row.name, str(row).endswith("WORSE")) for row in rows(before, now)] == [("same", False), ("worse", True)]
 
 
-def test_only_the_figures_of_pykraft_are_read() -> None:
+def test_only_pykrafts_measurements_are_read_from_a_benchmark_report() -> None:
     figure = Figure("start", "s", values={"pykraft": [0.3], "kafka": [2.0]})
     assert figures({"figures": [figure.to_json()], "notes": {}}) == {"start, s": 0.3}
 

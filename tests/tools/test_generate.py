@@ -21,7 +21,7 @@ def contents(directory):
     return {path.name: path.read_text() for path in directory.iterdir()}
 
 
-def test_the_check_names_each_file_and_the_command_and_changes_nothing(directory, capsys):
+def test_the_check_flag_lists_outdated_generated_files_without_changing_them(directory, capsys):
     before = contents(directory)
     assert generators.main(["--check"]) == 1
     assert capsys.readouterr().out.splitlines() == [
@@ -32,6 +32,6 @@ def test_the_check_names_each_file_and_the_command_and_changes_nothing(directory
     assert contents(directory) == before
 
 
-def test_after_writing_the_check_passes(directory):
+def test_the_check_flag_passes_after_the_files_are_regenerated(directory):
     assert (generators.main([]), generators.main(["--check"])) == (0, 0)
     assert contents(directory) == {"current.md": "current", "stale.md": "stale", "missing.md": "missing", "own.txt": ""}

@@ -48,7 +48,7 @@ def program(name, code):
 
 
 @pytest.mark.integration
-def test_the_jobs_have_every_collected_test_once_whatever_the_seed(history):
+def test_nightly_jobs_include_every_collected_test_exactly_once_for_any_seed(history):
     command, environment = [sys.executable, "-m", "pytest", "-q", "--collect-only"], nightly_environment(7_000_000)
     output = subprocess.check_output(command, cwd=HOME, env=os.environ | environment, text=True)
     collected = [line for line in output.splitlines() if "::" in line]
@@ -66,7 +66,7 @@ def test_the_scheduled_workflow_runs_every_tier():
     assert sorted(re.findall(r"\w+", listed)) == sorted(TIERS)
 
 
-def test_failures_come_first_then_new_functions_then_new_parameters_then_the_oldest(history):
+def test_jobs_are_ordered_failed_then_new_tests_then_new_parameters_then_least_recently_run(history):
     entries = [Entry("kafka", each) for each in ("a::new", "b::old", "c::x[1]", "c::x[2]", "d::y", "e::failed")]
     history.save({"a::new": LastRun("passed", 20), "b::old": LastRun("passed", 10), "e::failed": LastRun("failed", 30)})
     assert names(plan(entries, history)) == [["e::failed"], ["c::x[1]"], ["d::y"], ["c::x[2]"], ["b::old"], ["a::new"]]
@@ -92,7 +92,7 @@ def test_a_failure_is_kept_and_repeated_with_its_seed(history, tmp_path):
 
 
 @pytest.mark.integration
-def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first(history, monkeypatch):
+def test_a_job_that_exceeds_the_time_budget_counts_as_not_run_and_is_scheduled_last(history, monkeypatch):
     monkeypatch.setattr("tests.support.nightly.runner.CLEAN_UP_S", 1)
     entries = [program("endless", "import signal; signal.pause()"), program("short", "")]
     assert run(plan(entries, history), history, 1, time.monotonic() + 1) == []
@@ -100,7 +100,7 @@ def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first
     assert names(plan(entries, history)) == [["short"], ["endless"]]
 
 
-def test_a_test_that_fails_because_it_catches_the_interrupt_has_not_run(history, monkeypatch, tmp_path):
+def test_a_test_that_fails_because_of_the_budget_interrupt_counts_as_not_run(history, monkeypatch, tmp_path):
     (instead_of_pytest := tmp_path / "python").write_text(CATCHES_THE_INTERRUPT)
     instead_of_pytest.chmod(0o700)
     monkeypatch.setattr(sys, "executable", str(instead_of_pytest))
@@ -130,7 +130,7 @@ def test_every_dependency_has_a_lowest_version() -> None:
     assert not any("==" in each for each in environments.requirements("newest"))
 
 
-def test_a_pass_of_an_ordinary_run_neither_hides_a_failure_nor_replaces_a_nightly_run(history):
+def test_a_pass_outside_the_nightly_run_neither_clears_a_failure_nor_counts_as_a_nightly_run(history):
     entries = [Entry("kafka", name) for name in ("old", "ordinary", "skipped", "failing")]
     history.save({"failing": LastRun("failed", 2), "old": LastRun("passed", 1)})
     found = [Result("kafka", each.name, "skipped" if each.name == "skipped" else "passed", 3, 4) for each in entries]

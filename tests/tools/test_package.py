@@ -28,12 +28,12 @@ def test_the_wheel_has_the_package_and_nothing_else(tmp_path):
     assert packed == {path.relative_to(ROOT) for path in (ROOT / "pykraft").rglob("*") if path.suffix in SHIPPED}
 
 
-def test_the_library_and_the_pytest_plugin_do_without_trio():
+def test_the_library_and_the_pytest_plugin_can_be_imported_without_trio():
     program = "from pykraft import *; import pykraft.testing.pytest_plugin, pykraft.cli.main, pykraft.cli.protocol"
     assert run_without(["trio"], program) == (0, "")
 
 
-def test_the_commands_and_a_cluster_do_without_the_extras():
+def test_the_cli_loads_and_a_cluster_starts_without_optional_dependencies():
     program = """
 from pykraft.cli.completion import subparsers
 from pykraft.cli.main import COMMANDS, make_parser

@@ -64,7 +64,7 @@ def test_the_manual_needs_only_some_of_the_development_tools():
     assert set() < {*group_requirements("docs")} < {*group_requirements("dev")}
 
 
-def test_the_quick_tests_need_no_browser_no_node_and_no_theme():
+def test_the_fast_dependency_group_excludes_playwright_pyright_and_mkdocs():
     fast, dev = {*group_requirements("fast")}, {*group_requirements("dev")}
     assert fast < dev
     assert [each for each in fast if each.startswith(("playwright", "pyright", "mkdocs"))] == []

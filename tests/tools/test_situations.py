@@ -33,7 +33,7 @@ def test_without_mark(value): ...
 
 
 @pytest.mark.integration
-def test_a_missed_situation_and_a_missing_mark_fail(tmp_path):
+def test_a_test_fails_if_it_never_reaches_a_declared_situation_or_lacks_the_pytest_mark(tmp_path):
     (tmp_path / "test_samples.py").write_text(SAMPLES)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-p", "tests.support.situations"]

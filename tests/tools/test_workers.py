@@ -36,7 +36,7 @@ def test_the_worker_count_is_limited_by_both_cores_and_memory(cores, memory_gib,
         ),
     ],
 )
-def test_cgroups_limit_the_machine(tmp_path, groups, files, expected):
+def test_cgroup_limits_reduce_the_available_cores_and_memory(tmp_path, groups, files, expected):
     contents = {"proc/self/cgroup": groups} | {f"sys/fs/cgroup/{name}": value for name, value in files.items()}
     for name, content in contents.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -44,5 +44,5 @@ def test_cgroups_limit_the_machine(tmp_path, groups, files, expected):
     assert within_cgroups(LARGE, tmp_path) == expected
 
 
-def test_a_system_without_cgroups_has_the_whole_machine(tmp_path):
+def test_without_cgroups_all_cores_and_memory_count_as_available(tmp_path):
     assert within_cgroups(LARGE, tmp_path) == LARGE
