@@ -87,7 +87,7 @@ def rows(html):
 
 
 @pytest.mark.parametrize("is_envelope_first", [True, False])
-def test_a_forwarded_request_stands_under_its_envelope(is_envelope_first):
+def test_a_forwarded_request_is_listed_under_its_envelope(is_envelope_first):
     inner = exchange("CreateTopics", 7, {"topics": [{"name": "orders"}]}, correlation_id=8, broker_id=2)
     envelope = exchange("Envelope", 0, {"request_data": base64.b64encode(inner.sent.frame).decode()}, client_id="2")
     other = exchange("DeleteTopics", 4, {}, correlation_id=8, broker_id=2)
@@ -108,7 +108,7 @@ def test_a_forwarded_request_stands_under_its_envelope(is_envelope_first):
         ("( [ \\", []),
     ],
 )
-def test_the_search_looks_at_every_column(words, found):
+def test_the_request_search_matches_text_in_any_column(words, found):
     topics = [{"name": name} for name in ("orders", *(f"topic-{number}" for number in range(500)))]
     rejected = {"responses": [{"name": "orders", "error_code": 3}]}
     requests = [
@@ -125,7 +125,7 @@ def test_the_timeline_has_a_lane_per_broker_and_groups_excess_clients():
     assert labels == ["broker 9", "broker 10", *(f"app-{number}" for number in range(5)), "15 others"]
 
 
-def test_a_client_of_a_broker_has_its_own_lane_also_in_a_file(tmp_path):
+def test_a_brokers_client_has_its_own_timeline_lane_when_read_from_a_journal_file(tmp_path):
     requests = [
         exchange("Produce", 9, {}, client_id="checkout", broker_id=2),
         exchange("Fetch", 12, {"replica_id": 3}, client_id="broker-3-fetcher-0", broker_id=2),
@@ -142,7 +142,7 @@ def test_a_client_of_a_broker_has_its_own_lane_also_in_a_file(tmp_path):
     assert "checkout   → Produce v9 at broker 2: ok" in one_line(stored[0])
 
 
-def test_a_controller_has_one_lane_also_before_its_election_shows_what_it_is():
+def test_a_controllers_fetches_and_votes_share_one_timeline_lane():
     requests = [
         exchange("Fetch", 12, {"replica_id": 3}, client_id="raft-client-3"),
         exchange("ApiVersions", 3, {}, client_id="raft-client-1", is_incoming=False),

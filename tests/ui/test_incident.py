@@ -39,7 +39,7 @@ def html(page, **query):
 
 
 @pytest.mark.integration
-def test_the_cause_is_on_top_and_a_click_gives_the_history(serve, open_page):
+def test_the_offline_partition_is_the_first_problem_and_links_to_its_history(serve, open_page):
     page = open_page(serve("log", "view", INCIDENT / "follower"), viewport=LAPTOP)
     cause = page.locator(".problems li").first
     expect(cause).to_contain_text(re.compile("orders-7 has been offline since .*broker 15 was the last in-sync"))
@@ -59,7 +59,7 @@ def test_the_cause_is_on_top_and_a_click_gives_the_history(serve, open_page):
 
 
 @pytest.mark.integration
-def test_30_brokers_fit_a_laptop_with_the_troubled_one_first(tmp_path, serve, open_page):
+def test_30_broker_columns_fit_a_laptop_screen_with_the_fenced_broker_first(tmp_path, serve, open_page):
     log = Log(tmp_path, range(101, 131))
     log.add(*topic("a-topic-with-a-rather-long-name", *([key, 101 + key % 30] for key in range(101, 131))))
     log.add(broker(123, fenced=1))
@@ -126,7 +126,7 @@ def test_joining_batches_does_not_change_the_pages(tmp_path, monkeypatch, seed):
         assert html(fast, step=step) == html(plain, step=step)
 
 
-def test_many_partitions_are_bars_until_the_filter_leaves_few(tmp_path):
+def test_many_partitions_are_summarized_as_bars_and_a_filtered_few_are_drawn_individually(tmp_path):
     log = Log(tmp_path)
     log.add(*topic("large", *[[1, 2]] * 301), *topic("small", [1, 2], [1, 2]))
     log.add(change("large", 0, isr=[1]), change("small", 1, isr=[1]))
@@ -208,7 +208,7 @@ def test_the_problem_list_grows_in_a_tall_window(serve, open_page):
     expect(page.locator("footer")).to_contain_text("starting")
 
 
-def test_a_list_of_several_days_has_their_dates(tmp_path):
+def test_a_history_that_spans_several_days_shows_a_date_for_each_day(tmp_path):
     isr = encode_record(PartitionChangeRecord(0, TOPIC_ID, [1]), 0)
     (tmp_path / SEGMENT).write_bytes(with_topic([([isr], 1, days * DAY_MS) for days in (0, 2, 2)]))
     days = [clock(TIMESTAMP_MS + each * DAY_MS, with_day=True)[:10] for each in (0, 2)]

@@ -33,7 +33,7 @@ def link() -> Iterator[str]:
         yield link
 
 
-def test_errors_are_one_click_away(link: str, open_page: Open) -> None:
+def test_the_errors_link_lists_the_failed_requests(link: str, open_page: Open) -> None:
     page = open_page(link)
     page.get_by_role("link", name="Errors 2").click()
     expect(page.locator(".lines li")).to_contain_text(["FENCED_LEADER_EPOCH", "TOPIC_ALREADY_EXISTS"])

@@ -64,7 +64,7 @@ def test_a_live_update_during_navigation_does_not_undo_the_click(open_page: Open
 
 
 @pytest.mark.integration
-def test_why_a_broker_does_not_start_is_two_clicks_away(open_page: Open) -> None:
+def test_the_errors_view_shows_why_a_brokers_registration_was_rejected(open_page: Open) -> None:
     with pykraft.testing.controller() as c:
         page = open_page(c.ui())
         host, _, port = c.address.rpartition(":")
@@ -96,7 +96,7 @@ def test_a_request_can_be_sent_again(open_page: Open) -> None:
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_quorum_shows_who_was_elected_by_whom(kraft_quorum: Quorum, open_page: Open) -> None:
+def test_the_elections_page_shows_the_leader_and_who_voted_for_it(kraft_quorum: Quorum, open_page: Open) -> None:
     killed = kraft_quorum.kill_leader()
     leader = kraft_quorum.wait_leader(other_than=killed)
     page = open_page(leader.ui())
@@ -133,7 +133,7 @@ def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token
             refused.value.close()
 
 
-def test_a_view_has_the_version_from_before_it_was_built(tmp_path, monkeypatch):
+def test_a_view_built_during_an_update_keeps_the_older_version_number(tmp_path, monkeypatch):
     pages = LivePages(beside.Shown("controller 1", tmp_path), iter(()), lambda look: None)
     show = ClusterPage.show
 

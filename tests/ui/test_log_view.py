@@ -49,7 +49,7 @@ def test_all_panels_follow_the_slider(link: str, open_page: Open) -> None:
     expect(page.locator(".main")).to_contain_text("There are no topics yet")
 
 
-def test_a_link_keeps_moment_and_filter(link: str, open_page: Open) -> None:
+def test_the_url_preserves_the_selected_offset_and_filter(link: str, open_page: Open) -> None:
     page = open_page(link)
     slide(page, SHUTDOWN_STEP)
     page.get_by_role("link", name="Offline 1").click()
@@ -99,7 +99,7 @@ def test_the_log_page_works_without_javascript(link: str, open_page: Open) -> No
     expect(page.locator("header")).to_contain_text("Change 2 of 33")
 
 
-def test_two_moments_can_be_compared(link: str, open_page: Open) -> None:
+def test_the_compare_view_shows_the_changes_between_two_log_positions(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=60")
     page.get_by_role("link", name="Compare").click()
     expect(page.locator(".moments")).to_contain_text("Choose the point to compare with")
@@ -156,7 +156,7 @@ HOSTILE: Final = {
 }
 
 
-def test_names_are_never_markup(tmp_path: Path, serve: Serve, open_page: Open) -> None:
+def test_html_in_topic_names_is_escaped(tmp_path: Path, serve: Serve, open_page: Open) -> None:
     records = []
     for number, name in enumerate(HOSTILE.values()):
         topic_id = bytes([*range(15), number])
