@@ -21,7 +21,7 @@ def start_agent(lab, plan, node_id):
     return agent.start()
 
 
-def test_agents_migrate_and_finalize_frees_the_cluster_from_zookeeper(tmp_path):
+def test_a_cluster_migrated_by_agents_works_without_zookeeper_after_finalizing(tmp_path):
     plan = tmp_path / "PLAN.toml"
     with orchestrated(tmp_path / "lab", plan, pykraft=True) as cluster:
         workload, zookeeper = cluster.start_clients(), cluster.zookeeper.address

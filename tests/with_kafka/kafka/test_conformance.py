@@ -14,7 +14,7 @@ SHORT: Final = ("C-FRM", "C-REG", "C-SNP", "C-CFG")
 """The groups of conformance cases that run here. All groups take half a minute; `tools/conformance` runs them."""
 
 
-def test_a_stock_controller_passes(lab: Lab, tmp_path: Path) -> None:
+def test_kafkas_controller_passes_the_conformance_cases(lab: Lab, tmp_path: Path) -> None:
     controller = lab.kraft_controller(3000, new_cluster_id())
     path = tmp_path / "report.json"
     command = ["conformance", "controller", "--bootstrap-controller", controller.address, "--like-kafka", lab.version]
@@ -26,7 +26,7 @@ def test_a_stock_controller_passes(lab: Lab, tmp_path: Path) -> None:
     assert {"C-CFG-05", "C-SNP-02"} <= {each.id for each in report.cases if each.verdict is Verdict.KNOWN}
 
 
-def test_a_migrating_controller_passes(lab: Lab, tmp_path: Path) -> None:
+def test_kafkas_controller_passes_the_migration_conformance_cases(lab: Lab, tmp_path: Path) -> None:
     path = tmp_path / "report.json"
     command = ["conformance", *migrating_controller(lab, Column("kafka", lab.version)), "--release", lab.version]
     assert main.main([*command, "--strict", "--case", "C-MIG", "--timeout", "10", "--report", str(path)]) == 0

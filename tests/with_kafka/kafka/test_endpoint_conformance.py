@@ -14,7 +14,7 @@ OTHERS = [pytest.param(*each, marks=pytest.mark.nightly) for each in [("4.4.0", 
 
 @pytest.mark.timeout(1800 if NIGHTLY else 600)
 @pytest.mark.parametrize(("release", "brokers"), [("4.4.0", 1), *OTHERS])
-def test_kafka_has_neither_a_failure_nor_a_warning(tmp_path, monkeypatch, release, brokers):
+def test_real_kafka_passes_the_endpoint_suite_in_strict_mode(tmp_path, monkeypatch, release, brokers):
     if not NIGHTLY:
         monkeypatch.setattr(search, "ROUNDS", (2, 0, 1, 0))
     prepare(release)

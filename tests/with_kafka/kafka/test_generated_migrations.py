@@ -101,7 +101,9 @@ def roll_back(cluster, operator):
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_dry_run_blocks_or_the_cluster_behaves_as_before(seed, tmp_path, monkeypatch, capfd):
+def test_a_random_cluster_either_fails_the_dry_run_or_behaves_the_same_after_migration(
+    seed, tmp_path, monkeypatch, capfd
+):
     blueprint, operator = generate(seed), Operator(capfd)
     prepare.prepare_all([blueprint.brokers_version, blueprint.controllers_version, VERSIONS[-1]], lambda _: None)
     monkeypatch.chdir(tmp_path)

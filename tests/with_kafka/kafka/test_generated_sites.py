@@ -85,7 +85,7 @@ def test_a_rollback_does_not_silently_lose_the_messages_of_a_leader_that_missed_
 
 
 @pytest.mark.nightly
-def test_kraft_brokers_are_rolled_back_under_a_controller_that_they_will_reject(tmp_path):
+def test_a_rollback_from_kraft_mode_succeeds_although_brokers_deny_the_controllers_requests(tmp_path):
     design = Design("sasl", True, Link.CONTROLLER_TO_BROKER, "missing-right", is_late=True)
     with running_site(design, tmp_path) as site:
         assert site.run("kraft-brokers"), site.output

@@ -361,7 +361,7 @@ def test_a_dynamic_quorums_data_directory_moves_from_pykraft_to_kafka_and_back(
 
 
 @pytest.mark.nightly
-def test_a_controller_of_3_4_takes_over_until_a_kraft_broker_has_replicas(
+def test_pykraft_resumes_the_dual_writes_that_a_restarted_kafka_3_4_controller_stops(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
     """A restart of 3.4's own controller ends its dual writes; pykraft continues them.

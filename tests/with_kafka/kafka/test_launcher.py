@@ -118,7 +118,7 @@ def test_the_jar_of_0_6_0_starts_todays_controller(tmp_path, agent, monkeypatch)
         assert process.has_logged("(kafka.server.KafkaRaftServer)")
 
 
-def test_a_secured_broker_migrates_once_the_fault_plan_is_gone(tmp_path, launcher, agent):
+def test_a_secured_cluster_migrates_after_a_restart_without_the_fault_plan_that_paused_it(tmp_path, launcher, agent):
     """The controller's login at ZooKeeper is only in the JAAS file, and only an argument enables the migration."""
     plan = tmp_path / "hold the copy.toml"
     page = (Path(__file__).parents[3] / "docs/launcher.md").read_text()

@@ -43,7 +43,7 @@ def wait_line(node, line, **values):
     assert logged[0].endswith(f"({line.logger})")
 
 
-def test_the_first_of_three_voters_says_that_it_has_started(lab, jar):
+def test_a_voter_logs_the_started_line_before_its_quorum_has_a_leader(lab, jar):
     ports = [free_port() for _ in range(3)]
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in enumerate(ports, NODE_ID))
     node = formatted_controller(lab, jar, voters=voters, port=ports[0])
@@ -93,7 +93,7 @@ echo "[] INFO the last line (pykraft)" >&2
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
-def test_a_shutdown_before_the_first_gauge_loses_no_line(launcher, tmp_path, version):
+def test_the_launcher_logs_the_controllers_last_line_after_an_early_shutdown(launcher, tmp_path, version):
     jars.ensure(version)
     child, entry = tmp_path / "child", tmp_path / "classes" / INTERPRETER_ENTRY
     child.write_text(REPORTS_AFTER_SHUTDOWN)

@@ -160,7 +160,7 @@ def test_a_restart_returns_when_clients_can_use_the_broker(kafka_migration):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("options", [{"mode": "zookeeper"}, {}, {"controller": "kafka"}], ids=str)
-def test_clients_can_use_a_cluster_at_once(tmp_path, options):
+def test_the_first_client_call_succeeds_right_after_a_start_or_a_broker_restart(tmp_path, options):
     with testing.kafka_cluster(tmp_path, **options) as cluster:
         assert_first_call_succeeds(cluster, "first")
         cluster.brokers[0].stop()

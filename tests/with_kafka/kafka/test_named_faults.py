@@ -183,7 +183,7 @@ def observed(tmp_path_factory):
 
 
 @pytest.mark.parametrize("fault", ["failed directory", "empty disk", "added broker", "rolling upgrade"])
-def test_a_fault_has_the_effect_that_it_has_in_kafka(observed, fault):
+def test_each_fault_has_the_same_effect_on_simulated_and_real_brokers(observed, fault):
     own, kafka = observed
     assert kafka[fault][0]
     assert own[fault] == kafka[fault]

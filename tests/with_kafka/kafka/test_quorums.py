@@ -32,7 +32,7 @@ DYNAMIC: Final = "4.4.0"
 
 
 @pytest.mark.parametrize("makes", QUORUMS, ids="-".join)
-def test_whichever_controller_is_killed_the_others_go_on(
+def test_repeatedly_killing_the_quorum_leader_loses_no_topic_or_message(
     makes: tuple[str, ...], tmp_path: Path, kafka_class_path: str
 ) -> None:
     version = "3.9.1" if makes[-1] == PYKRAFT else makes[-1]

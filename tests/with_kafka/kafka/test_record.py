@@ -60,7 +60,9 @@ def record(folder: Path, lab: Lab) -> Path:
     return journal
 
 
-def test_kafkas_controller_and_pykraft_answer_the_same(tmp_path: Path, lab: Lab) -> None:
+def test_a_journal_recorded_from_kafkas_controller_gets_the_same_responses_from_pykraft(
+    tmp_path: Path, lab: Lab
+) -> None:
     journal = record(tmp_path, lab)
     lab.close()
     with journal.open("rb") as stream:

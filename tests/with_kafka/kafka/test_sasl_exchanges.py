@@ -43,7 +43,7 @@ def differences(outcomes, release):
 
 
 @pytest.mark.nightly
-def test_every_exchange_has_kafkas_outcome(tmp_path):
+def test_every_sasl_exchange_has_the_same_outcome_as_in_kafka(tmp_path):
     outcomes = kafkas_outcomes(tmp_path, "3.9.1")
     assert len(outcomes) > 1000
     assert differences(outcomes, "3.9.1") == []

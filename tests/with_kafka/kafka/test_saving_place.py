@@ -12,7 +12,9 @@ from tests.log_tools.plain_client import PlainClient, eventually
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("version", ["3.9.1", "3.4.1", "4.4.0"])
-def test_saved_files_outlast_a_kill_and_the_deletion_of_their_topic(version, tmp_path, kafka_class_path):
+def test_kafka_keeps_recovery_backup_files_through_a_kill_and_the_deletion_of_their_topic(
+    version, tmp_path, kafka_class_path
+):
     jars.ensure(version)
     port, controller = free_port(), f"{HOST}:{free_port()}"
     settings = {

@@ -48,7 +48,9 @@ METADATA_VERSION = 12
 @pytest.mark.nightly  # takes an hour
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("first", range(0, MIGRATIONS, AT_ONCE))
-def test_every_message_is_received(first: int, tmp_path: Path, kafka_class_path: str) -> None:
+def test_consumers_receive_every_message_in_repeated_short_migrations(
+    first: int, tmp_path: Path, kafka_class_path: str
+) -> None:
     folders = [tmp_path / f"migration-{first + number}" for number in range(AT_ONCE)]
     with ThreadPoolExecutor(AT_ONCE) as threads:
         for problem in threads.map(migrate, folders):

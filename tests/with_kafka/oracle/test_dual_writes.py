@@ -47,7 +47,7 @@ def oracle(tmp_path_factory):
 
 
 @pytest.mark.parametrize("seed", seeds(4, nightly=300))
-def test_a_starting_broker_reads_what_it_would_under_kafkas_controller(oracle, seed):
+def test_a_broker_reads_the_same_metadata_from_pykrafts_and_kafkas_dual_writes(oracle, seed):
     async def migrate():
         async with (
             zk_survey.zookeeper(oracle.address + PYKRAFT) as port,

@@ -134,7 +134,7 @@ def is_plainly_escaped(text):
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=5))
-def test_each_rule_gives_javas_result(seed):
+def test_reimplemented_java_functions_give_the_same_results_as_the_jvm(seed):
     asked = list(dict.fromkeys(questions(Random(seed))))
     source = Path(__file__).with_name("JavaRulesOracle.java")
     command = [*quick_java(), f"-Djdk.net.hosts.file={os.devnull}", "-cp", jars.ensure("3.9.1"), source]

@@ -58,7 +58,7 @@ def described(name, options):
     return [name, *sorted(f"{key}={value}".encode().hex() for key, value in options.items())]
 
 
-def test_the_table_has_every_security_setting(java):
+def test_the_support_table_lists_every_security_setting_of_kafka(java):
     assert {name for name in java("settings") if name.startswith(support.PREFIXES)} <= support.ALL
 
 
@@ -226,7 +226,7 @@ def test_key_stores_are_read_or_refused_as_by_kafka(java, tmp_path):
     assert sum(each is not None for each in theirs) > 25
 
 
-def test_the_expected_principals_of_tokens_are_kafkas(java, tmp_path):
+def test_kafka_derives_the_expected_principal_for_each_oauth_test_case(java, tmp_path):
     """tests/security/test_oauth.py holds pykraft to the same cases."""
     different = []
     for name, settings, keys, message, principal in bearer_cases.cases():
@@ -255,7 +255,7 @@ def test_scram_interoperates_with_kafkas_client_and_server(java, mechanism, user
     assert server.identity.principal == f"User:{user}"
 
 
-def test_the_expected_outcomes_of_scram_are_kafkas(java):
+def test_kafka_accepts_and_rejects_the_scram_test_cases_as_expected(java):
     """tests/security/test_scram.py holds pykraft to the same cases."""
 
     def send(text):

@@ -23,7 +23,7 @@ display-name: [2] quorum=kraft</system-out><failure message="expected 1" type="A
 </testsuite>"""
 
 
-def test_a_report_is_read_by_class(tmp_path: Path) -> None:
+def test_a_junit_report_is_parsed_into_one_outcome_per_class(tmp_path: Path) -> None:
     report = tmp_path / "report.xml"
     report.write_text(REPORT)
     assert runner.read_report(report) == {
@@ -46,7 +46,9 @@ def test_a_test_that_passes_the_second_time_is_flaky() -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("run_with_defect", [None, "first", "again"])
-async def test_a_caught_defect_fails_classes_whose_tests_pass(tmp_path, monkeypatch, run_with_defect):
+async def test_an_internal_error_caught_by_pykraft_fails_a_class_even_if_its_tests_pass(
+    tmp_path, monkeypatch, run_with_defect
+):
     def instead_of_java(setup, names, folder):
         passed = '<testsuite><testcase name="asks()" classname="a.OneTest"/></testsuite>'
         (folder / "TEST-junit-jupiter.xml").write_text(REPORT if folder.name == "first" else passed)
@@ -60,7 +62,7 @@ async def test_a_caught_defect_fails_classes_whose_tests_pass(tmp_path, monkeypa
     assert [(each.passed, list(each.failed)) for each in outcomes.values()] == [(1, failed)] * 2
 
 
-def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_test_counts_of_a_class_are_saved_in_its_table_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table, "HERE", tmp_path)
     (tmp_path / "classes").mkdir()
     (tmp_path / "classes/3.9.1.txt").write_text("# notes\na.OneTest ? ? ? ci\na.OneTestToo ? ? ?\n")
@@ -72,7 +74,7 @@ def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.parametrize(("failed", "kept"), [("asks", "3 ? 2"), (runner.CAUGHT_DEFECT, "? ? ?")])
-def test_keep_does_not_count_a_caught_defect_as_one_of_kafkas_tests(tmp_path, monkeypatch, failed, kept):
+def test_saved_test_counts_exclude_the_entry_for_a_caught_internal_error(tmp_path, monkeypatch, failed, kept):
     monkeypatch.setattr(table, "HERE", tmp_path)
     monkeypatch.setattr(sys, "argv", ["suite", "--version", "3.9.1", "--keep"])
     (tmp_path / "classes").mkdir()

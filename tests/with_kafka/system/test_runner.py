@@ -33,7 +33,7 @@ def write(path, text):
         ([], [PYKRAFT], False),
     ],
 )
-def test_a_pass_needs_ducktapes_verdict_and_pykraft_in_every_controller(tmp_path, statuses, logs, passes):
+def test_a_test_passes_only_if_ducktape_passes_it_and_every_controller_ran_pykraft(tmp_path, statuses, logs, passes):
     report = {"results": [{"test_status": status, "summary": ""} for status in statuses]}
     write(tmp_path / DRIVER / "mnt/2024-01-01--001/report.json", json.dumps(report))
     write(tmp_path / "sandbox.log", "")
@@ -82,7 +82,7 @@ def test_an_interrupted_run_continues_with_the_tests_that_have_not_passed(outcom
     assert outcomes == {}
 
 
-def test_nothing_runs_without_namespaces(outcomes, monkeypatch):
+def test_the_runner_exits_2_without_running_tests_if_namespaces_are_unavailable(outcomes, monkeypatch):
     monkeypatch.setattr(isolation, "DEBIAN_PACKAGES", {})
     monkeypatch.setattr(isolation, "READ_ONLY", ["false"])
     outcomes.update(a=PASSED)
