@@ -221,7 +221,7 @@ async def test_an_ephemeral_znode_ends_with_its_session(harness: Harness) -> Non
         assert await get_data(watcher, "/p") is not None
 
 
-async def test_pipelined_transactions_run_in_order_and_fail_alone(harness: Harness) -> None:
+async def test_pipelined_transactions_run_in_order_and_one_failure_does_not_affect_the_others(harness: Harness) -> None:
     async with harness.open() as port:
         await apply(port, Create("/c", b""))
         multis: list[list[Op]] = [[SetData("/c", str(i).encode(), i)] for i in range(100)]

@@ -27,7 +27,7 @@ from .harness import Harness, create_sequential
 
 
 @pytest.mark.parametrize("name", TREES)
-def test_a_dump_file_reads_and_is_written_the_same(name: str) -> None:
+def test_a_dump_file_round_trips_through_json(name: str) -> None:
     dumped = tree_from_json(tree_path(name).read_bytes(), name)
     assert json.loads(tree_to_json(dumped)) == {path: node | {"format": 1} for path, node in tree(name).items()}
 
@@ -55,7 +55,7 @@ def test_a_raw_dump_that_omits_an_unreadable_znode_exits_with_1(tmp_path, capsys
 
 
 @pytest.mark.parametrize("name", TREES)
-async def test_a_loaded_tree_dumps_the_same(harness: Harness, name: str) -> None:
+async def test_loading_a_dump_and_dumping_it_again_gives_the_same_tree(harness: Harness, name: str) -> None:
     original = tree_from_json(tree_path(name).read_bytes(), name)
     async with harness.open() as port:
         await load_tree(port, original, ephemerals=Ephemerals.EPHEMERAL)
@@ -138,7 +138,7 @@ def test_a_path_without_znodes_is_reported(capsys):
 
 
 @pytest.mark.parametrize(("count", "expected"), [(0, [[]]), (10, [[3, 3], [3, 1], []]), (8, [[3, 3], [2]])])
-async def test_a_dump_is_loaded_in_full_transactions(count, expected, monkeypatch) -> None:
+async def test_loading_a_dump_fills_each_multi_request_up_to_its_limit(count, expected, monkeypatch) -> None:
     monkeypatch.setattr(dump, "OPS_PER_MULTI_MAX", 3)
     monkeypatch.setattr(dump, "MULTIS_PER_BATCH_MAX", 2)
     port = FakeZooKeeper(now_ms=lambda: 1).connect()
@@ -155,7 +155,7 @@ async def test_loading_a_dump_raises_the_error_of_a_failed_multi_request() -> No
         await load_tree(port, {"/a": ZnodeDump(b"x", 0, False)})
 
 
-async def test_a_denied_znode_fails_a_dump_that_does_not_collect_refusals() -> None:
+async def test_dump_tree_raises_at_an_unreadable_znode_by_default() -> None:
     port = FakeZooKeeper(now_ms=lambda: 1).connect()
     await load_tree(port, {"/private": ZnodeDump(b"x", 0, False, (ZkAcl("sasl", "kafka", 31),))})
     with pytest.raises(RequestFailedError, match="/private"):
@@ -189,7 +189,7 @@ def test_data_that_is_not_text_is_kept_in_both_kinds_of_dump() -> None:
         ("/brokers/ids/x", b"text", ""),
     ],
 )
-def test_a_typed_line_has_the_kind_of_its_znode_or_an_error(path, data, kind) -> None:
+def test_a_dump_line_has_the_znodes_kind_or_a_decoding_error(path, data, kind) -> None:
     line = dump.typed_line(path, ZnodeDump(data, 0, False))
     assert (line.get("kind"), "error" in line) == (kind, kind is None)
 

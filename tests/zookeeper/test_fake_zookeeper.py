@@ -144,7 +144,7 @@ def test_invalid_znode_paths_are_rejected(path: str) -> None:
         (lambda server: (server.kill(), server.set("/a/b", "x")), NotConnectedError),
     ],
 )
-def test_an_impossible_edit_changes_nothing(edit, error) -> None:
+def test_an_invalid_znode_edit_raises_and_leaves_the_tree_unchanged(edit, error) -> None:
     server = FakeZooKeeper(now_ms=lambda: 1)
     server.create("/a/b", "kept")
     with pytest.raises(error):
@@ -175,7 +175,7 @@ async def test_a_refused_edit_names_the_path_and_zookeepers_code() -> None:
         server.create("/a/b")
 
 
-def test_closing_a_port_that_never_had_a_session_deletes_nothing() -> None:
+def test_closing_a_client_that_never_connected_deletes_no_znodes() -> None:
     server = FakeZooKeeper()
     server.create("/a", b"kept")
     server.stop()

@@ -45,7 +45,7 @@ DEADLINE_S = 60
 
 
 @pytest.mark.integration
-async def test_no_answer_within_the_timeout_is_an_error(nursery: trio.Nursery) -> None:
+async def test_connecting_to_an_unreachable_server_raises_connect_timeout_error(nursery: trio.Nursery) -> None:
     config = ZooKeeperConfig(connect=f"127.0.0.1:{free_port()}", connection_timeout_ms=300)
     with trio.fail_after(DEADLINE_S), pytest.raises(ConnectTimeoutError, match=r"within 300 ms .*zookeeper\.connect"):
         async with open_zookeeper(config):
@@ -187,7 +187,7 @@ async def test_a_chroot_that_does_not_exist_is_created(zookeeper_node: Node) -> 
 
 
 @pytest.mark.kafka
-async def test_reads_one_by_one_equal_reads_in_transactions(real_harness: RealHarness) -> None:
+async def test_single_reads_give_the_same_results_as_a_multi_read(real_harness: RealHarness) -> None:
     async with real_harness.open() as port:
         assert isinstance(port, KazooPort)
         await port.multi([Create("/n"), *(Create(f"/n/{i}", b"x" * i) for i in range(300))])
@@ -221,7 +221,9 @@ async def test_a_server_that_hangs_suspends_the_session_and_closing_does_not_han
 
 @pytest.mark.kafka
 @pytest.mark.parametrize("abandoned", [False, True])
-async def test_an_abandoned_session_stays_until_its_timeout(zookeeper_node: Node, abandoned: bool) -> None:
+async def test_abandoning_a_session_keeps_its_ephemeral_znodes_and_closing_it_removes_them(
+    zookeeper_node: Node, abandoned: bool
+) -> None:
     """An abandoned session behaves like that of a killed process."""
     config = ZooKeeperConfig(connect=zookeeper_node.address)
     path = f"/abandoned-{abandoned}"
@@ -354,14 +356,14 @@ async def test_a_timeout_names_the_failure_of_the_tls_handshake(autojump_clock) 
         await port.first_connect()
 
 
-async def test_a_later_denied_multi_read_raises_its_own_code(kazoo, nursery) -> None:
+async def test_a_denied_multi_read_raises_no_auth(kazoo, nursery) -> None:
     nursery.start_soon(kazoo.fail_next, kazoo_errors.NoAuthError())
     with pytest.raises(RequestFailedError) as failed:
         await kazoo.port.read_many([GetData("/a"), GetData("/b")])
     assert failed.value.code is ZkCode.NO_AUTH
 
 
-async def test_a_read_that_is_above_the_limit_by_itself_is_named(kazoo) -> None:
+async def test_a_single_oversized_read_raises_request_too_large_with_its_path(kazoo) -> None:
     with pytest.raises(RequestTooLargeError, match="/long"):
         await kazoo.port.read_many([GetData("/a"), GetData("/long" * 200), GetData("/b")])
 
@@ -382,7 +384,7 @@ async def test_an_error_while_closing_is_only_logged(kazoo, caplog) -> None:
     assert "bad descriptor" in caplog.text
 
 
-async def test_a_port_that_is_cancelled_before_it_has_a_client_is_closed(stub: StubServer) -> None:
+async def test_cancelling_before_the_kazoo_client_exists_closes_the_session(stub: StubServer) -> None:
     port = KazooPort(ZooKeeperConfig(connect=stub.address))
     with trio.CancelScope() as scope:
         scope.cancel()

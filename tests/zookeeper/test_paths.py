@@ -24,7 +24,7 @@ def test_c53_sanitize_is_javas_form_encoding_with_percent_spaces(name: str, esca
     assert paths.desanitize(escaped) == name
 
 
-def test_a_literal_plus_reads_as_a_space() -> None:
+def test_desanitize_decodes_a_plus_as_a_space() -> None:
     assert paths.desanitize("a+b") == "a b"
 
 

@@ -76,7 +76,7 @@ def _value(data: bytes) -> object:
 
 
 @pytest.mark.parametrize("name", TREES)
-def test_every_znode_of_a_real_cluster_reads_and_is_written_the_same(name: str) -> None:
+def test_every_znode_of_a_real_cluster_round_trips(name: str) -> None:
     contents = texts(name)
     assert len(contents) > 50
     for path, text in contents.items():
@@ -218,7 +218,9 @@ def test_old_delegation_tokens_have_their_owner_as_requester() -> None:
     ],
 )
 @pytest.mark.parametrize("data", [b"{", b"[]", b"\xff\xfe", b'{"version":"x","config":3,"partitions":3}', b"null"])
-def test_broken_data_names_the_znode_and_what_to_do(reader: Callable[[bytes], object], path: str, data: bytes) -> None:
+def test_a_malformed_znode_raises_an_error_with_its_path_and_a_remedy(
+    reader: Callable[[bytes], object], path: str, data: bytes
+) -> None:
     with pytest.raises(ZnodeError) as caught:
         reader(data)
     assert caught.value.path == path
@@ -292,7 +294,7 @@ def test_only_a_controller_with_a_kraft_epoch_is_a_kraft_controller(epoch: int |
     ],
     ids=["token", "acl", "broker"],
 )
-def test_exactly_the_versions_that_kafka_reads_are_read(decode, content, known) -> None:
+def test_only_the_znode_format_versions_that_kafka_supports_are_decoded(decode, content, known) -> None:
     read = []
     for version in range(-1, 7):
         with suppress(ZnodeError):
@@ -303,7 +305,7 @@ def test_exactly_the_versions_that_kafka_reads_are_read(decode, content, known) 
 
 @pytest.mark.parametrize("prefix", [paths.ACL_CHANGE_PREFIX_LITERAL, paths.ACL_CHANGE_PREFIX_EXTENDED])
 @pytest.mark.parametrize("data", [b"TOPIC", b"TABLE:t"])
-def test_a_broken_acl_change_is_named_once(prefix: str, data: bytes) -> None:
+def test_the_error_for_a_malformed_acl_change_notification_has_its_path_once(prefix: str, data: bytes) -> None:
     with pytest.raises(ZnodeError) as caught:
         acl_znodes.decode_acl_change(f"{prefix}0", data)
     assert str(caught.value).count(f"{prefix}0") == 1
