@@ -60,7 +60,7 @@ class Driver:
         self.group = ConsumerGroup.load("g", self.environment, state, self.now_s)
 
     def beat(self, member_id, *, is_lost=False, is_written=True, **fields):
-        """Send a full heartbeat, and take the response unless it `is_lost`."""
+        """Send a heartbeat with all fields set. The member adopts the returned assignment unless `is_lost` is set."""
         epoch = self.epochs.get(member_id, 0)
         owned = [{"topic_id": topic, "partitions": [index]} for topic, index in self.owned.get(member_id, ())]
         known = self.group.members.get(member_id)
@@ -249,7 +249,7 @@ def test_a_pattern_prone_to_backtracking_is_matched_in_small_steps():
 
 
 def test_a_pattern_may_list_hundreds_of_topics():
-    """librdkafka joins the patterns of a subscription like this."""
+    """librdkafka joins all patterns of a subscription into one regex with `|`."""
     tables = [f"dbserver1.inventory.customers_{number:04}" for number in range(800)]
     pattern = "|".join(f"(^{table})" for table in tables)
     assert [name for part in matching(pattern, [tables[799], "other"]) for name in part] == [tables[799]]

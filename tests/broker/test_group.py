@@ -74,7 +74,7 @@ class Driver:
         pytest.fail("the group's deadline does not move")
 
     def make_stable(self, *instance_ids):
-        """Make a stable group in the initial delay, and return the ids of its members and the stored record."""
+        """Join and sync members until the group is stable. Return their member ids and the stored group record."""
         for each in instance_ids:
             self.join(instance_id=each)
         self.wait(2 * self.settings.initial_rebalance_delay_ms / 1000)

@@ -119,7 +119,7 @@ def test_replicas_share_their_batches_and_a_deleted_topic_frees_them(target):
 
 
 def test_an_isr_proposal_keeps_the_broker_epoch_in_which_the_leader_saw_the_follower():
-    """A retry must not vouch for a later incarnation, which may have an empty disk (KIP-903)."""
+    """A retry must not use the epoch of a restarted follower, whose disk may be empty (KIP-903)."""
     host = Mock(broker_id=1, lag_time_max_s=30, storage=Storage())
     host.now_s.return_value, host.is_stale.return_value = 0, False
     state = PartitionRegistration((1, 2), (1,), 1, 0, 0)
