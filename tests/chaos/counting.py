@@ -64,7 +64,7 @@ class Committed:
 
 
 def counts_after(directory, *, version=jars.DEFAULT_VERSION, **chaos):
-    """Return the counts that Streams has written for each customer, the right ones, and the verdict of the run."""
+    """Run Kafka Streams under faults. Return its counts per customer, the expected counts, and the chaos report."""
     options = {"release": jars.release(version), "default_replication_factor": 3, "min_insync_replicas": 2}
     with cluster(**options) as c, ExitStack() as stack:
         for topic in ("orders", "counts"):

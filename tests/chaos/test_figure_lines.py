@@ -1,4 +1,4 @@
-"""The sentences with the figures of a chaos run."""
+"""Tests the wording of the statistics in a chaos report."""
 
 import pytest
 

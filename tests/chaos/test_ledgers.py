@@ -1,4 +1,4 @@
-"""The ledgers find each kind of harm in a history that has it, and none in histories that only look alike."""
+"""The chaos ledgers detect each kind of finding, and report nothing for similar but harmless request histories."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""The verdict on constructed histories of a service: the trace of each absent input, its cause and its remedy."""
+"""Tests how a chaos report explains input that is missing from a service's output, and which advice it gives."""
 
 import pickle
 from collections import Counter

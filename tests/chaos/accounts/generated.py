@@ -160,7 +160,7 @@ class Outcome(NamedTuple):
 
     @property
     def excuses_a_hang(self):
-        """Whether a service has hung, and the run would exit with 0 for a reason that further input can rule out."""
+        """Whether a hung service would pass because the stall check was skipped for a reason not in UNDECIDABLE."""
         if "stalled" not in self.harm or self.report.figures.inputs is None or self.found or self.report.no_verdict:
             return False
         [reason] = (check.reason or "" for check in self.report.checks if check.kind == "stalled")
@@ -174,7 +174,7 @@ class Outcome(NamedTuple):
 
     @property
     def lacks_remedy(self):
-        """Whether a flaw has done harm, and no finding names its remedy."""
+        """Whether the application's flaw has caused a problem, but no finding gives the advice that fixes it."""
         advice = " ".join(finding.advice or "" for finding in self.report.findings)
         right = REMEDIES.get(self.case.flaw, ())
         if self.case.flaw == "gives-up" and self.harm == {"duplicated"}:  # This flaw also turns idempotence off.
@@ -237,7 +237,7 @@ def needed_remedies(case, directory):
 
 
 def harm_of(case, options, directory, orders, invoices, rejected):
-    """Return the kinds of harm, from the application's account, its database, and the values in the topics."""
+    """Return the kinds of finding that the application's own log, its database and the topics prove."""
     account = defaultdict(Counter)
     is_dead = {}
     for event, value in events_in(directory):
@@ -272,7 +272,7 @@ def is_stuck_at_a_former_leader(directory, last_orders):
 
 
 def possible_harm(case, directory, invoices, last_orders):
-    """Return the kinds of harm that the application may have done, although its account cannot prove them."""
+    """Return the kinds of finding that may be true, although the application's own log cannot prove them."""
     events = events_in(directory)
     acknowledged = Counter(value for event, value in events if event == "acknowledged")
     commits = defaultdict(list)
