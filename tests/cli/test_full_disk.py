@@ -1,4 +1,7 @@
-"""A command that cannot write a file names it, and leaves no part of it. A limit on file sizes is the full disk."""
+"""A command that cannot write a file reports its path and leaves no partial file.
+
+A file size limit simulates the full disk.
+"""
 
 import errno
 import resource

@@ -59,7 +59,7 @@ def refused(*arguments: str) -> str:
 
 @st.composite
 def mutated(draw: st.DrawFn) -> bytes:
-    """The beginning of a recorded file with some bytes changed; mostly with CRCs that are right again."""
+    """Draw the start of a recorded file with random damage. In most examples the CRCs are then recomputed."""
     number = draw(st.integers(0, len(SOURCES) - 1))
     data = bytearray(SOURCES[number][: draw(st.sampled_from(CUTS[number][:BATCHES_MAX]))])
     places = st.integers(0, len(data) - 1)

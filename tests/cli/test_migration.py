@@ -83,7 +83,7 @@ def format_directory(data: Path) -> None:
 
 
 def append(data: Path, *records: tuple[Any, int]) -> Path:
-    """Append records to the log of a stopped controller, made when it is not there."""
+    """Append records to a stopped controller's log, formatting the data directory first if it is missing."""
     if not data.exists():
         format_directory(data)
     log = MetadataLog.open(data)

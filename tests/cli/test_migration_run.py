@@ -495,7 +495,7 @@ async def test_rollback_sets_controller_epoch_to_the_higher_of_the_zk_and_kraft_
 
 @pytest.mark.integration
 def test_simulated_brokers_migrate_to_dual_write_and_roll_back(operator: Operator, zookeeper: FakeZooKeeper) -> None:
-    """Broker 0 becomes ZooKeeper's controller again when the test says so."""
+    """During the rollback, the test writes /controller itself to make broker 0 the controller again."""
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper) as c, ExitStack() as stack:
         done: list[str] = []
 
@@ -590,7 +590,7 @@ def edit_plan(operator: Operator, old: str, new: str) -> None:
 def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, signals: list[str], log: list[str]
 ) -> None:
-    """The command sends each signal, and goes on when the one before has been noticed."""
+    """The restart command sends the signals, each after the orchestrator has noticed the previous one."""
     noticed = itertools.count()
 
     def say(text: str) -> None:

@@ -26,7 +26,7 @@ QUICK: dict[str, Any] = {"cluster_id": CLUSTER_ID, **ELECTION}
 
 
 def join(node_id: int, known: Controller) -> Any:
-    """A controller that follows the quorum of another one."""
+    """Return a context manager for a controller that automatically joins the quorum of `known`."""
     servers: dict[str, Any] = {
         "controller_quorum_bootstrap_servers": known.address,
         "controller_quorum_auto_join_enable": True,
