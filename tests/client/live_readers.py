@@ -98,7 +98,7 @@ class LiveReaders:
         return offset
 
     def _shown(self, offset=None):
-        """Return the number and the offset of the change that the page shows for an offset, or of its newest."""
+        """Return the number and offset of the change that the page shows at `offset`, by default the newest change."""
         link = self.view.wait_event(lambda event: True, "served the page", DEADLINE_S)["ui"]
         query = "" if offset is None else f"?at={offset}"
         with urllib.request.urlopen(f"{link}view{query}", timeout=DEADLINE_S) as response:

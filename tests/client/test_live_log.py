@@ -123,7 +123,7 @@ def test_log_commands_give_the_same_output_for_a_live_quorum_and_its_data_direct
 
 
 def without_files(text):
-    """Return the lines without what depends on the source: names of files, and what a diagnosis could check."""
+    """Return the output lines without file names and "Checked" lines, which differ between live and stored logs."""
     kept = [line for line in text.splitlines() if not line.startswith(("Checked:", "Not checked:"))]
     lines = [json.loads(line) if line.startswith('{"') else line for line in kept]
     return [line | {"file": ""} if isinstance(line, dict) else line for line in lines]
