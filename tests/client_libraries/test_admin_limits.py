@@ -25,7 +25,7 @@ pytestmark = pytest.mark.pykraft_only
 
 
 def own_cluster(**settings):
-    """Mark a case that gets a new cluster, in which no session ends and no follower leaves an ISR."""
+    """Return a decorator that gives a test its own cluster, with very long session and replica lag timeouts."""
     mark = pytest.mark.cluster(broker_session_timeout_ms=600_000, replica_lag_time_max_ms=600_000, **settings)
     return lambda case: pytest.mark.faults(mark(case))
 
