@@ -82,7 +82,7 @@ def test_stored_segments_and_checkpoints_are_read_and_verified(stored, name, hos
 @every_release
 @pytest.mark.parametrize(("name", "host"), [("data", "broker"), ("edited", "renamed")])
 def test_a_controller_continues_on_the_data_directory(stored, name, host):
-    """The cluster id is in meta.properties, the epoch in quorum-state."""
+    """The controller must read its cluster id from meta.properties and its last epoch from quorum-state."""
     epoch = json.loads((stored / name / "__cluster_metadata-0" / "quorum-state").read_text())["leaderEpoch"]
     with controller(data_directory=stored / name) as c:
         assert c.cluster_id == CLUSTER_ID
