@@ -15,7 +15,7 @@ OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
 
 
 def unrelated_to(mutant: Mutant, result: Result) -> str | None:
-    """Say why the result of a controller case does not count as the discovery of its mutant, or return None."""
+    """Return why a case's result does not prove that it detected the injected defect, or None if it does."""
     if result.verdict is not Verdict.FAIL:
         return f"the verdict is {result.verdict}"
     if result.step is not None:

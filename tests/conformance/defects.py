@@ -32,7 +32,7 @@ class Defect:
         self._voters = [HostPort.parse(each.partition("@")[2]) for each in voters.split(",")]
         self._was_unfenced = self._wants_fence = False
         self._late_s = []
-        """The durations of the latest heartbeats, as long as each took a quiet period or more."""
+        """The durations of the most recent consecutive heartbeats that each took at least `_quiet_s`."""
 
     async def __call__(self, message, /, deliver):
         return await self._apply(Request(message, 0), deliver)
@@ -110,7 +110,7 @@ class Defect:
         return await deliver(request.sent)
 
     async def _timed(self, request, deliver):
-        """Pass a request on, and note how late the response is if it is a heartbeat of a broker that has caught up."""
+        """Deliver a request. For a heartbeat without WantFence, update `_late_s` with the response time."""
         begun_s = trio.current_time()
         response = await deliver(request.sent)
         if request.api == "BrokerHeartbeat" and not request.message.want_fence:

@@ -1,4 +1,4 @@
-"""Writes record batches as another implementation might, with fields that Kafka's writer leaves alone."""
+"""Builds record batches with unusual field values that Kafka never writes but another implementation might."""
 
 import gzip
 import struct

@@ -21,7 +21,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, Delete
 AS_RULES = {
     "serves_another_state": misreads("ZkMigrationStateRecord", zk_migration_state=ZkMigrationState.PRE_MIGRATION)
 }
-"""The defects that are fault rules, because the controller itself could not go on with them."""
+"""The defects that are injected as fault rules, because patching them in would break the controller itself."""
 
 
 def patched(mutant):

@@ -91,7 +91,7 @@ class ZkModeApis:
         }
 
     async def _alter_partition(self, send, connection, request, *arguments, **options):
-        """Before the takeover, the broker's own controller gets AlterPartition, and rejects it."""
+        """Send a request, but fail AlterPartition until a KRaft controller has taken over."""
         if request.API_KEY == ApiKey.ALTER_PARTITION and not self._has_kraft_controller:
             return response_class(request.API_KEY)(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
         return await send(connection, request, *arguments, **options)

@@ -1,4 +1,4 @@
-"""A controller that differs from Kafka's habits, where no node or client depends on them, fails no MUST case."""
+"""A controller fails no MUST case for differing from Kafka in ways that no broker or client depends on."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""The scenarios that wait for a broker session run beside earlier groups, with the same verdicts as after them."""
+"""Scenarios that wait for session expiry run in the background of earlier cases, without changing any verdict."""
 
 from functools import partial
 

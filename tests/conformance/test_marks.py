@@ -1,4 +1,4 @@
-"""A differing row is marked at the field that it is about, and nowhere if that is uncertain."""
+"""A report highlights the message field that differs, and highlights nothing if it cannot identify the field."""
 
 from pykraft.conformance.pages.marks import marks
 from pykraft.conformance.rows import compared

@@ -40,10 +40,10 @@ RESPONSE_TIMEOUT_S: Final = 15.0
 QUICK: Final = 0.6, 0.4
 QUICK_WITH_SESSIONS: Final = 2.0, 0.4
 PATIENT: Final = 20.0, 5.0
-"""The seconds for which a case with a mutant waits for something to happen, and to see that nothing happens."""
+"""The timeout for an expected event, and the time to watch for a forbidden one, both in seconds."""
 DEFAULT_WAIT_S: Final = target.RESPONSE_TIMEOUT_S * migration_run.STEP_TIMEOUT_FACTOR
 WITH_KRAFT_BROKER: Final = {"C-MIG-27", "C-MIG-28", "C-MIG-31", "C-MIG-33", "C-MIG-35", "C-MIG-37"}
-"""The cases that wait while a KRaft broker is unfenced, whose session could end the wait."""
+"""The cases whose wait could end wrongly because a KRaft broker's session expires."""
 TAKEOVER: Final = ("C-MIG-02", "C-MIG-01", "C-MIG-06", "C-MIG-07")
 
 pytestmark = pytest.mark.integration
@@ -102,7 +102,7 @@ def test_migration_cases_pass_with_only_their_declared_apis_and_are_skipped_if_o
 
 
 def only_steps(ids, adapted=lambda step: step):
-    """Return a patch that leaves only the takeover and the steps of these cases, the latter `adapted`."""
+    """Return a patch that runs only the takeover steps and the cases `ids`, whose steps pass through `adapted`."""
     takeover = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in TAKEOVER]
     chosen = [each for each in steps.STEPS if each in takeover or each.case.id in ids]
     while chosen[-1].case.id not in ids:
@@ -122,9 +122,10 @@ def mutated(mutant, zookeeper, **settings):
 
 
 def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: float) -> list[Result]:
-    """Run the takeover and these cases. Only their own waits, which a mutant makes expire, have the given lengths.
+    """Run the takeover and the cases `ids` against a controller with an injected defect.
 
-    Where they wait with a KRaft broker, the sessions and their renewals are shortened in the same proportion.
+    `timeout_s` and `quiet_s` apply only to those cases, whose waits the defect makes expire. For cases in
+    WITH_KRAFT_BROKER, the session timeout and the heartbeat interval are shortened in proportion.
     """
 
     def hurried(step):

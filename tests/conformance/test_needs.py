@@ -18,7 +18,7 @@ from tests.conformance.controller_runs import CASES, RELEASE, declared_versions,
 from tests.support.profile import NIGHTLY
 
 ABOUT_THE_LIST = ("C-AV-01", "C-AV-06", "C-AV-07", "C-AV-08")
-"""The cases that need nothing, and fail when APIs are missing."""
+"""The cases that check the ApiVersions list itself. They declare no APIs, but fail if any are missing."""
 SHORT_TIMEOUT_S = 1.0
 GROUPS = sorted({case.id.rpartition("-")[0] for case in CASES})
 

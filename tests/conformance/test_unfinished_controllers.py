@@ -1,4 +1,4 @@
-"""A controller that lacks APIs, or has them only in name, gets a clean result that names the causes.
+"""For a controller with missing or stubbed APIs, the suite reports the causes and has no internal errors.
 
 Every build tries a few APIs, and PYKRAFT_PROFILE=nightly all of them.
 """
@@ -43,7 +43,7 @@ def without(*names):
 
 
 def users_of(api):
-    """Return the cases that declare an API, with those that use whatever is listed."""
+    """Return the ids of the cases that declare `api`, and of those that use any API that the target advertises."""
     declaring = [case.id for case in CASES if any(need.key == api_key(api) for need in case.apis)]
     others = ["C-AV", "C-COD-17", "C-FET-01", "C-FET-12", "C-REG-01", "C-SHD-03", "C-TOP-01", "C-TOP-13"]
     return declaring + others

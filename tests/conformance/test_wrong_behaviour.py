@@ -1,4 +1,4 @@
-"""The failures that one wrong behaviour causes are one cause, on the first screen, and harmless ones are warnings."""
+"""Failures from one defect are grouped as one cause at the top of the report. Harmless differences are warnings."""
 
 import json
 from contextlib import contextmanager

@@ -43,7 +43,7 @@ class Fault:
     after: Any = unchanged
     latency_s: float = 0
     reads_once: bool = False
-    """Whether the proxy expects a frame's size in one piece."""
+    """Whether the proxy wrongly assumes that a frame's size prefix arrives in a single read."""
 
 
 class Link:

@@ -57,7 +57,10 @@ def state(target):
 
 @contextmanager
 def application(target):
-    """Yield a function that passes one record through a transaction. The names are the suite's, without a prefix."""
+    """Yield a function that sends one record in a transaction, as an unrelated application on the cluster would.
+
+    Its topic, group and transactional id have the names that the suite uses, but without the suite's prefix.
+    """
     servers, numbers = {"bootstrap.servers": target.bootstrap_servers}, count()
     producer = Producer(servers | {"transactional.id": "tx-0"})
     producer.init_transactions(DEADLINE_S)
@@ -112,7 +115,7 @@ def test_complete_and_interrupted_runs_leave_other_users_resources_unchanged():
 
 
 def test_an_interruption_during_a_join_leaves_no_group(monkeypatch):
-    """A join that the broker takes after the clean-up has listed the members would keep its group alive."""
+    """A JoinGroup that is handled after the clean-up has listed the members would keep the group alive."""
     with cluster(1) as target:
         client = Client(discover([HostPort.parse(target.bootstrap_servers)], DEADLINE_S).endpoint, new_prefix())
         fields = {"session_timeout_ms": 60_000, "rebalance_timeout_ms": 60_000, "protocol_type": "other"}
