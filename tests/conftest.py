@@ -58,7 +58,7 @@ def tier_of_file(path: Path) -> str | None:
 
 
 def sequence_of(item: pytest.Item) -> str:
-    """Return the file of a test that shares real nodes with the other tests there, and so may depend on them."""
+    """Return the test's file if it shares real Kafka nodes with other tests of that file, or else an empty string."""
     scopes = {each.scope for fixtures in item._fixtureinfo.name2fixturedefs.values() for each in fixtures}
     return item.nodeid.partition("::")[0] if tier_of(item) == "kafka" and "module" in scopes else ""
 
