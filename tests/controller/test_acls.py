@@ -378,7 +378,7 @@ def test_matching_many_acl_filters_at_once_equals_matching_each_separately(seed:
 
 
 def test_filters_are_not_compared_with_each_acl() -> None:
-    """Each of 1 000 ACLs is compared with the three combinations of fields that 3 000 filters name."""
+    """The 3 000 filters are indexed by their three combinations of fields, so an ACL needs only three lookups."""
     matches = AclMatches(())
     for number in range(1_000):
         matches.add(AclFilter(2, f"t{number}", LITERAL, None, None, ANY, ANY))

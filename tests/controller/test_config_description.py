@@ -134,7 +134,7 @@ def test_describing_a_topic_lists_all_its_configs_sorted_by_name(cluster: Cluste
 
 
 def test_an_internal_topic_config_is_described_only_if_it_is_set() -> None:
-    """TopicConfig.INTERNAL_SEGMENT_BYTES_CONFIG, from 4.1 on."""
+    """Kafka has TopicConfig.INTERNAL_SEGMENT_BYTES_CONFIG from 4.1 on."""
     cluster = Cluster(MetadataVersion.IBP_4_1_IV1)
     cluster.start(1)
     cluster.create("t", [1])
@@ -179,7 +179,7 @@ def test_described_values_are_normalized_by_their_type(cluster: Cluster) -> None
 
 
 def test_broker_retention_hours_are_described_as_topic_retention_ms(cluster: Cluster) -> None:
-    """log.retention.hours is no synonym that shows, because log.retention.ms comes first and has no value."""
+    """log.retention.hours is not listed as a synonym, because log.retention.ms comes first and is unset."""
     found = entry(cluster, TOPIC, "t", "retention.ms")
     assert (value_of(found), found.synonyms) == ((str(72 * 3_600_000), DEFAULT), [])
     put(cluster, BROKER, "", log_retention_ms="-5")

@@ -69,7 +69,7 @@ def test_a_reassignment_that_changes_the_replication_factor_fails_if_the_request
 
 
 def in_sync(cluster: Cluster, *isr: int) -> None:
-    """Set the ISR as a record would, without completing anything."""
+    """Set the ISR of partition a-0 by applying a record directly, so that no reassignment completes."""
     record = PartitionChangeRecord(0, cluster.image.topics_by_name["a"].id, isr=list(isr))
     cluster.apply([ApiMessageAndVersion(record, 1)])
 

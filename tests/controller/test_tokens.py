@@ -156,7 +156,7 @@ def test_the_requested_lifetime_is_capped_by_the_configured_limits(
 
 
 def test_token_timestamps_are_capped_at_the_int64_maximum() -> None:
-    """SaslSslAdminIntegrationTest.testCreateTokenWithOverflowTimestamp (Kafka 4.1)."""
+    """Kafka 4.1 tests this in SaslSslAdminIntegrationTest.testCreateTokenWithOverflowTimestamp."""
     ends_ms = (1 << 63) - 1
     cluster = Cluster(
         delegation_token_secret_key="secret",
