@@ -12,7 +12,7 @@ PAGE = (ROOT / "docs/reference/limits.md").read_text() + (ROOT / "docs/internals
 ROWS = re.findall(r"^\|[^|]+\| ([\d,]+) ?(KiB|MiB|GiB|)[^|]*\|.*<!-- ([\w.]+) -->", PAGE, re.MULTILINE)
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 NOT_ON_INPUT = ("conformance/", "simulator/", "lab/", "protocol/")
-"""Packages whose constants bound pykraft's own checks, or are the ranges of Kafka's wire types."""
+"""Packages whose constants are not input limits: they bound internal checks or describe Kafka's wire types."""
 RANGES = re.compile(r"(PORT|NODE_ID|EPOCH|INT32|INT64|SHOWN|ATTEMPTS|RESTARTS|LEVEL|_INT|NEXT|SHORT)_MAX|^_|ui\.")
 """Matches constants that need no entry: ranges of a type, lengths of a message and numbers of retries."""
 
