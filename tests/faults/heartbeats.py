@@ -1,4 +1,4 @@
-"""A controller, and heartbeats to inject faults into."""
+"""A controller fixture and helpers that send it heartbeats, for the tests of fault rules."""
 
 from __future__ import annotations
 

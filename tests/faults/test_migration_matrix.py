@@ -58,7 +58,7 @@ def test_the_migration_survives_each_crash_point_in_each_state(state: str, addre
 
 @pytest.mark.parametrize("number", range(len(FAULTS)))
 def test_the_migration_survives_a_fault_at_each_zookeeper_request(number: int, address: str | None) -> None:
-    """Each request has one of the faults, and all of them in the nightly build."""
+    """A normal build injects one kind of fault at each request, and the nightly build injects every kind."""
     first, step = (1, 1) if NIGHTLY else (number + 1, len(FAULTS))
 
     def disturb(c: Controller, nth: int) -> Rule[Any]:

@@ -1,4 +1,4 @@
-"""A rule that makes a message leaves a request to the controller if its version has no schema."""
+"""A fault rule that has to build a message ignores requests with an unknown API version."""
 
 import pytest
 
