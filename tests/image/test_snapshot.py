@@ -114,7 +114,7 @@ def partition(topic: int, number: int) -> PartitionRecord:
 
 
 def anything() -> st.SearchStrategy[Any]:
-    """Records on few keys; many do not fit the image, and `apply_what_fits` skips them."""
+    """Return a strategy for random records that share a few ids. `apply_what_fits` skips the many invalid ones."""
     few = st.integers(0, 2)
     return st.one_of(
         sundry_records().map(lambda record: record.message),
