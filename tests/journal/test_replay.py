@@ -25,7 +25,7 @@ RECORDED: Final = Path(__file__).parents[1] / "data/journal/kafka-3.9.1.journal"
 
 
 async def lived(node: Node) -> Journal:
-    """The journal of a broker that registers, gets a topic and reads the log."""
+    """Register a broker, create a topic and fetch the log. Return the journal of these requests."""
     journal = Journal()
     node.services.gate.interceptors = (journal,)
     async with connected(node) as client:
