@@ -1,4 +1,4 @@
-"""Writes the metadata log of a model cluster that suffers random faults, in virtual time, and notes what was done."""
+"""Generates the metadata log of a model cluster under random faults in virtual time, and records the faults."""
 
 import random
 from collections import Counter

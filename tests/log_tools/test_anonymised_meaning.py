@@ -71,7 +71,7 @@ def anonymised(directory, records, *options):
 
 
 def decisions(path):
-    """Return the decision for each user, host and resource of a log, in the order in which its records name them."""
+    """Return whether READ is authorized for each combination of a log's users, hosts and resources, in log order."""
     users, hosts, resources = [], [], []
     for record in open_log(path):
         match record.message:

@@ -1,4 +1,4 @@
-"""What `log diagnose` says of an excerpt is true of the whole log, and pasted lines are used or counted."""
+"""Findings of `log diagnose` on a dump excerpt hold for the whole log, and no line is dropped silently."""
 
 import json
 import random
@@ -24,7 +24,7 @@ WORDS = *TYPES, "baseOffset", "payload", '"fenced":1', '"fenced":-1', '"leader":
 
 
 class Whole:
-    """A binary log, its texts, and what is true of it."""
+    """A complete binary log and its text dumps, used as the ground truth for findings about excerpts."""
 
     def __init__(self, path):
         log = open_log(path)
@@ -45,7 +45,7 @@ class Whole:
         return topic and topic.partitions.get(finding.partition)
 
     def holds(self, finding, offset):
-        """Return whether a finding's sentence is true of the cluster at an offset."""
+        """Return whether the complete log confirms a finding at `offset`."""
         state, text = self.state(finding, offset), finding.text
         own = [each for each in self.history if each.offset >= offset and each.broker == finding.broker]
         match finding.kind:
@@ -125,7 +125,7 @@ NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
 
 
 def check_outages(whole, found, offsets):
-    """Return the number of outages whose records are at these offsets, and which the excerpt therefore reports."""
+    """Assert that the excerpt reports every outage whose records are among `offsets`, and return their number."""
     told = {(each.kind, each.offset) for each in found.findings(with_risks=True)}
     needed = {"offline-partition": [0], "past-quorum-outage": [-1, 0, 1]}
     held = {

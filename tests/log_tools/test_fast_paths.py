@@ -45,7 +45,7 @@ def no_ops(times, first=1, epoch=1):
 
 
 def outcomes(path):
-    """Return what each reader makes of a segment."""
+    """Return the results or errors of verifying, dumping, replaying and opening a segment."""
     log = StoredLog(path, (path,), ())
     verifier = Verifier(log)
     found = [[*verifier.findings()], verifier.batches, verifier.records, dump_text(path, "3.9")]

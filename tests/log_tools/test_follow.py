@@ -26,7 +26,7 @@ def setting(value):
 
 
 def followed(log, *actions):
-    """Return what is yielded from the end of the log on, with one action for each wait."""
+    """Follow the log from its end, running the next action whenever it waits. Return the changes seen."""
     found, left = [], iter(actions)
 
     def wait(place):

@@ -103,7 +103,7 @@ def test_compare_finds_lagging_and_diverged_controllers(capsys):
 
 @pytest.mark.integration
 def test_follow_continues_after_a_truncation_without_repeating_changes(tmp_path):
-    """The old leader's directory becomes what it would be after that node has followed its successor."""
+    """The test simulates the truncation by giving the old leader's directory the new leader's log."""
     [segment] = shutil.copytree(INCIDENT / "leader", tmp_path / "node").rglob("*.log")
     [later] = (INCIDENT / "successor").rglob("*.log")
     command = [*PYKRAFT, "log", "follow", str(tmp_path / "node"), "--from", "0", "--json"]

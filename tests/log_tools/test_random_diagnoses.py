@@ -105,7 +105,10 @@ def named(findings, *kinds):
 
 
 def check_traces(faults, records, diagnoses):
-    """Each fencing, failed directory and drop from an ISR is named with its broker, and no clean stop as a failure."""
+    """Assert that each fencing, directory failure and ISR shrink is diagnosed with its broker.
+
+    A clean shutdown must not be diagnosed as a failure.
+    """
     for record in records:
         change, findings = record.message, diagnoses[record.offset]
         during = [each for each in faults if each.began_ms <= record.timestamp_ms <= (each.ended_ms or 0)]
@@ -136,7 +139,7 @@ def check_traces(faults, records, diagnoses):
 
 
 def check_outages(writes, records, diagnoses):
-    """No broker that knew of a reported outage acknowledged a write before the record that ended it."""
+    """Assert that no broker acknowledged a write during a reported outage that it already knew about."""
     for write in writes:
         then = [each for each in records if each.timestamp_ms <= write.ended_ms + 1]
         for finding in diagnoses[then[-1].offset] if then else ():

@@ -30,7 +30,7 @@ SESSION_MS = 1000
 
 
 class Run:
-    """A cluster under load, and what its producers were told."""
+    """Applies random operations and writes to a cluster, and tracks the acknowledged messages."""
 
     def __init__(self, c, draw):
         self.c, self.draw = c, draw

@@ -45,7 +45,7 @@ def replica(data, end, name="a-0"):
 @pytest.fixture
 def recover(tmp_path, capsys, caplog):
     def call(*words):
-        """Return the exit code, the output with the warnings, and the recovered segment."""
+        """Run `log recover`. Return its exit code, its output with the warnings, and the recovered segments."""
         shutil.rmtree("new", ignore_errors=True)
         caplog.clear()
         code = main(["log", "recover", "c", "b2", *map(str, words), "--to", "new", "--node-id=9", "--json"])

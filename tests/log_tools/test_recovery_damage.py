@@ -1,4 +1,4 @@
-"""Which gaps cost the newest replica its lead in `log recover`: those of damage, and not those that a crash leaves.
+"""`log recover` elects the newest replica if a crash explains its offset gap, but not if the gap is damage.
 
 Broker 2 has all 30 acknowledged messages. Broker 1 has one more, and the gap.
 """

@@ -224,7 +224,7 @@ def test_the_log_start_offset_of_a_discarded_replica_is_still_reported_as_a_dele
 
 
 def test_a_future_replica_is_ranked_by_the_leader_epoch_of_the_torn_replica_it_replaces(log, tmp_path, capsys):
-    """Broker 1 has led in epoch 2, so the messages of epoch 1 on broker 2 were to be truncated."""
+    """Broker 1 was leader in epoch 2, so broker 2 would have had to truncate its messages of epoch 1."""
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(3, 0), [(0, 0), (2, 5)])
     future_replica(tmp_path, 5)
     stale = messages(2, 0) + messages(6, 1)[2:]
@@ -256,7 +256,7 @@ def test_a_future_copy_of_a_deleted_topic_is_not_renamed(log, tmp_path, capsys):
 
 
 def test_the_recovered_log_assigns_a_replica_to_the_directory_where_it_was_found(log, tmp_path, capsys):
-    """Kafka would load a future copy in the directory that the log names, which is not among the inputs."""
+    """Otherwise Kafka could load an unchecked future replica from the previously assigned directory."""
     write_meta_properties(replica(tmp_path, 1, 0, 5).parent, MetaProperties(CLUSTER_ID, 1, b"3" * 16))
     replica(tmp_path, 2, 0, 5)
     state = recovered(capsys, "c", "b1", "b2")[2]
@@ -348,7 +348,7 @@ def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, t
 @pytest.mark.parametrize("new_epoch", [1, 2])
 @pytest.mark.parametrize(("idle", "has_snapshot"), [(0, False), (30, False), (30, True)])
 def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
-    """The new log ends before the old one's snapshot, passes it, or has only a later snapshot of its own."""
+    """The reformatted log may end before or after the old log's snapshot, or have only its own later snapshot."""
     log.idle(5)
     log.compact()
     empty = new_log(tmp_path / "empty", brokers=())

@@ -68,7 +68,7 @@ class RefusedByTheCheckError(AssertionError):
 
 
 class Story:
-    """A cluster's life, the loss of its quorum, and its recovery."""
+    """A seeded scenario in which a model cluster runs, loses its controller quorum, and is recovered."""
 
     def __init__(self, seed, path):
         draw = self.draw = random.Random(seed)
@@ -306,7 +306,7 @@ class Story:
         return True
 
     def directories(self, key, nodes):
-        """Return the copies of a partition as the inputs of some nodes have them."""
+        """Return the directories of the partition `key` in the recovery inputs of `nodes`."""
         found = (self.inputs[node] / name for (node, name), own in self.keys.items() if own == key and node in nodes)
         return [directory for directory in found if directory.exists()]
 
@@ -346,7 +346,7 @@ class Story:
         )
 
     def check(self, *, is_leader_random=False):
-        """Recover, and return the numbers of messages that had to be readable, and that are only saved."""
+        """Run the recovery and verify it. Return the counts of readable messages and of those only backed up."""
         c, found = self.c, self.recover()
         log = pykraft.open_log(self.path / "new")
         image, before = log.image(), log.image(found["last_offset"])
@@ -535,7 +535,7 @@ class RemovalStory(RetentionStory):
         return found
 
     def shown(self, key, image):
-        """Unless a setting explains their removal, messages that another replica still has must be saved."""
+        """Return the messages that must survive the recovery, omitting those whose removal a setting explains."""
         keeps_all = self.configs[self.c.image.topics_by_id[key[0]].name][-2:] == self.KEEPS_ALL
         return Story.shown(self, key, image) - (self.superseded if keeps_all else self.removed)
 
@@ -678,7 +678,7 @@ def test_a_damaged_replica_loses_leadership_and_a_merely_crashed_one_does_not(tm
 
 
 def spoil(draw, placement):
-    """Change one random choice of a placement."""
+    """Corrupt one random decision about which replicas a recovery keeps, backs up or treats as complete."""
     copy = draw.choice([*placement.beyond_leader])
     match draw.randrange(3):
         case 0:

@@ -111,7 +111,10 @@ def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_addr
 @pytest.mark.nightly
 @pytest.mark.parametrize("shape", SHAPES)
 def test_brokers_started_midway_through_a_replay_agree_with_the_log(shape, tmp_path):
-    """`broker_properties` for a recorded id, and `kafka_cluster` for an observer; both join when the topics exist."""
+    """A recorded broker and an observer both join after the topics exist.
+
+    The first is started with `broker_properties`, and the second with `kafka_cluster`.
+    """
     log, release = open_log(DATA / "shapes" / shape), SHAPES[shape][1]
     start = max(each.offset for each in log.history() if each.kind == "broker-registered")
     with replay(log, start=start, node_id=4000) as r, Lab(tmp_path / "recorded", release) as lab:

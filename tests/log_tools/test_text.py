@@ -1,4 +1,4 @@
-"""The text of a dump reads as the binary files do, and an excerpt says only what the whole log says."""
+"""A text dump gives the same results as the binary log, and an excerpt never contradicts the whole log."""
 
 import json
 import logging

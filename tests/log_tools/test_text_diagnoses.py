@@ -1,4 +1,4 @@
-"""`diagnose` claims nothing from Kafka's text of a log that the binary log does not bear out."""
+"""Every finding of `diagnose` on kafka-dump-log's text is confirmed by the binary log."""
 
 import re
 
