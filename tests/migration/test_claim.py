@@ -536,7 +536,7 @@ def test_a_claim_counts_as_already_made_only_for_the_same_controller_id_and_epoc
 
 
 class Refusing:
-    """A port that gives each transaction the result `codes`, and counts them."""
+    """A ZooKeeper client wrapper that returns `codes` for every multi request, and counts these requests."""
 
     def __init__(self, port, codes):
         self._port, self._results, self.count = port, [OpResult(each) for each in codes], 0

@@ -608,7 +608,7 @@ async def test_the_batch_size_is_the_larger_of_the_configured_and_the_built_in_m
 
 
 async def test_without_an_encoder_secret_passwords_are_copied_and_written_unchanged(autojump_clock) -> None:
-    """As with Kafka's PasswordEncoder.NOOP."""
+    """Kafka's PasswordEncoder.NOOP also leaves passwords unchanged."""
     name = "listener.name.x.ssl.key.password"
     server = server_with({"/config/brokers/0": json.dumps({"config": {name: "first"}})})
     async with migrating_controller(server.connect()) as h:

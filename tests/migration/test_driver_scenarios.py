@@ -1,4 +1,4 @@
-"""The migration driver's stories; `driver_harness.py` lists their commands."""
+"""Runs the scenario files of the migration driver. `driver_harness.py` lists their commands."""
 
 from __future__ import annotations
 

@@ -215,7 +215,7 @@ async def test_the_next_leader_completes_the_work_after_a_crash_at_any_request(
 
 
 def steps_in(log: Log) -> int:
-    """How many of the dual writes the log has."""
+    """Return how many of the changes in DUAL_WRITES the log contains."""
     messages = [record.message for record in log.decoded()]
     return sum(records[-1] in messages for records in DUAL_WRITES)
 

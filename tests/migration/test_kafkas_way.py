@@ -47,7 +47,7 @@ def change(**fields):
 
 
 def counted(plan):
-    """Return the number of writes by type, or "fails"."""
+    """Call `plan` and return its number of ZooKeeper writes by type, or "fails" if it raises ReproducedError."""
     try:
         return dict(count_by_type(plan()))
     except ReproducedError:
@@ -193,7 +193,10 @@ def summary(requests):
 
 @pytest.fixture
 def requests_of(sides):
-    """Return Kafka's requests after some records. Partition 0 is on brokers 0 and 1, partition 1 on 0, and 2 on 1."""
+    """Return a function that applies records and returns the resulting broker requests in `like_kafka` mode.
+
+    Partition 0 is on brokers 0 and 1, partition 1 on broker 0, and partition 2 on broker 1.
+    """
 
     def build(*records):
         sides.apply(*records)

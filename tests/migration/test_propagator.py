@@ -143,7 +143,7 @@ def test_c47_a_replica_that_was_moved_away_is_stopped_and_deleted_last(cluster: 
 
 
 def test_c60_controllers_are_not_listed_as_live_brokers_in_update_metadata(cluster: Cluster) -> None:
-    """KAFKA-16515: brokers know their controller from the quorum; clients would take a listed one for a broker."""
+    """Clients would mistake a listed controller for a broker, and brokers find it through the quorum (KAFKA-16515)."""
     end = ControllerEndpoint(name="CONTROLLER", host="c", port=9093, security_protocol=0)
     cluster.apply(RegisterControllerRecord(controller_id=3000, zk_migration_ready=True, end_points=[end]))
     cluster.image.take_delta()

@@ -102,7 +102,7 @@ async def test_fencing_a_broker_reports_the_avoided_kafka_problem(autojump_clock
 
 
 async def test_each_delta_is_passed_to_the_broker_channels_immediately_and_unmerged(autojump_clock, c):
-    """A later image can lack the topic from which a change has moved a replica."""
+    """Merging deltas could lose a replica move, because its topic may be deleted in the later image."""
     deltas = []
     c.writer.subscribe(lambda image, delta: deltas.append(delta))
     await c.write(SHRINK)
@@ -249,7 +249,7 @@ async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
 
 @pytest.mark.parametrize("can_commit", [True, False], ids=["restored", "deposed"])
 async def test_only_a_leader_that_can_still_commit_marks_its_log_as_refused(c, server, can_commit, autojump_clock):
-    """A deposed leader finds a later epoch in /migration too, and has the log of its successor."""
+    """A deposed leader also finds a later epoch in /migration, but its log is valid: its successor continues it."""
     epoch = c.runner.driver.leadership.kraft_controller_epoch
     successor = c.runner.driver.leadership.with_leader(NODE_ID + 1, epoch + 2)
     await set_data(c.port, paths.MIGRATION, successor.encode(), ANY_VERSION)

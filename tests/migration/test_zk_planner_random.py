@@ -1,4 +1,4 @@
-"""Random changes: following deltas and comparing everything lead to the same ZooKeeper."""
+"""After random metadata changes, incremental writes and a full reconcile produce the same znodes."""
 
 from __future__ import annotations
 

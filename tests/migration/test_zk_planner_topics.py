@@ -96,7 +96,7 @@ async def test_a_topic_created_again_under_its_name_keeps_its_config(sides: Side
 
 
 async def test_c51_l16_a_reconcile_finds_a_topic_created_again(sides: Sides) -> None:
-    """Kafka creates before it deletes, and loses the topic."""
+    """Kafka's controller creates the new topic before it deletes the old one, and so loses the topic."""
     await sides.follow(*topic(1, "t", 2))
     sides.apply(RemoveTopicRecord(topic_id=topic_id(1)), *topic(2, "t"))
     sides.image.take_delta()

@@ -25,7 +25,7 @@ def record(story, host, server, version):
 
 
 def under_pykraft(story, version, *, like_kafka):
-    """Return the last outcome of a story, and the problems that were reported."""
+    """Run a migration procedure with pykraft. Return the last step's outcome and the reported Kafka problems."""
     outcomes = []
     told = []
     _run(story, version, partial(PykraftNode, version, like_kafka, told), None, outcomes.append)

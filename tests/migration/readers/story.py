@@ -126,7 +126,7 @@ class Story:
         }
 
     def _delete_spare_spelling(self):
-        """The operator deletes a user's unescaped znode that equals the escaped one, once its notification is old."""
+        """Delete one user's unescaped znode that duplicates the escaped one and has no change notification left."""
         nodes = self.zookeeper.tree.nodes
         announced = {
             json.loads(nodes[f"{CONFIG_CHANGES}/{n}"].data)["entity_path"] for n in nodes[CONFIG_CHANGES].children

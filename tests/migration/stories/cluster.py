@@ -164,7 +164,10 @@ class Cluster:
         return await self._ask(request_class(ApiKey.ALLOCATE_PRODUCER_IDS)(1, self._identities[1].epoch))
 
     def _led(self, name, number):
-        """Return a partition's topic id, state and leader. Once the controllers differ, the partition may be gone."""
+        """Return a partition's topic id, state and leader, or placeholders if it does not exist.
+
+        The partition can be missing once the runs under the two controllers have diverged.
+        """
         topic = self.image.topics_by_name.get(name)
         if topic is None or number not in topic.partitions:
             return bytes([255] * 16), self._marker, self._identities[1]
