@@ -46,7 +46,7 @@ class Cluster:
     holder: Controller | None = field(default_factory=lambda: Controller(broker_id=1, kraft_controller_epoch=-1))
     due: int | None = None
     down: int | None = None
-    """A node that did not start with its new settings, until it gets others."""
+    """The id of a node that failed to start with its new settings. It stays down until they change again."""
     done: list[str] = field(default_factory=list)
 
     @property

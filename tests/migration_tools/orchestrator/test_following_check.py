@@ -1,4 +1,4 @@
-"""The check of a rollback queries few topics, and finds what a query of every broker about every topic finds."""
+"""The rollback's check for stale brokers queries few topics, but finds the same as querying all of them."""
 
 from collections import Counter
 from random import Random
@@ -32,7 +32,7 @@ def small_limits(monkeypatch):
 
 
 class Site:
-    """A cluster in dual write. Each broker knows the changes that have reached it, and has messages where it leads."""
+    """A model cluster in dual write. Each broker knows only the changes sent to it, and each leader has messages."""
 
     def __init__(self, seed=0):
         self.rng, self.asked = Random(seed), Counter()

@@ -214,7 +214,7 @@ def test_a_rollback_does_not_hand_zookeeper_back_while_a_kraft_controller_still_
 
 
 def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
-    """The controllers held ZooKeeper, and too few of them are left to elect leaders of partitions."""
+    """The KRaft quorum has claimed ZooKeeper and lost its majority, so nobody can elect partition leaders."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
     for left in (2, 1):

@@ -1,4 +1,4 @@
-"""Every reason to wait has a way out, and a node that has died is reported as that."""
+"""Each reason for the orchestrator to wait is transient or has a remedy, and a dead node is reported as dead."""
 
 import re
 from pathlib import Path
