@@ -151,7 +151,7 @@ def test_an_integer_field_rejects_out_of_range_values_and_other_types(number: ob
 
 
 def spots(obj: Any) -> list[tuple[Any, Any]]:
-    """Every place in a JSON value: its container and key."""
+    """Return a (container, key) pair for every value nested in a JSON value."""
     inner = obj.items() if isinstance(obj, dict) else enumerate(obj) if isinstance(obj, list) else ()
     found: list[tuple[Any, Any]] = []
     for key, value in inner:

@@ -109,7 +109,7 @@ def drawn(cls: type[AnyStruct], version: int, rng: random.Random, flexible: bool
 
 
 def placed(message: AnyStruct, path: tuple[str, ...], elements: list[AnyStruct], version: int) -> Message:
-    """The message with the elements as the array at this path; arrays on the way get one element."""
+    """Set the array at `path` to `elements` and return the message. Each enclosing array gets one element."""
     inner = message
     for attr in path[:-1]:
         [field] = [field for field in layout(type(inner)) if field.attr == attr]
