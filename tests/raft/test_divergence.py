@@ -100,7 +100,7 @@ def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
 @pytest.mark.integration
 @given(histories())
 def test_repeated_truncation_brings_a_follower_to_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
-    """Kafka's follower truncates to the end of the diverging epoch in its own log, or to the told offset."""
+    """Kafka's follower truncates to the end of the diverging epoch in its own log or in the leader's response."""
     leader, follower = map(FactLog, logs)
     common = 0
     while common < min(leader.end_offset, follower.end_offset) and leader.epochs[common] == follower.epochs[common]:

@@ -1,4 +1,4 @@
-"""The quorum node's stories; `quorum_harness.py` lists their commands."""
+"""Runs the scenario files of a single-voter quorum. `quorum_harness.py` lists their commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stories of one voter among several; `voter_harness.py` lists their commands."""
+"""Runs the scenario files of one voter in a quorum of three. `voter_harness.py` lists their commands."""
 
 from __future__ import annotations
 
