@@ -362,7 +362,7 @@ class Story:
                 await self._bring_back(voter)
 
     async def _leave_behind(self):
-        """Keep a voter away until the leader's log starts after its own."""
+        """Kill or isolate a voter until the leader's log start offset is beyond that voter's log end."""
         await self._heal()
         await self._require_commit()
         behind = self._victim()

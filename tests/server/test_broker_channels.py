@@ -216,7 +216,7 @@ async def test_c42_a_fenced_broker_has_no_channel_and_gets_full_metadata_on_regi
 
 
 async def test_c13_only_unfenced_brokers_in_zookeeper_mode_have_a_channel() -> None:
-    """KAFKA-14918; Kafka's MigrationPropagatorTest.testCalculateBrokerChanges."""
+    """Kafka tests this in MigrationPropagatorTest.testCalculateBrokerChanges (KAFKA-14918)."""
     async with running() as cluster:
         cluster.register(20, broker_id=2, zk=False)
         cluster.register(30, broker_id=3)

@@ -91,7 +91,7 @@ async def test_a_returning_broker_first_stops_the_replicas_that_are_not_its_own_
 
 
 async def test_a_change_included_in_full_metadata_is_not_sent_afterwards(nursery, monkeypatch):
-    """The StopReplica of the old topic would delete the new one's log."""
+    """A late StopReplica for the deleted topic would delete the log of the recreated topic."""
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 4)
     cluster = await started(nursery)
     publish(cluster, SHRINK, SHRINK, SHRINK, DELETE, topic(3, "t"))
@@ -100,7 +100,7 @@ async def test_a_change_included_in_full_metadata_is_not_sent_afterwards(nursery
 
 @pytest.mark.parametrize("limit", ["QUEUED_REQUESTS_MAX", "UNSENT_PARTS_MAX"])
 async def test_too_many_changes_do_not_discard_the_full_metadata_that_a_broker_is_getting(nursery, monkeypatch, limit):
-    """Under a steady load, the broker would never get as far as its LeaderAndIsr."""
+    """If each queue overflow restarted the full update, a broker under steady load would never get LeaderAndIsr."""
     cluster = await started(nursery)
     monkeypatch.setattr(broker_channels, limit, 4)
     cluster.is_responding = trio.Event()
@@ -218,7 +218,7 @@ async def test_a_returning_broker_that_may_have_no_metadata_gets_it_before_topic
 async def test_a_repeated_or_missed_deletion_adds_and_removes_a_partition_to_clear_the_topic_id(
     nursery, autojump_clock
 ):
-    """Kafka's broker would keep the id of a topic that it does not have."""
+    """Otherwise Kafka's broker would keep the topic id of a deleted topic for which it has no partitions."""
 
     def lose_the_response(request):
         if request.API_KEY == ApiKey.UPDATE_METADATA:
@@ -352,7 +352,7 @@ async def test_no_request_is_retried_during_a_zookeeper_outage_except_in_like_ka
 
 
 async def test_without_zookeeper_an_idle_connection_is_replaced_before_a_request(nursery, autojump_clock):
-    """Brokers close idle connections, and the request would not be repeated."""
+    """Brokers close idle connections, and a failed request is not retried while ZooKeeper is unavailable."""
     cluster = await started(nursery)
     for state, connections in (SessionState.CONNECTED, 1), (SessionState.SUSPENDED, 2):
         await trio.sleep(600)

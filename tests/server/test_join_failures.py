@@ -61,7 +61,7 @@ async def test_a_broker_that_fetches_but_never_registers_is_reported(
 
 
 async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump_clock, nursery):
-    """The check waits for the writer, and so for the disk."""
+    """The check for unregistered brokers can be slow, because it waits for the log writer and thus for the disk."""
 
     async def unregistered(nodes):
         refusals.note_registration(

@@ -248,7 +248,7 @@ class Warnings(logging.Handler):
 
 @pytest.fixture
 def waits() -> Iterator[trio.Event]:
-    """Set when a session reports that it waits for the cluster id."""
+    """Yield an event that is set when the node logs that it is waiting for /cluster/id in ZooKeeper."""
     warnings = Warnings("Waiting for /cluster/id in ZooKeeper zk")
     session.log.addHandler(warnings)
     yield warnings.seen

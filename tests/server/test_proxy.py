@@ -136,7 +136,7 @@ def test_voter_addresses_are_rewritten_in_a_snapshot_fetched_in_chunks() -> None
     addresses = ControllerAddresses({("c1", 9093): ("the-proxy.example.com", 19093)})
 
     def ask(position: int, size: int) -> answers.PartitionSnapshot:
-        """What a broker gets that asks for a piece."""
+        """Return the snapshot chunk that a broker gets through the proxy for a FetchSnapshot at `position`."""
         wanted = questions.PartitionSnapshot(snapshot_id=questions.SnapshotId(4, 1), position=position)
         topics = [questions.TopicSnapshot(name="__cluster_metadata", partitions=[wanted])]
         request = encode_request(header(59, 0), questions.FetchSnapshotRequestData(topics=topics))

@@ -92,7 +92,7 @@ class HeldFlush(Gate):
 
 @asynccontextmanager
 async def former_majority(tmp_path: Path, gate: Gate | None = None, connect=Nobody):
-    """Yield the driver and the log of a leader that is the only voter now, and follows node 2 when told to."""
+    """Yield the quorum driver and log of node 1, the sole voter. Node 2 is a former voter, so it can take over."""
     own = VoterNode(ReplicaKey(1), {LISTENER: ("localhost", 1)})
     recorded = (RecordedVoters(-1, VoterSet([own, VoterNode(ReplicaKey(2))])), RecordedVoters(0, VoterSet([own])))
     with MetadataLog.open(tmp_path) as log:

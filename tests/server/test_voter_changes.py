@@ -138,7 +138,7 @@ async def test_a_removed_voter_logs_that_its_last_registration_failed(
 async def test_a_voter_change_times_out_while_another_one_is_queued(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The second removal would bring back the voter that the first one removes."""
+    """A second removal based on the old voter set would restore the voter that the first one removes."""
     first = await start(nursery, tmp_path, 1)
     for node_id in (2, 3):
         await join(nursery, tmp_path, node_id, first)
