@@ -1,4 +1,4 @@
-"""Mistakes put into the migration on purpose, each with the seed that finds it."""
+"""Deliberate bugs in the migration, each with a simulator seed that detects it."""
 
 from __future__ import annotations
 

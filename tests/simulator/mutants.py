@@ -1,4 +1,4 @@
-"""Mistakes put into the quorum on purpose, each with the seed that finds it. The simulator has to find every one."""
+"""Deliberate bugs in the Raft quorum, each with a seed at which the simulator must detect it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mistakes put into the brokers' replication on purpose, each with the seed that finds it."""
+"""Deliberate bugs in the brokers' replication, each with a simulator seed that detects it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mistakes put into transactions and compaction on purpose, each with the seed and the invariant that find it."""
+"""Deliberate bugs in transactions and compaction, each with the simulator seed and invariant that detect it."""
 
 from __future__ import annotations
 
