@@ -64,9 +64,9 @@ def _running(command, variables):
 
 
 def _unreported(job, found, code, command, begun_s):
-    """Return the result of a command, or a failure for each test that pytest has ended without.
+    """Return the result of a plain command, or a failure for each test for which pytest reported no result.
 
-    If pytest fails although every test has passed, all of them have to run again.
+    If pytest exits with an error although every test has passed, all tests count as failed, so that they run again.
     """
     left = [each for each in job.entries if each.name not in found]
     if code and not left and all(each.outcome != FAILED for each in found.values()):
