@@ -1,4 +1,4 @@
-"""A mistake with the fixtures gets an error or a note that names the right form, and the same thing has one name."""
+"""Misusing the test fixtures gives an error with the correct usage, and the handles name their methods alike."""
 
 import asyncio
 import contextlib

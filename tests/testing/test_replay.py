@@ -1,4 +1,4 @@
-"""A replay under control: steps, points, rules, and the addresses that brokers get."""
+"""Tests stepping through a log replay, its fault rules, and the addresses that it gives to brokers."""
 
 import shutil
 import socket

@@ -1,4 +1,4 @@
-"""A seed repeats the random values of a whole test, but not those of an earlier start in the same test."""
+"""Seeded random ids are the same in each run of a test, but differ between controller starts within it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A test over HTTP cannot pass by accident, and sets up what a Python test sets up."""
+"""Waits over HTTP match only the intended events, and HTTP offers the same set-up calls as the Python API."""
 
 from __future__ import annotations
 

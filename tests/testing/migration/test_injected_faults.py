@@ -1,4 +1,4 @@
-"""A check for real clusters does not stop a test's own fault, but still stops a loss or a lag without a cause.
+"""Migration safety checks tolerate a test's injected faults, but still block data loss and unexplained lag.
 
 The plain cases are among the frozen tests of 0.4.0 in tests/compatibility/frozen.
 """

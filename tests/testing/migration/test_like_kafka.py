@@ -42,7 +42,7 @@ def m(like_kafka):
 
 
 def missing(m):
-    """Return what ZooKeeper lacks once a later change has arrived there."""
+    """Create a marker topic, wait until ZooKeeper has it, and return the changes that ZooKeeper still lacks."""
     m.controller.create_topic(name := f"later-{m.controller.read(lambda image: image.offset)}")
     m.zookeeper.wait(lambda zk: name in zk.get_children(paths.BROKER_TOPICS), TIMEOUT_S)
     return m.zk_diff(timeout_s=0)

@@ -1,4 +1,4 @@
-"""Rules on the requests to ZooKeeper-mode brokers keep their effect, although the controller repairs brokers."""
+"""Fault rules on requests to ZooKeeper-mode brokers stay effective although the controller resends metadata."""
 
 import pytest
 

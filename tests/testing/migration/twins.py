@@ -1,4 +1,4 @@
-"""Steps of migration tests that end alike with simulated brokers, with real ones and under Kafka's controller."""
+"""Migration test steps that are shared by runs with simulated brokers, real brokers and Kafka's controller."""
 
 import json
 
@@ -61,7 +61,7 @@ def in_zookeeper(m, topic="orders"):
 
 
 def told(c):
-    """Return the subject of the last report of each problem."""
+    """Return the `subject` of the latest `kafka_problem_avoided` event for each problem."""
     return {each["problem"]: each["subject"] for each in c.find_events("kafka_problem_avoided")}
 
 
