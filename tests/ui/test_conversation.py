@@ -1,4 +1,4 @@
-"""What the page of requests keeps of a long conversation."""
+"""Tests how the UI's request page stores, evicts, lists and searches requests."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Three brokers with an error each, and how somebody who has read no docs finds the request that is wrong. The clicks
-stand in docs/ui.md."""
+"""A new user can find the faulty request of each of three misbehaving brokers in the UI.
+
+The tests follow the clicks that docs/ui.md describes.
+"""
 
 from __future__ import annotations
 

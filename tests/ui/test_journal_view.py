@@ -1,4 +1,4 @@
-"""`pykraft journal view` in a browser, with what a broker said to a controller of Kafka 3.9.1."""
+"""Tests `pykraft journal view` in a browser, on a broker's recorded requests to a Kafka 3.9.1 controller."""
 
 from __future__ import annotations
 

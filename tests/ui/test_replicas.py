@@ -1,4 +1,4 @@
-"""How far the replicas of the log are, as a running leader shows it."""
+"""Tests the UI table in which a quorum leader shows the progress of the metadata log's replicas."""
 
 from __future__ import annotations
 
