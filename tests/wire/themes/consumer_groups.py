@@ -258,7 +258,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             )
 
     def identity(self, members):
-        """Return the id, instance id and epoch of one of some members, or wrong ones."""
+        """Return the member id, instance id and epoch of a random member, sometimes with deliberately wrong values."""
         known = [(each.member_id, each.instance_id, each.member_epoch) for each in members]
         if self.described[self.group] is None:
             classic = self.oldest_first(self.kafka.describe(self.group).members)
