@@ -59,7 +59,7 @@ DIRECTORIES_SINCE = 2
 
 
 def registered(broker_id: int) -> str:
-    """The name of the case by which a broker registers."""
+    """Return the name of the case that registers the broker."""
     return REGISTRATION if broker_id == BROKER_ID else f"registration of {broker_id}"
 
 

@@ -51,7 +51,7 @@ class Case:
 
     @property
     def is_of_the_process(self) -> bool:
-        """Whether the answer has a node's own start-up configs or loggers, which differ by process."""
+        """Whether the request describes a node's own configs or loggers, which differ from process to process."""
         own_id = BROKER_ID if self.through_broker else CONTROLLER_ID
         return isinstance(self.request, DescribeConfigsRequestData) and any(
             resource.resource_type in (ResourceType.BROKER, ResourceType.BROKER_LOGGER)
@@ -107,7 +107,7 @@ def through_broker(group: Iterator[Case]) -> Iterator[Case]:
 
 
 def _after_forwarded(make: Callable[[Answers], Message]) -> Callable[[Answers], Message]:
-    """Builds a request from the answers that came through the broker."""
+    """Wrap a request builder so that it prefers the earlier responses that came through the broker."""
 
     def request(answers: Answers) -> Message:
         begin = len(THROUGH_BROKER)

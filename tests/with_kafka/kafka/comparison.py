@@ -31,8 +31,9 @@ OWN_TEXTS: Final = {
     r"^Request parameters do not satisfy the configured policy": "no policy is configured: there are too many records",
     r"^Unexpected node id\. Expected": "names the id of the controller as the one that was received",
 }
-"""Messages of Kafka's that pykraft replaces by its own, and why. Where Kafka's is empty, or hidden behind the code
-UNKNOWN_SERVER_ERROR, pykraft's is its own too."""
+"""Patterns of Kafka's error messages that pykraft words differently, each with the reason. pykraft also uses its own
+message where Kafka's is empty or the code is UNKNOWN_SERVER_ERROR.
+"""
 
 
 def comparable(value: Any, left_out: AbstractSet[str] = LEFT_OUT) -> Any:
@@ -51,8 +52,10 @@ def comparable(value: Any, left_out: AbstractSet[str] = LEFT_OUT) -> Any:
 
 
 def error_texts(value: Any) -> list[tuple[int, str | None]]:
-    """Every error message in the JSON of an answer with its code, in an order that is the same for answers that are
-    equal without messages."""
+    """Return every (error code, message) in a JSON response.
+
+    Responses that differ only in their messages give the same order.
+    """
     if isinstance(value, dict):
         own = [(value["errorCode"], value["errorMessage"])] if "errorMessage" in value else []
         return own + [text for key in sorted(value) for text in error_texts(value[key])]

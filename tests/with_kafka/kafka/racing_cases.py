@@ -148,8 +148,11 @@ def _topic_goes_once(outcomes: Outcomes, image: MetadataImage) -> bool:
 
 
 def _topic_comes_and_goes(outcomes: Outcomes, image: MetadataImage) -> bool:
-    """As many creations as deletions succeeded, and one more if the topic exists; it grew at most once per creation,
-    because growing needs a topic with one partition."""
+    """Return whether concurrent creations, deletions and expansions of one topic have a consistent outcome.
+
+    Successful creations equal deletions, plus one if the topic exists. CreatePartitions succeeds at most once per
+    creation, because it needs a topic with one partition.
+    """
     done = {"CreateTopicsRequestData": 0, "DeleteTopicsRequestData": 0, "CreatePartitionsRequestData": 0}
     for case, answer in outcomes:
         [result] = answer.get("topics") or answer.get("responses") or answer.get("results")

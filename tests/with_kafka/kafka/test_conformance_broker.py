@@ -1,4 +1,4 @@
-"""A real broker passes the cases for brokers: some of each kind, as all take minutes."""
+"""A real Kafka broker passes a sample of each kind of broker conformance case. Running all would take minutes."""
 
 from __future__ import annotations
 

@@ -144,7 +144,7 @@ class Cluster:
         )
 
     def create(self, name: str, brokers: tuple[int, ...] = BOTH, *, internal: bool = False) -> None:
-        """Create a topic with its replicas on these brokers, again while the brokers look for the controller."""
+        """Create a topic with replicas on `brokers`, retrying while they have no controller."""
         assert self.shell is not None
         assignment = [
             brokers[number % len(brokers) :] + brokers[: number % len(brokers)] for number in range(PARTITIONS)

@@ -1,4 +1,4 @@
-"""`pykraft migration run` leaves a cluster like an operator's behaving as before, with Kafka's own controller."""
+"""A production-like cluster behaves the same after `pykraft migration run` moves it to Kafka's controller."""
 
 from __future__ import annotations
 
@@ -60,7 +60,10 @@ def in_zookeeper(cluster: OperatorsCluster, use):
 
 
 def behind(cluster: OperatorsCluster) -> list[int]:
-    """Return the brokers that do not follow the broker in /controller, or the first broker if KRaft holds it."""
+    """Return the brokers that report a controller other than the broker in /controller.
+
+    If a KRaft controller holds that znode, the lowest broker id is expected instead.
+    """
 
     async def query(port):
         listeners = await advertised_listeners(port, ClusterState(nodes=()), {})

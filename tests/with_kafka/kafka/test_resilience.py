@@ -79,7 +79,7 @@ class Cluster:
         )
 
     def create(self, name: str) -> None:
-        """Create a topic through the brokers, again while the controller is away; remember what was acknowledged."""
+        """Create a topic through the brokers, retrying while the controller is down, and record it as acknowledged."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:

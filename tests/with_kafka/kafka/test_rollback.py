@@ -132,7 +132,7 @@ class Cluster:
         return None if holder is None else int(holder["brokerid"])
 
     def create(self, name: str) -> None:
-        """Create a topic through the brokers, again while they have no controller."""
+        """Create a topic through the brokers, retrying while they have no controller."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:

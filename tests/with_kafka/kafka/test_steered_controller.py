@@ -58,7 +58,7 @@ def c(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) 
 
 
 def the_next(c: Controller, api: str, after: Request) -> Request:
-    """The broker's first request of an API after another one."""
+    """Wait for and return the broker's first `api` request that follows the request `after`."""
 
     def comes_later(request: Request) -> bool:
         sent = [each.sent for each in c.requests(api, broker=BROKER)]

@@ -130,7 +130,10 @@ class Script:
         return self.rng.choice(found) if found else None
 
     def session_ms(self, broker: BrokerRegistration) -> int:
-        """How long Kafka 4.x reserves the id of a broker, fenced or not; 3.9 only reserves that of an unfenced one."""
+        """Return the time until the broker's session expires and its id can be reused.
+
+        Kafka 4.x reserves the id of a fenced broker too, and 3.9 only that of an unfenced one.
+        """
         heard = self.sides.heard_ms.get((broker.id, broker.epoch))
         return 0 if heard is None else heard + SESSION_MS + 1 - self.sides.monotonic_ms
 

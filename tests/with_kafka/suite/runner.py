@@ -63,7 +63,7 @@ class Outcome:
     methods: list[str] = field(default_factory=list)
 
     def repeated(self, again: Outcome) -> Outcome:
-        """The outcome once `methods` have run a second time. It counts only when all of them have passed then."""
+        """Return the outcome after a rerun of the failed tests. They count as flaky passes only if all passed."""
         if again.failed or again.passed < len(self.failed):
             return self
         return replace(self, passed=self.passed + len(self.failed), failed={}, flaky=self.failed, methods=[])

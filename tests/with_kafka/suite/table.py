@@ -47,7 +47,7 @@ def read(version: str, directory: Path | None = None) -> dict[str, Row]:
 
 
 def keep(version: str, row: Row, directory: Path | None = None) -> None:
-    """Write the row over the one that its class has in the table; a class that is not in it is not added."""
+    """Replace the table row of a test class with `row`. A class that is not in the table is not added."""
     lines = _file(version, directory).read_text().splitlines()
     text = " ".join(getattr(row, each) for each in _columns(version)).rstrip()
     kept = (text if line.startswith(f"{row.name} ") else line for line in lines)
@@ -55,7 +55,7 @@ def keep(version: str, row: Row, directory: Path | None = None) -> None:
 
 
 def total(rows: Iterable[Row]) -> Row:
-    """The sums of the classes that have run with pykraft; for Kafka's controller only if it has run with all."""
+    """Return a row that sums the classes run with pykraft. Kafka's column is summed only if it has all of them."""
     ran = [row for row in rows if row.pykraft != NOT_RUN]
     return Row(
         f"{len(ran)} classes",

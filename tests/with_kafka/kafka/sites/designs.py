@@ -47,7 +47,7 @@ class Design:
 
     @property
     def broken(self):
-        """The pairs of a connecting host and its server that the mistake affects."""
+        """The (client host, server host) pairs whose connections the injected misconfiguration breaks."""
         sources, targets = {
             None: ((), ()),
             Link.CONTROLLER_TO_BROKER: (self.controllers, BROKERS),
