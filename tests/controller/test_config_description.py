@@ -238,7 +238,7 @@ def test_the_controller_describes_its_own_static_dynamic_and_default_configs(clu
     assert (shown["ssl.key.password"].value, shown["ssl.key.password"].is_sensitive) == (None, True)
 
 
-def test_a_dynamic_config_does_not_change_the_described_value_of_its_synonym(cluster: Cluster) -> None:
+def test_a_dynamic_config_hides_the_static_values_of_its_synonyms(cluster: Cluster) -> None:
     put(cluster, BROKER, "", log_retention_ms="5")
     shown = {found.name: found.value for found in describe(cluster, BROKER, "3000").configs}
     assert (shown["log.retention.ms"], shown["log.retention.hours"]) == ("5", "168")
