@@ -25,13 +25,13 @@ from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration import effects, events
+from pykraft.migration import effects, events, preconditions
 from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.claim_record import Claimant
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
-from pykraft.migration.preconditions import kafkas_line_for_missing_brokers, replicas_not_registered
+from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
 from pykraft.migration.propagator import gets_requests
 from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -432,7 +432,9 @@ class MigrationRunner:
         version = await self._writer.read(lambda image: image.metadata_version)
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
-        awaits_broker = await self._writer.read(lambda image: replicas_not_registered(image, assigned.replicas))
+        awaits_broker = await self._writer.read(
+            lambda image: preconditions.replicas_not_registered(image, assigned.replicas)
+        )
         refuses_credentials = (users or tokens) and not self._differences.as_kafka(Difference.UNSUPPORTED_RECORD)
         driver_will_wait = awaits_broker or assigned.topics_without_id or refuses_credentials
         is_checked = job.checks_copy and not driver_will_wait
