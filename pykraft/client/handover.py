@@ -35,7 +35,7 @@ from pykraft.security.client import ClientSecurity
 TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 1.0
 ELECTION_TIMEOUT_S: Final = 30.0
-"""How long the quorum may be without a leader, since the handover removes the leader."""
+"""How long failed reads of the quorum's state are retried. Removing the leader causes an election."""
 CHANGE_TIMEOUT_MS: Final = 30_000
 RETRY_TIMEOUT_S: Final = 120.0
 """How long one voter change is retried: a controller at an unreachable address times out for ever."""

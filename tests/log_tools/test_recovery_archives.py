@@ -111,7 +111,7 @@ def test_an_archive_of_bare_partition_directories_is_not_mistaken_for_a_metadata
     assert "neither segments nor checkpoints" in same(code=2)["error"]
 
 
-def test_no_command_takes_a_partition_for_the_metadata_log(tmp_path, capsys):
+def test_log_compare_does_not_mistake_an_archived_topic_partition_for_the_metadata_log(tmp_path, capsys):
     (tmp_path / "b2/a-0/partition.metadata").unlink()
     assert main(["log", "compare", "c", shutil.make_archive("b2", "tar", "b2")]) == 2
     assert "neither segments nor checkpoints" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""The effects of a commit at a leader with other voters."""
+"""The leader of a quorum of two voters: waiting fetches, voter changes and FetchSnapshot."""
 
 import pytest
 

@@ -65,7 +65,7 @@ class Cluster:
         return self.image, self.image.take_delta(), 6
 
     async def sent(self):
-        """Return the first letter and the type of each request since the last call."""
+        """Return the requests since the last call, such as `S U1`: each API's initial, and its type if it has one."""
         await wait_all_tasks_blocked()
         requests, self.received = self.received, []
         return " ".join(

@@ -122,7 +122,7 @@ async def test_a_client_that_comes_while_the_server_is_down_connects_later() -> 
         await port.read_many([GetData("/")])
     server.start()
     await port.session.wait_connected()
-    assert isinstance(await get_data(port, "/"), object)
+    assert await get_data(port, "/") is not None
 
 
 @pytest.mark.parametrize("path", ["/", "/a", "/a/b.c", "/kafka-acl/Group/*", "/a/...", "/a/ö"])

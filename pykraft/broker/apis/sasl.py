@@ -1,4 +1,4 @@
-"""SaslHandshake (17) and SaslAuthenticate (36): a client authenticates, as at a controller."""
+"""SaslHandshake (17) and SaslAuthenticate (36): authenticates clients with the controller's code."""
 
 from __future__ import annotations
 

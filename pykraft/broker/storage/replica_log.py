@@ -146,7 +146,10 @@ class SimulatedLog:
         return next((each.epoch for each in reversed(self._epochs) if each.offset <= offset), -1)
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """Return the largest known leader epoch <= `epoch` and its end offset, or (-1, -1) if `epoch` is too new."""
+        """Return the largest known leader epoch <= `epoch` and its end offset.
+
+        An `epoch` before all known ones is returned with the start offset of the first. The result is (-1, -1) if
+        `epoch` is negative or too new."""
         if self._epochs and self._epochs[-1].epoch == epoch:
             return epoch, self.end_offset
         later = bisect_right(self._epochs, epoch, key=lambda each: each.epoch)

@@ -1,4 +1,4 @@
-"""A generated migration gives the same records, znodes and requests under Kafka's controller and under pykraft."""
+"""In a generated migration, pykraft's records, znodes and requests differ from Kafka's only in the listed ways."""
 
 import pytest
 
