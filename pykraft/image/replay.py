@@ -1,6 +1,5 @@
 """Replays the records of a batch into an image. Every start does this for its snapshot and for the log after it.
 
-
 The log of a large cluster consists mostly of PartitionRecords. Records whose arrays have the same lengths (the same
 *shape*) have every field at the same byte position. A regular expression finds consecutive records of one shape, and
 one `struct.Struct` unpacks them directly into PartitionRegistrations, without creating message objects. Every other
