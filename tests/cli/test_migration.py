@@ -324,7 +324,7 @@ def test_c16_status_blocks_on_scram_and_tokens_that_the_metadata_version_lacks(
         assert re.search(r"copy +BLOCKED +ZooKeeper has the delegation token gIUbD9FlTd65RugLXNZXiQ", run(*status)[1])
 
 
-def test_status_names_what_blocks_the_metadata_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+def test_l19_status_names_what_blocks_the_metadata_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
     load(zookeeper, tree("before"))
     format_directory(tmp_path / "data")
     with migrated(tmp_path / "data") as controller:
@@ -394,7 +394,7 @@ def test_finalize_can_be_forced_but_refuses_a_directory_in_use(run: Run, tmp_pat
     assert StoredLog.at(data).image().zk_migration_state is ZkMigrationState.POST_MIGRATION
 
 
-def test_finalize_deletes_the_controller_znode_only_on_request(
+def test_l25_finalize_deletes_the_controller_znode_only_on_request(
     run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
 ) -> None:
     """While /controller exists, a broker started in ZooKeeper mode by mistake cannot become the controller."""

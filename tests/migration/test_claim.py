@@ -176,7 +176,7 @@ async def test_a_claim_fails_with_the_path_of_a_malformed_znode(
         await zookeeper.claim(LEADER)
 
 
-async def test_zookeeper_can_be_claimed_twice_in_one_quorum_epoch(
+async def test_l21_zookeeper_can_be_claimed_twice_in_one_quorum_epoch(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     first = await claimed(zookeeper)
@@ -186,7 +186,7 @@ async def test_zookeeper_can_be_claimed_twice_in_one_quorum_epoch(
     assert text(server, paths.CONTROLLER_EPOCH) == "51"
 
 
-async def test_retrying_a_claim_after_a_lost_response_does_not_bump_the_epoch_again(
+async def test_l21_retrying_a_claim_after_a_lost_response_does_not_bump_the_epoch_again(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     server.inject(Fault(FaultKind.LOSE_AFTER_APPLY, On.WRITE, paths.CONTROLLER_EPOCH))
@@ -376,7 +376,7 @@ async def test_c49_a_late_write_of_the_previous_leader_to_the_migration_znode_is
     assert json.loads(text(server, paths.MIGRATION))["kraft_controller_id"] == KRAFT_ID
 
 
-async def test_a_write_can_be_retried_after_a_lost_response(
+async def test_l14_a_write_can_be_retried_after_a_lost_response(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -428,7 +428,7 @@ async def test_writes_are_adapted_to_the_znodes_that_actually_exist(
     assert nodes["/box"].version == 0
 
 
-async def test_the_migration_znode_version_is_tracked_after_node_exists_errors(
+async def test_l3_the_migration_znode_version_is_tracked_after_node_exists_errors(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     """Kafka keeps the old version after NODEEXISTS although the last transaction of the topic was applied."""
@@ -467,7 +467,7 @@ async def test_a_partition_write_fails_instead_of_creating_a_missing_topic_znode
     assert paths.topic("t") not in server.tree.nodes
 
 
-async def test_a_no_auth_error_is_raised_instead_of_retried(
+async def test_l5_a_no_auth_error_is_raised_instead_of_retried(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)

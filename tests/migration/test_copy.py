@@ -210,7 +210,7 @@ def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[
     assert [(part.entity_type, part.entity_name) for part in message.entity] == entity
 
 
-async def test_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
+async def test_l13_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
     """Kafka continues in this case, and writes the records outside any transaction."""
 
     class Refuses:

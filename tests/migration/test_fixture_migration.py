@@ -183,7 +183,7 @@ def _parsed(data: bytes | None) -> Any:
         return data
 
 
-async def test_migrating_an_unchanged_cluster_rewrites_no_metadata_znodes(harness: Harness) -> None:
+async def test_l8_migrating_an_unchanged_cluster_rewrites_no_metadata_znodes(harness: Harness) -> None:
     before = without_migration(recorded_tree("after-migration"))
     async with harness.open() as port:
         await load_tree(port, before, ephemerals=Ephemerals.EPHEMERAL)

@@ -179,7 +179,7 @@ def test_c28_a_new_partition_is_sent_in_leader_and_isr_and_update_metadata(clust
         assert [[state.partition_index for state in topic.partition_states] for topic in request.topic_states] == [[2]]
 
 
-def test_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_brokers(cluster: Cluster) -> None:
+def test_l10_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_brokers(cluster: Cluster) -> None:
     requests = cluster.changed(RemoveTopicRecord(topic_id=ORDERS))
     assert kinds(requests[0]) == ["StopReplica", "UpdateMetadata"]
     assert kinds(requests[2]) == ["UpdateMetadata"]
@@ -192,7 +192,7 @@ def test_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_brok
     assert metadata.topic_states[0].topic_id == ORDERS
 
 
-def test_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(cluster: Cluster) -> None:
+def test_l10_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(cluster: Cluster) -> None:
     """Kafka lists the online replicas as offline here."""
     gone = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=101, fenced=1)
     cluster.apply(gone, *(PartitionChangeRecord(partition_id=n, topic_id=ORDERS, leader=0, isr=[0]) for n in (0, 1)))
@@ -214,7 +214,7 @@ def test_c51_l23_a_topic_deleted_and_made_again_is_stopped_before_it_is_started(
     ]
 
 
-def test_update_metadata_lists_a_fenced_broker_as_offline_once_it_leads_no_partition(cluster: Cluster) -> None:
+def test_l17_update_metadata_lists_a_fenced_broker_as_offline_once_it_leads_no_partition(cluster: Cluster) -> None:
     fence = BrokerRegistrationChangeRecord(broker_id=0, broker_epoch=100, fenced=1)
     still_leading = cluster.changed(fence, brokers=(1,))[1]
     assert kinds(still_leading) == ["UpdateMetadata"]

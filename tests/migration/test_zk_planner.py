@@ -143,7 +143,7 @@ async def test_a_config_that_is_set_and_deleted_in_one_delta_is_not_written(side
     assert await sides.both(config(BROKER, "0", "k", "v"), config(BROKER, "0", "k", None)) == {}
 
 
-async def test_client_metrics_and_group_configs_are_left_out(sides: Sides) -> None:
+async def test_l7_client_metrics_and_group_configs_are_left_out(sides: Sides) -> None:
     """Kafka's reconciliation fails on these resource types."""
     assert await sides.both(config(CLIENT_METRICS, "m", "k", "v"), config(GROUP, "g", "k", "v")) == {}
 
@@ -215,7 +215,7 @@ async def test_c16_c20_a_users_quotas_and_credentials_share_a_znode(sides: Sides
     assert content(sides.server, "/config/users/u")["config"].keys() == {"SCRAM-SHA-512"}
 
 
-async def test_a_reconcile_writes_only_entities_that_differ(sides: Sides) -> None:
+async def test_l8_a_reconcile_writes_only_entities_that_differ(sides: Sides) -> None:
     await sides.follow(
         scram("only-scram"), quota("producer_byte_rate", 5, {"user": "same"}), quota("x", 1.5, {"ip": "1.1.1.1"})
     )
@@ -283,7 +283,7 @@ async def test_a_reconcile_removes_a_revoked_acl_whose_resource_has_another(side
     assert [entry["principal"] for entry in content(sides.server, "/kafka-acl/Topic/foo")["acls"]] == ["User:kept"]
 
 
-async def test_writing_or_deleting_a_delegation_token_creates_a_change_notification(sides: Sides) -> None:
+async def test_l9_writing_or_deleting_a_delegation_token_creates_a_change_notification(sides: Sides) -> None:
     token = DelegationTokenRecord(
         owner="User:a b",
         requester="User:r",

@@ -49,7 +49,7 @@ async def test_c24_new_partitions_leader_changes_and_reassignments_update_their_
     assert content(sides.server, paths.topic("t"))["removing_replicas"] == {"0": [0]}
 
 
-async def test_the_version_of_a_partition_state_znode_equals_the_partition_epoch(sides: Sides) -> None:
+async def test_l24_the_version_of_a_partition_state_znode_equals_the_partition_epoch(sides: Sides) -> None:
     """The version also follows changes that ZooKeeper has no field for, and several changes merged into one write."""
     await sides.both(*topic(1, "t"))
     change = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, directories=[topic_id(8), topic_id(9)])
@@ -69,7 +69,7 @@ async def test_deleting_a_topic_removes_its_config_and_all_descendant_znodes(sid
     assert not [path for path in sides.server.tree.nodes if path.startswith(("/brokers/topics/", "/config/topics/"))]
 
 
-async def test_deleting_a_topic_succeeds_if_its_znodes_are_already_gone(sides: Sides) -> None:
+async def test_l4_deleting_a_topic_succeeds_if_its_znodes_are_already_gone(sides: Sides) -> None:
     await sides.both(*topic(1, "t"))
     sides.delete(
         paths.topic_partition_state("t", 0),
@@ -128,7 +128,7 @@ async def test_c24_l1_l2_a_reconcile_creates_missing_partitions_and_deletes_extr
     assert await sides.reconcile() == {}
 
 
-async def test_a_reconcile_recreates_a_topics_missing_partition_znodes(sides: Sides) -> None:
+async def test_l1_a_reconcile_recreates_a_topics_missing_partition_znodes(sides: Sides) -> None:
     await sides.follow(*topic(1, "t", 2))
     sides.delete(
         *(

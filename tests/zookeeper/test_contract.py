@@ -246,7 +246,7 @@ async def test_an_oversized_request_is_rejected_before_it_is_sent(harness: Harne
         assert await port.read_many([GetData(path) for path in paths]) == [ReadError(ZkCode.NO_NODE)] * 100
 
 
-async def test_the_acls_of_a_new_znode_depend_on_its_full_path(harness: Harness) -> None:
+async def test_l22_the_acls_of_a_new_znode_depend_on_its_full_path(harness: Harness) -> None:
     async with harness.open(set_acl=True, authenticated=True) as port:
         await ensure_paths(port, ["/config/users", "/config/topics", "/consumers"])
         await apply(port, Create("/config/users/u", b"secret"), Create("/config/topics/t", b"open"))

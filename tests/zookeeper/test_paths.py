@@ -68,6 +68,6 @@ def test_ancestors_exclude_the_root_and_parent_returns_it() -> None:
         ("/brokers/topics/t", CREATOR_ALL_WORLD_READ),
     ],
 )
-def test_znodes_with_secrets_are_not_readable_by_the_world(path: str, expected: object) -> None:
+def test_l22_znodes_with_secrets_are_not_readable_by_the_world(path: str, expected: object) -> None:
     assert default_acls(path, set_acl=True) == expected
     assert default_acls(path, set_acl=False) == WORLD_ALL
