@@ -75,7 +75,11 @@ class AddressRanges:
         return str(self._places[network]) if network in self._places else None
 
     def address(self, host: str, number: int) -> str | None:
-        """Return address number `number` in the pseudonym of the narrowest range that contains the host, or None."""
+        """Return the pseudonym of an IP address, or None if it is in none of the ACLs' address ranges.
+
+        The result is the address at index `number` in the anonymised version of the narrowest range that contains
+        `host`.
+        """
         if not self._places:
             return None
         try:

@@ -24,7 +24,7 @@ INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state",
 _KEPT_USERS: Final = (WILDCARD, "ANONYMOUS")
 _USER: Final = "User"
 _KINDS: Final[dict[int, str]] = {AclResourceType.TOPIC: "topic", AclResourceType.DELEGATION_TOKEN: "token"}
-"""The stem of the pseudonyms for each ACL resource type. Other types use `resource`."""
+"""The pseudonym prefix for each ACL resource type, as in `topic-3`. Other types use `resource`."""
 
 
 def drop_unknown_fields(struct: Any) -> None:

@@ -26,7 +26,10 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
 
 PROBES_MAX: Final = 64
-"""The search for a good offset tries up to this many offsets before topic deletions, and as many evenly spread."""
+"""The maximum number of offsets that each strategy tries when looking for one at which the condition holds.
+
+One strategy tries the offsets just before topic deletions, and the other tries evenly spaced offsets.
+"""
 KEPT_IMAGES_MAX: Final = 8
 """The maximum number of images that are cached as starting points for replays."""
 
@@ -48,7 +51,10 @@ class Images:
         """The cached images by offset, the most recently used last."""
 
     def at(self, offset: int) -> MetadataImage:
-        """Return the image after a record; it must not be changed. Raises as the log's `image` does."""
+        """Return the metadata image after the record at `offset`. It is cached, so the caller must not modify it.
+
+        Raises the same errors as `StoredLog.image`.
+        """
         nearest = max((each for each in self._kept if each <= offset), default=-1)
         snapshots = self.log.starting_points(offset)
         if nearest < 0 or (snapshots and snapshots[0].end.offset - 1 > nearest):
@@ -76,7 +82,10 @@ class Candidates(NamedTuple):
 
 
 class Found(NamedTuple):
-    """The record after which the condition fails, as text without secrets, and the topic that it is about, if any."""
+    """The result of a bisection: the record that makes the condition false.
+
+    `record` is its text without secrets, and `topic` is the topic that it concerns, if any.
+    """
 
     offset: int
     timestamp_ms: int
@@ -154,10 +163,10 @@ def _noted_records(logged: LoggedBatch) -> Iterator[object]:
 
 
 def good_point(images: Images, found: Candidates, fails: Fails, hint: str = "") -> int | None:
-    """Return a point before the last at which the condition holds, or None if it fails at all that were tried.
+    """Find an offset at which the condition holds, to start the bisection from. Return None if none is found.
 
-    The first point is tried first. Every topic is missing there, so next are the points before the deletions of
-    topics, beginning with those whose names are in `hint`, and then points that are spread over the log.
+    Tries the earliest candidate first. Since topics may not exist there yet, it then tries the offsets just before
+    topic deletions (topics named in `hint` first), and finally evenly spaced offsets.
     """
     deleted = sorted(found.before_deletion.items(), key=lambda each: (each[0] not in hint, -each[1]))
     probes = [
@@ -177,9 +186,10 @@ def _spread(points: Sequence[int]) -> Iterator[int]:
 
 
 def bisect(images: Images, points: Sequence[int], good: int, fails: Fails) -> Found:
-    """Return the record after which the condition fails, given that it holds at `good` and fails at the last point.
+    """Binary-search for the record that makes the condition false.
 
-    The batch is found first, because a condition may fail inside any batch, where no broker sees the cluster.
+    The condition must hold at offset `good` and fail at the last of `points`. The search finds the batch first and then
+    the record, because a condition may fail temporarily in the middle of a batch, a state that no broker sees.
     """
 
     def first_failing(offsets: Sequence[int], start: int) -> int:

@@ -109,7 +109,7 @@ def _outcome(before: PartitionRegistration, after: PartitionRegistration) -> str
 
 
 def is_recovery(before: PartitionRegistration, after: PartitionRegistration) -> bool:
-    """Return whether `log recover` has written the change of a partition."""
+    """Return whether a partition change was written by `log recover`, judging by the jump in its leader epoch."""
     is_one_record = after.partition_epoch == before.partition_epoch + 1
     return is_one_record and after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP
 
@@ -245,7 +245,7 @@ def partition_text(before: PartitionRegistration, after: PartitionRegistration) 
 
 
 def lines_of(entry: Change | list[PartitionStep]) -> str:
-    """Return the time, offset and text of each change in an entry of a history, one a line."""
+    """Format a history entry as one line per change, with the time, offset and description."""
     if isinstance(entry, Change):
         return f"{clock(entry.timestamp_ms, with_day=True, with_ms=True)} {entry.offset:>8}  {one_line(entry.text)}\n"
     lines, shown_ms, when = [], None, ""

@@ -165,9 +165,10 @@ def _lack_of_committed(
     copy: Copy,
     image: MetadataImage | None,
 ) -> str | None:
-    """Say how the copy with the highest epoch lacks committed records of another copy, if that can be shown.
+    """Describe which committed records of `copy` are missing from `best`, the log copy with the highest epoch.
 
-    A snapshot holds only committed records. A broker is unfenced only after its registration is committed.
+    Returns None if no loss can be proven. Records are known to be committed if they are in a snapshot, or if they
+    register a broker that was later unfenced.
     """
     split = copy.diverges_at
     if _may_lack_changes(log) or _may_lack_changes(best_log):
@@ -185,9 +186,9 @@ def _lack_of_committed(
 
 
 def _contradicts(best_log: StoredLog, best_image: MetadataImage | None, log: StoredLog, offset: int) -> bool:
-    """Return whether a log cannot have had the state of another log's snapshot, which ends with `offset`.
+    """Return whether `best_log` is inconsistent with the snapshot of `log` that ends at `offset`.
 
-    Epochs do not show that: a directory that was formatted again repeats them, and its NoOpRecords are equal too.
+    Compares metadata rather than epochs, because a reformatted directory repeats the same epochs and NoOpRecords.
     """
     try:
         committed = log.image(offset)

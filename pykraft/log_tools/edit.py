@@ -111,7 +111,7 @@ class Report:
 class Editor:
     """Rewrites the records and batches of one file, or of all segments of a log, in order.
 
-    The editors of one log share its `names`, so that somebody has the same pseudonym everywhere.
+    All editors of a log share `names`, so that a name gets the same pseudonym in every file.
     """
 
     def __init__(self, edits: Edits, names: Names | None = None) -> None:
@@ -296,7 +296,7 @@ def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterat
 
 
 def _readable(batch: Batch) -> Iterator[tuple[int, Message]]:
-    """Yield the offset of each metadata record, and the record. The editor reports those that cannot be read."""
+    """Yield (offset, message) for each metadata record, skipping undecodable records, which `Editor` reports."""
     if not batch.header.is_control:
         for offset, value in enumerate(batch.values, batch.header.base_offset):
             with suppress(ProtocolError):

@@ -50,7 +50,10 @@ class Part(NamedTuple):
 
 
 def batch_bytes(paths: list[Path], offset: int) -> tuple[Path, int, bytes]:
-    """Return (file, position, bytes) of the batch with an offset, even if corrupt. Raises NotALogError, OSError."""
+    """Return (file, position, bytes) of the batch that contains `offset`, even if the batch is corrupt.
+
+    Raises NotALogError, OSError.
+    """
     reason = ""
     for path in paths:
         with file_bytes(path) as data:

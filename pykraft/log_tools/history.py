@@ -51,10 +51,10 @@ class Selection(NamedTuple):
     config: str | None = None
 
     def has(self, change: Change) -> bool:
-        """Return whether a change of something other than a partition is selected.
+        """Return whether a change matches this filter. Partition changes are filtered elsewhere.
 
-        The creation, deletion and configs of a topic concern each of its partitions, and the cluster's default configs
-        concern each broker.
+        A topic's creation, deletion and configs match any of its partitions. Cluster-wide default configs match any
+        broker.
         """
         return (
             self.topic in (None, change.topic)
@@ -71,9 +71,9 @@ def history(
     *,
     batches: Batches | None = None,
 ) -> Iterator[Change]:
-    """Yield the selected changes in a window, oldest first; `batches` replaces the reading of the log.
+    """Yield the metadata changes in `window` that match `selection`, oldest first.
 
-    Raises SubjectError, LogError, OSError.
+    If given, `batches` supplies the batches to replay. Raises SubjectError, LogError, OSError.
     """
     for entry in entries(source, selection, window, progress, batches=batches):
         yield from changes_of(entry)

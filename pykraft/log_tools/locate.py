@@ -207,7 +207,7 @@ def _is_batch(head: bytes) -> bool:
 
 
 def _may_be_text(head: bytes) -> bool:
-    """Return False if a file begins with the zero bytes of an offset, as even a damaged segment does."""
+    """Return whether a file may be text, given its first bytes. A segment starts with zeros even if damaged."""
     return not head.startswith(bytes(3))
 
 

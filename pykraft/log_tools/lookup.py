@@ -45,7 +45,10 @@ def is_log_file(path: Path) -> bool:
 
 
 def offset_at(log: StoredLog, point: Point | None) -> int | None:
-    """Return the offset that `point` names, or the last offset at that time. Raises like `StoredLog.image`."""
+    """Resolve an offset or time to a log offset. A time gives the last offset written by then.
+
+    Raises the same errors as `StoredLog.image`.
+    """
     if point is None:
         return None
     found = resolve(log, point)

@@ -155,7 +155,7 @@ class RecordPlayer:
 
 
 def _in_excerpt(change: PartitionStep, coverage: Coverage) -> PartitionStep:
-    """Mark the earlier partition epoch as unknown after a gap in the log, since the gap may hide other changes."""
+    """Return a partition change with its previous epoch set to UNKNOWN if earlier records may be missing."""
     offset, time_ms, topic, number, before, after = change
     if not coverage.may_lack_changes(coverage.records[0].offset, offset):
         return change
@@ -196,10 +196,7 @@ class Playback:
         return self._player.time_ms
 
     def entries(self, batches: Batches | None = None) -> Iterator[Entry]:
-        """Yield the changes. Those of a batch are yielded before the next batch is taken from `batches`.
-
-        Raises LogError, OSError.
-        """
+        """Replay the log and yield its changes, reading one batch at a time. Raises LogError, OSError."""
         replay, image, last = self._replay, self.image, self._window.last
         if self.time_ms > self._window.last_ms:
             raise self._too_early(self.time_ms)

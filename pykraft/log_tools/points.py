@@ -1,4 +1,4 @@
-"""Points of a log as people give them: an offset, a time, a time of day, or a duration before the end of the log."""
+"""Parses user-supplied log positions: an offset, a time, a time of day, or a duration before the log's end."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ def end_of(log: StoredLog) -> End:
 
 
 def resolve(log: StoredLog, point: Point) -> int | datetime:
-    """Return a point as an offset or a time with a zone. Raises PointError, LogError, OSError."""
+    """Convert a user-supplied log position to an offset or a timezone-aware datetime.
+
+    Raises PointError, LogError, OSError.
+    """
     return _resolved(point, partial(end_of, log))
 
 
@@ -98,7 +101,10 @@ class Window(NamedTuple):
 
     @classmethod
     def of(cls, log: StoredLog, start: Point | None, until: Point | None) -> Self:
-        """Return the window between two points; None is that end of the log. Raises PointError, LogError, OSError."""
+        """Build the window from `start` to `until`, each an offset, a time, or None for no bound.
+
+        Raises PointError, LogError, OSError.
+        """
         end, edges = cache(partial(end_of, log)), dict[str, int]()
         for name, point in (("first", start), ("last", until)):
             if point is not None:
@@ -114,8 +120,11 @@ class Window(NamedTuple):
     def batches(
         self, log: StoredLog, progress: Progress | None, start: Place | None, *, joined: bool = False
     ) -> Iterator[LoggedBatch]:
-        """Yield the batches from `start` to the end of the window. Of a run of NoOpRecords only the last is yielded,
-        unless an edge of the window is in the run. `joined` is as for the log's `batches`. Raises LogError, OSError."""
+        """Yield the batches from `start` to the end of the window. Raises LogError, OSError.
+
+        Consecutive NoOpRecords are reduced to the last one, unless the window begins or ends among them. `joined` is
+        passed to `StoredLog.batches`.
+        """
         first, last, first_ms, last_ms = self
         found = log.batches(progress, start=start, no_ops="last", joined=joined)
         if self == Window():

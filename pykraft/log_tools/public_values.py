@@ -1,4 +1,4 @@
-"""Decides which values of configs an anonymised copy keeps: numbers, Kafka's defaults, and what Kafka enumerates."""
+"""Decides which config values survive anonymisation: numbers, Kafka's defaults, and Kafka's enum values."""
 
 from __future__ import annotations
 

@@ -121,7 +121,7 @@ class StoredLog:
         return cls(*log_files(path), UnknownTypes() if skip_unknown else None)
 
     def reopened(self) -> Self:
-        """The same log with the files that it has now. Raises NotALogError, OSError."""
+        """Return a new reader for the same log, with a fresh listing of its files. Raises NotALogError, OSError."""
         return type(self)(*log_files(self.root), self._unknown)
 
     def __iter__(self) -> Iterator[LogRecord]:
@@ -160,7 +160,7 @@ class StoredLog:
 
     @property
     def is_excerpt(self) -> bool:
-        """Whether the log was made from a text that lacks records."""
+        """Whether the log was converted from an incomplete text dump."""
         return coverage_of(self.root) is not None
 
     @property
@@ -301,10 +301,10 @@ class StoredLog:
         ]
 
     def offset_of_early_time(self, time_ms: int) -> int | None:
-        """Resolve a time before the first batch's timestamp, in case the next few batches have older timestamps.
+        """Return the last offset written by `time_ms`, for a time that precedes the first batch's timestamp.
 
-        Returns the last offset among them that is not newer than `time_ms`, or None. In Kafka 3.3 and 3.5, the first
-        election can be some ms older than the batch before it. Raises OSError.
+        Such an offset can exist because, in Kafka 3.3 and 3.5, the first election can be a few ms older than the batch
+        before it. Returns None for later times, or if none of the first few batches is old enough. Raises OSError.
         """
         first = first_batch(self.segments[0]) if self.segments and not self.start_offset else None
         if first is None or first.max_timestamp_ms <= time_ms:
@@ -389,7 +389,7 @@ class Replay:
         self._fast: FastForward | None = None
         self.place: Place | None = None
         self.orphans: int | None = None
-        """The number of records skipped because the beginning of the log is missing; None if it is not."""
+        """The number of records skipped because they depend on the log's missing beginning; None for a complete log."""
 
     @classmethod
     def starting(
@@ -462,7 +462,7 @@ class Replay:
 
     @contextmanager
     def fast_forward(self) -> Iterator[None]:
-        """Make `advance` several times as fast; the partitions of the image are up to date only after the block."""
+        """Speed up `advance` inside a `with` block by deferring the image's partition updates until the block ends."""
         fast = self._fast = FastForward(self.image) if self.orphans is None else None
         try:
             yield
@@ -479,7 +479,7 @@ class Replay:
         return self.image.take_delta()
 
     def advance(self, logged: LoggedBatch, until: int | None = None) -> None:
-        """Apply the new records of a batch, up to `until`; their changes add up in the image. Raises RecordError."""
+        """Apply a batch's new records up to offset `until`, accumulating the image's delta. Raises RecordError."""
         path, _, (header, values, control_types) = logged
         image, first = self.image, header.base_offset
         end = first + header.record_count

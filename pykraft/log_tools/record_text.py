@@ -1,4 +1,4 @@
-"""What kafka-dump-log prints for one metadata record, or instead of one that its release cannot read.
+"""Formats a metadata record as kafka-dump-log does, including the error for a record that it cannot read.
 
 Sources: core/.../tools/DumpLogSegments.scala (the parser of cluster metadata) and
 server-common/.../serialization/AbstractApiMessageSerde.java (the errors).
@@ -28,7 +28,7 @@ _WORD: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
 
 class UnknownReleaseError(PykraftError, ValueError):
-    """The text names no release of Kafka that is known here."""
+    """The given version string matches no Kafka release that pykraft knows."""
 
 
 @functools.cache

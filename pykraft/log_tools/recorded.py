@@ -1,4 +1,4 @@
-"""The public face of a metadata log: `pykraft.open_log` and its result."""
+"""The public API for reading a metadata log: `pykraft.open_log` and `RecordedLog`."""
 
 from __future__ import annotations
 

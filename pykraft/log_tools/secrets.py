@@ -1,4 +1,4 @@
-"""Hides the secrets in a metadata record and in the JSON of an image, for output that people pass on."""
+"""Masks the secrets in metadata records and in an image's JSON, so that the output can be shared."""
 
 from __future__ import annotations
 

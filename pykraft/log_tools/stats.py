@@ -1,4 +1,4 @@
-"""What fills a log: records and bytes by type, topic, broker and hour."""
+"""Statistics of a metadata log: record and byte counts by type, topic, broker and hour."""
 
 from __future__ import annotations
 

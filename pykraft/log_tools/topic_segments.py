@@ -14,10 +14,10 @@ _FRAME_VERSION: Final = b"\x01"
 
 
 def has_messages(segment: Path, *, is_named_as_topic: bool) -> bool:
-    """Return whether a segment begins with an intact batch that a producer has written. Raises OSError.
+    """Return whether a segment begins with an intact batch written by a producer. Raises OSError.
 
-    A plain batch whose values are no metadata records could be of a newer or older controller too. It counts only if
-    its directory `is_named_as_topic`.
+    A batch that has unrecognised values but no other sign of a producer could come from another controller release. It
+    counts only with `is_named_as_topic`, which says that the directory is named like a topic partition.
     """
     with segment.open("rb") as file:
         data = file.read(HEADER_SIZE)

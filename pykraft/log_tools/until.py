@@ -1,7 +1,7 @@
-"""The cluster at a point that a user has given, and warnings about the changes that this point does not show.
+"""Builds the metadata image at a user-supplied offset or time, and warns if related changes are cut off.
 
-`log history`, `diagnose` and `bisect` print the offset or the time of one record. That record may be in the middle of
-a batch, of a topic's creation or of a transaction, and a time without milliseconds is the beginning of its second.
+`log history`, `diagnose` and `bisect` print the offset or time of one record. That record may be in the middle of a
+batch, a topic creation or a transaction. Also, a time without milliseconds means the start of that second.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ log = logging.getLogger(__name__)
 def image_at(
     source: StoredLog, point: Point | None, *, salvage: bool = False, progress: Progress | None = None
 ) -> MetadataImage:
-    """Return the image at a point, or at the end. Warns if a time leaves out changes that are printed with that time.
+    """Return the metadata image at an offset or time, or at the end of the log if `point` is None.
 
-    Raises like `StoredLog.image`.
+    Warns if the image excludes a change that appears to be at or before the given time, such as one later in the same
+    second. Raises the same errors as `StoredLog.image`.
     """
     found = None if point is None else resolve(source, point)
     image = source.image(found, salvage=salvage, progress=progress)
@@ -66,10 +67,10 @@ def _last_change_by(source: StoredLog, after: int, last_ms: int) -> Batch | None
 
 
 def image_of_whole_batch(source: StoredLog, offset: int | None) -> MetadataImage:
-    """Return the image at the end of the batch that holds an offset, which is as close as a broker gets to that offset.
+    """Return the metadata image at the end of the batch that contains `offset`, since brokers apply whole batches.
 
-    If a later record of the batch cannot be applied, this warns and ends before the batch. Raises like
-    `StoredLog.image`.
+    If the rest of the batch cannot be applied, logs a warning and returns the image before the batch. Raises the same
+    errors as `StoredLog.image`.
     """
     image = source.image(offset)
     if offset is None or (batch := _batch_that_continues(source, offset)) is None:
@@ -85,9 +86,9 @@ def image_of_whole_batch(source: StoredLog, offset: int | None) -> MetadataImage
 
 
 def end_of_topic_creation(source: StoredLog, offset: int) -> int:
-    """Return the offset of a new topic's last partition if `offset` is in that creation, and otherwise `offset`.
+    """If `offset` is in the middle of a topic's creation, return the offset of the topic's last PartitionRecord.
 
-    Raises OSError.
+    Otherwise return `offset` unchanged. Raises OSError.
     """
     batch = _batch_that_continues(source, offset)
     if batch is None or batch.control_types:

@@ -12,7 +12,10 @@ from pykraft.log_tools.formatting import HOUR_MS
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 REPEATS_MIN: Final = 3
-"""The number of fencings at most FLAP_GAP_MS apart, or of starts in a row, that is reported as a pattern."""
+"""The minimum number of repeated fencings or start attempts for a broker to be reported as unstable.
+
+Fencings count as repeated if they are at most FLAP_GAP_MS apart.
+"""
 FLAP_GAP_MS: Final = HOUR_MS
 RESTARTS_MIN: Final = 5
 """The number of clean restarts in a row that is reported; an upgrade or a migration needs fewer."""
@@ -54,7 +57,7 @@ class Event(Enum):
     RESTARTS = auto()
     """The latest series of at least RESTARTS_MIN restarts in quick succession."""
     FAILED_STARTS = auto()
-    """The latest series of at least REPEATS_MIN starts that the broker needed to become unfenced."""
+    """The latest time that the broker needed at least REPEATS_MIN start attempts to become unfenced."""
     LAG = auto()
     REPLACED_DIRECTORY = auto()
     FAILED_DIRECTORY = auto()
@@ -149,7 +152,10 @@ class BrokerTracker:
     def _start_process(
         self, key: int, before: BrokerRegistration | None, after: BrokerRegistration, old: BrokerHealth, mark: Mark
     ) -> tuple[BrokerHealth, tuple[Uuid, ...]]:
-        """Count the events of a new process's registration. Return its health and the directories that it has lost."""
+        """Track the registration of a new broker incarnation, counting restarts and directory failures.
+
+        Returns the broker's new health state and the ids of the log directories that it no longer has.
+        """
         lost = tuple(each for each in old.directories if after.directories and each not in after.directories)
         if lost:
             self._count(key, Event.REPLACED_DIRECTORY, mark)

@@ -21,7 +21,7 @@ _CHECK_SESSION: Final = "Look for crashes, long GC pauses and network faults, an
 
 
 def broker_problems(moment: Moment) -> Iterator[Problem]:
-    """Yield the problems of the chosen brokers."""
+    """Yield the current problems and past faults of the brokers that are being diagnosed."""
     health = moment.health.brokers.health
     for address, brokers in shared_addresses(moment.image):
         if not moment.brokers.isdisjoint(brokers):

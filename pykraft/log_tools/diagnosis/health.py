@@ -114,7 +114,7 @@ class HealthTracker:
 
 
 class Moment(NamedTuple):
-    """The cluster at one point of its log. `topics` are those to examine, and `brokers` the registered ones."""
+    """The cluster's state at one offset of its log, with the `topics` and registered `brokers` to diagnose."""
 
     health: HealthTracker
     image: MetadataImage
@@ -124,7 +124,7 @@ class Moment(NamedTuple):
 
     @property
     def undated(self) -> Mark:
-        """A mark with the current offset and no time, for a problem whose start is not tracked."""
+        """A start marker for problems with an unknown start: the current offset, without a timestamp."""
         return Mark(self.image.offset, 0)
 
     def registrations(self) -> Iterator[BrokerRegistration]:

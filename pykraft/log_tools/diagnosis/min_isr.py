@@ -1,4 +1,4 @@
-"""The min.insync.replicas that the leader of a partition applies, as far as the log tells."""
+"""Derives from the metadata log the min.insync.replicas that a partition's leader enforces."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class MinIsrSettings:
 
 
 def highest_level(node: BrokerRegistration | ControllerRegistration | None) -> MetadataVersion | None:
-    """Return the highest known metadata.version that a node supports, if its registration tells."""
+    """Return the highest known metadata.version that a node supports, or None if it has registered none."""
     level = next((each.max_version for each in node.features if each.name == FEATURE_NAME), 0) if node else 0
     return MetadataVersion(min(level, max(MetadataVersion))) if level > 0 else None
 

@@ -19,8 +19,11 @@ _UNKNOWN: Final = 2**31
 
 
 class PartitionHealth(NamedTuple):
-    """A partition that is not healthy, and since when each condition holds. `last_leader` is that before an outage.
-    `emptied` are the electable replicas whose brokers came back without their directories."""
+    """An unhealthy partition, with the start of each condition, such as being offline.
+
+    `last_leader` is the leader before the partition went offline. `emptied` lists the electable replicas whose brokers
+    restarted without the replica's log directory.
+    """
 
     topic: str
     number: int
@@ -47,7 +50,7 @@ class Departure(Enum):
 
     FAILURE = auto()
     HASTY_SHUTDOWN = auto()
-    """A controlled shutdown while another replica's broker was running, and could have caught up first."""
+    """The leader did a controlled shutdown without waiting for a running follower to catch up."""
     PLANNED_SHUTDOWN = auto()
 
 
@@ -198,9 +201,9 @@ class PartitionTracker:
             )
 
     def _follow_recovery(self, key: PartitionKey, old_leader: int, leader: int, image: MetadataImage) -> bool:
-        """Return whether `leader` is the partition's first leader after `log recover`, which had made it electable.
+        """Return whether this is the partition's first election after `log recover`, won by an eligible replica.
 
-        With ELR, Kafka marks that election as unclean if the broker had crashed before the recovery.
+        With ELR, Kafka marks such an election as unclean if the broker had crashed before the recovery.
         """
         offset, recovered = self._recovered[key]
         old = image.brokers.get(old_leader)
@@ -226,7 +229,7 @@ class PartitionTracker:
     def lose_directories(
         self, broker: BrokerRegistration, lost: tuple[Uuid, ...], is_all: bool, image: MetadataImage, mark: Mark
     ) -> None:
-        """Note the replicas that may be elected although their broker has registered without their directories."""
+        """Record which of a broker's electable replicas are empty because it lost the log directories `lost`."""
         for topic in image.topics_by_id.values():
             for number, state in topic.partitions.items():
                 if broker.id in state.replicas and broker.id in state.isr + state.elr + state.last_known_elr:

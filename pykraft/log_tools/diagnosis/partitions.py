@@ -115,7 +115,10 @@ class _Builder:
     def _add_to_family(
         self, member: Explanation | None, summarize: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
     ) -> None:
-        """Add a problem to the group with the same `facts`, which `summarize` explains as a whole if it grows large."""
+        """Add a problem to the group of similar problems with the same `facts`.
+
+        If the group grows large, `summarize` builds a single explanation for it.
+        """
         if member is not None and replicas:
             family = self._families.setdefault((summarize, facts), _Family(set(), set()))
             family.members.add(member)

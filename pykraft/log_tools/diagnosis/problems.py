@@ -99,10 +99,12 @@ def repeated(earlier: Repeats | None, mark: Mark, gap_ms: float = float("inf")) 
 
 
 class Finding(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One problem of a partition, topic, broker or controller, or of the cluster. It began at `offset` and
-    `timestamp_ms`; the time is None if the log does not show the beginning. `assumed` names what the finding
-    depends on and the log does not have: a setting, or the records that an excerpt lacks.
-    `level` is `problem`, `risk` or `past`."""
+    """One problem of a partition, topic, broker or controller, or of the cluster.
+
+    It began at `offset` and `timestamp_ms`; the timestamp is None if the log does not show the beginning. `assumed`
+    states any assumption that the finding rests on, about a setting or about records missing from a text dump. `level`
+    is `problem`, `risk` or `past`.
+    """
 
     kind: str
     offset: int
@@ -176,7 +178,10 @@ class Problem(NamedTuple):
         return KINDS[self.explanation.kind]
 
     def text(self, now_ms: int) -> str:
-        """Return one sentence for all subjects. Its time has milliseconds, so that `--until` includes the change."""
+        """Describe the problem in one sentence that covers all affected partitions, topics or nodes.
+
+        The timestamp includes milliseconds, so that it can be passed to `--until` without cutting off the change.
+        """
         first = min(self.subjects, key=lambda each: each.since)
         when = first.since.text(now_ms, with_ms=True)
         if len(self.subjects) == 1:
@@ -205,7 +210,7 @@ class Problem(NamedTuple):
             )
 
     def topics(self) -> list[tuple[str, list[int]]]:
-        """Return the partitions by topic. Topics with few come first, since their partitions can be named."""
+        """Return the affected partition ids grouped by topic, the topics with the fewest partitions first."""
         found: dict[str, list[int]] = {}
         for each in self.subjects:
             if each.topic is not None:

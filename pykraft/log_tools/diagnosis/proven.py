@@ -52,7 +52,7 @@ READ_ALL: Final = "Diagnose the whole log before you change anything: the excerp
 
 
 def proven_problems(coverage: Coverage, window: Window, is_chosen: Callable[[str], bool] | None) -> list[Problem]:
-    """Return the problems at the last offset of a window, and the events inside the window."""
+    """Return the problems that an incomplete log proves: bad states at the window's end, and events within it."""
     facts = _Facts(is_exact=coverage.is_exact)
     for record in coverage.records:
         if record.offset <= window.last:
@@ -90,7 +90,7 @@ class _Facts:
         self._changed: dict[PartitionKey, Mark] = {}
         self._offline: dict[PartitionKey, Mark] = {}
         self._fenced: dict[int, tuple[Mark, int]] = {}
-        """By broker: its fencing, and the epoch of the process that was fenced."""
+        """Maps each fenced broker's id to when it was fenced and its broker epoch at that time."""
         self._unclean: dict[PartitionKey, tuple[Mark, int]] = {}
         self._outages: dict[PartitionKey, Mark] = {}
         self._lost_sessions: dict[int, Repeats] = {}

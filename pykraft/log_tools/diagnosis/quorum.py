@@ -62,7 +62,7 @@ def no_leader(reasons: str) -> Problem:
 
 
 def silence_ms(described: PartitionData, voter: ReplicaState) -> int | None:
-    """Return for how long a voter has not caught up, or None if it never has with this leader."""
+    """Return the time since a voter was last caught up, or None if it has never caught up with this leader."""
     now_ms = max(each.last_caught_up_timestamp for each in described.current_voters)
     return None if voter.last_caught_up_timestamp < 0 <= now_ms else now_ms - voter.last_caught_up_timestamp
 

@@ -15,7 +15,7 @@ ROLLING_RESTARTS_MAX: Final = 3
 
 
 class Storm(NamedTuple):
-    """Many elections in a short time, and the controllers that were started again in that time."""
+    """An election storm: many elections in a short period, and the controllers that restarted during it."""
 
     elections: Repeats
     restarted: tuple[int, ...]

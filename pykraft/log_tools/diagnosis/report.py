@@ -72,7 +72,10 @@ class Diagnosis(NamedTuple):
         return _sorted([*singles, *merged.values()])
 
     def findings(self, *, with_risks: bool = False) -> list[Finding]:
-        """Return a finding for each subject of each problem, and on request of each risk and past fault."""
+        """Return one finding per problem and affected partition, topic or node.
+
+        `with_risks` also includes risks and past faults.
+        """
         problems = (each for each in self.problems if with_risks or each.kind.level == PROBLEM)
         return [finding for problem in problems for finding in problem.findings(self.timestamp_ms)]
 
@@ -200,8 +203,11 @@ def diagnosis_of(
     view: QuorumView,
     is_chosen: Callable[[str], bool] | None = None,
 ) -> Diagnosis:
-    """Diagnose the cluster at the tracker's last step. With `is_chosen`, examine only some topics, the brokers that
-    hold them, and the problems of the quorum."""
+    """Diagnose the cluster from a metadata image and the health history tracked up to that image.
+
+    If the topic filter `is_chosen` is given, examine only the matching topics, their brokers, and the quorum's
+    problems.
+    """
     topics, brokers = frozenset(filter(is_chosen, image.topics_by_name)), frozenset(image.brokers)
     chosen = [image.topics_by_name[name].partitions for name in topics]
     if is_chosen is not None:

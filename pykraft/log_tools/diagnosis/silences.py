@@ -65,7 +65,7 @@ class Silences:
         self._offset, self._time_ms, self._epoch = offset, time_ms, epoch
 
     def within(self, window: Window) -> list[Silence]:
-        """Return the silences that end in a window. Another thread may be adding records."""
+        """Return the pauses in the log that end inside `window`. Safe to call while another thread adds records."""
         return [
             each
             for each in tuple(self.found)

@@ -1,4 +1,4 @@
-"""Finds what the output of a recovery has to warn of, beyond its report; no IO."""
+"""Determines the additional warnings that `log recover` prints with its report; no IO."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ class Cautions(NamedTuple):
     """The conditions that add warnings to the output of a recovery."""
 
     assumed_retention: list[int]
-    """The brokers whose unconfirmed retention settings might explain missing messages that cause a backup."""
+    """The brokers that lack old messages which may simply have expired, but whose retention is unconfirmed.
+
+    The recovery backs up such messages as a precaution.
+    """
     may_drop_markers: bool
     """The cluster uses transactions, and a broker runs a release with KAFKA-20734."""
 

@@ -130,8 +130,9 @@ class _Partition:
     def _lacks(
         self, replica: Replica, offset: int, epoch: int, holder: Replica, segment: Segment, *, may_assume: bool = False
     ) -> bool:
-        """Return whether `replica` lacks a message of `holder` that deletion, retention or
-        compaction does not explain.
+        """Return whether `replica` is missing the message that the replica `holder` has at `offset`.
+
+        A message that was removed by deletion, retention or compaction does not count as missing.
         """
         own_epoch = _epoch_at(replica, offset)
         if own_epoch == epoch or offset < holder.deleted_before:

@@ -25,7 +25,7 @@ from pykraft.log_tools.recovery.survey import Disk, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 MARK_FILE: Final = "recovery"
-"""The name prefix of an empty marker file by which the shell commands recognise their recovered directory."""
+"""The name prefix of an empty marker file that ties a recovered directory to its generated shell commands."""
 _LABEL_CHARACTERS: Final = 180
 """The length to which a partition directory's name is cut in a backup file's name, which is limited to 255 bytes."""
 _PARTITION_DIRECTORY: Final = PARTITION_DIRECTORY.pattern.replace("(?:", "(")
@@ -88,7 +88,10 @@ class DiskSpace(msgspec.Struct, frozen=True):
 
 
 class Host(msgspec.Struct, frozen=True):
-    """The lines to paste into a shell on a node's host. The operator has to check their `unknown_variables`."""
+    """The recovery commands to run on one node's host.
+
+    `unknown_variables` names the shell variables whose values the operator must check first.
+    """
 
     node_id: int
     host: str | None

@@ -217,10 +217,11 @@ def _has_epochs(segments: list[Segment]) -> bool:
 
 
 def _cleaning_before(names: set[str]) -> int:
-    """Return the offset before which the cleaner has replaced segments, as far as the names of files show that.
+    """Infer from a partition's file names the offset up to which the log cleaner has replaced segments.
 
-    It works through groups of segments in order. It writes a `.cleaned` file, renames that to `.swap`, renames the
-    group to `.deleted`, and gives the new file the name of the first. Source: LocalLog.replaceSegments.
+    The cleaner processes groups of segments in order. For each group it writes a `.cleaned` file, renames that to
+    `.swap`, renames the old segments to `.deleted`, and gives the new file the name of the group's first segment.
+    Source: LocalLog.replaceSegments.
     """
     live = _base_offsets(names, ".log")
     replaced = _base_offsets(names, ".log.swap") | (live & _base_offsets(names, ".log.deleted"))

@@ -109,9 +109,10 @@ def _removed_before(segment: Segment, other: Replica, retention: Retention, *, i
 def _compare(
     other: Replica, offset: int, run: Run, retention: Retention, *, is_outdated: bool
 ) -> tuple[int, Lack | None]:
-    """Compare `other` with `run` at `offset`, and return (end, lack).
+    """Check whether the replica `other` has the message that another replica's range `run` has at `offset`.
 
-    `lack` is None if the message is present or was compacted away. The result holds for all offsets up to `end`.
+    Returns (end, lack). `lack` says how the message is missing, or is None if it is present or was compacted away. The
+    result holds for all offsets up to `end`.
     """
     if offset >= other.end_offset:
         return run.end, Lack.BEHIND

@@ -34,9 +34,9 @@ class DiskChanges:
                 self._list_as_stray(copy, assigned)
 
     def add_leaderless(self, key: Partition, copies: Iterable[Replica]) -> None:
-        """Plan to move aside the future, stray and damaged copies of a partition whose leader was not surveyed.
+        """Plan to move aside the future, stray and damaged replicas of a partition.
 
-        Its current copies are empty.
+        This is used when the leader's disk is not among the inputs and the other regular replicas are empty.
         """
         for copy in copies:
             if not copy.is_current or any(segment.has_wrong_index for segment in copy.segments):

@@ -47,7 +47,7 @@ _BEFORE_PRODUCERS_START: Final = Step(
 
 
 def outcome(found: Recovery) -> str:
-    """Say what the recovery has written."""
+    """Return a sentence that describes the recovered data directory: its source, node id and epoch."""
     kind = "dynamic" if found.kraft_version else "static"
     return (
         f"Wrote {found.directory} from {found.source}: a data directory for controller {found.node_id}, as the only"
@@ -126,7 +126,7 @@ def _lost_messages(disks: Report) -> Iterator[str]:
 
 
 def repaired(disks: Report) -> Iterator[str]:
-    """Say what was checked and repaired."""
+    """Yield sentences that report which replicas the recovery checked and which partitions it repaired."""
     if disks.checked_replicas:
         yield f"Checked {counted(disks.checked_replicas, 'replica')} of your topics for missing messages."
     else:

@@ -1,7 +1,8 @@
-"""Restores the topics and partitions that were created after the recovered log ends, from the brokers' disks.
+"""Restores, from the brokers' disks, the topics and partitions that were created after the recovered log ends.
 
-A broker sets a replica aside that the metadata lacks. A topic that any copy of the log has known was deleted instead.
-Stray copies alone restore no topic, because Kafka also sets the replicas of deleted topics aside.
+Otherwise the brokers would treat their replicas as stray. A topic that appears in any copy of the log is not restored,
+since it must have been deleted. Neither is a topic that has only stray replicas, because Kafka also marks the replicas
+of deleted topics as stray.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _KINDS: Final = bytes([TopicRecord.API_KEY]), bytes([RemoveTopicRecord.API_KEY])
 
 
 def known_topic_ids(log: StoredLog, before: int | None, progress: Progress | None) -> Iterator[Uuid]:
-    """Yield the ids of the topics that a log has had before an offset. Raises LogError, OSError."""
+    """Yield the ids of the topics created before offset `before`, even if later deleted. Raises LogError, OSError."""
     for end, path in log.checkpoints:
         with suppress(CorruptLogError):
             if before is None or end.offset <= before:

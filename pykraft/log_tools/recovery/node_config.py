@@ -1,4 +1,4 @@
-"""Tells whether the file of `log survey --config` is the node's own, and takes the retention settings from it."""
+"""Checks that the file given to `log survey --config` belongs to the node, and reads its retention settings."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ from pykraft.log_tools.recovery.survey import CLEANUP_POLICY, RETENTION_SETTINGS
 
 
 def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[ConfigFile | None, dict[str, str]]:
-    """Read a node's properties file; return how surely it belongs to these directories, and its retention settings.
+    """Read a node's properties file, and return (trust level, retention settings).
 
-    Warns unless the file is confirmed to be the node's own. Raises ConfigError, UserFileError.
+    The trust level says how certain it is that the file belongs to the data directories in `metas`. Logs a warning
+    unless that is confirmed. Raises ConfigError, UserFileError.
     """
     # The broker may have had another environment than this command, so no config provider is called.
     written = KafkaConfig.of_other_machine(Properties.read(path))

@@ -1,9 +1,10 @@
-"""Decides which copies of a partition stay beside its leader, and what is saved; no IO.
+"""Decides which replicas of a partition are kept once its leader is chosen, and what is backed up; no IO.
 
-Current, future and stray copies are under one rule. Each assigned broker keeps at most one copy, and only one that
-fetching will make equal to the leader. Every other copy is moved away whole. Of a copy that stays, the segments with
-messages that the leader lacks are copied. So are the leader's segments for each gap in such a copy that no confirmed
-setting explains, because that copy may lead later.
+Current, future and stray replicas follow the same rule. Each assigned broker keeps at most one replica, and only if
+fetching will make it equal to the leader. Every other replica is moved aside entirely.
+
+If a kept replica has messages that the leader lacks, those segments are backed up. If it has a gap that no confirmed
+setting explains, the leader's segments for that gap are backed up, because the replica may become leader later.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class Placement(NamedTuple):
     kept: dict[int, Replica]
     """The copy that each broker loads."""
     complete: set[int]
-    """The brokers whose copy is as good as the leader's."""
+    """The brokers whose replica is as complete as the leader's, including the leader itself."""
     copied: dict[Replica, list[Segment]]
     beyond_leader: dict[Replica, list[Difference]]
     """For each copy, the messages that it holds and the leader does not serve."""

@@ -1,9 +1,11 @@
-"""Decides a recovery: the records that make the log fit the brokers' disks, and the changes to those; no IO.
+"""Plans a recovery: the records that reconcile the log with the brokers' disks, and the disk changes; no IO.
 
-A producer id that is given out again makes brokers take new batches for retries and drop them. A leader epoch below one
-on the disks keeps followers from ever catching up. A leader that lacks messages makes its followers truncate them, so
-only a replica that has them all may win any election. Brokers keep no partition epoch on disk, and broker epochs are
-offsets, so neither needs a large step.
+The plan prevents three failures. A reused producer id makes brokers mistake new batches for retries and drop them. A
+leader epoch lower than one on disk keeps followers from ever catching up. A leader that lacks messages makes its
+followers truncate them, so only complete replicas may be electable.
+
+Partition epochs and broker epochs need no large increase: the former are not stored on disk, and the latter are
+offsets.
 """
 
 from __future__ import annotations
@@ -247,10 +249,10 @@ class _Planner:
         return _led_by(state, [leader.broker])
 
     def _with_directories(self, state: PartitionRegistration, kept: dict[int, Replica]) -> PartitionRegistration:
-        """Assign the kept copies to their brokers and directories, and no replica to a directory that is lost.
+        """Return the partition state with its log directory assignments corrected to match the disks.
 
-        Kafka would replace a kept copy by a future one in the directory that the log names. And it elects no replica
-        in a directory that the broker has not registered.
+        A kept replica is assigned to the directory that holds it, or Kafka would replace it with a future replica in
+        the assigned directory. A replica in a lost directory becomes unassigned, or Kafka would never elect it.
         """
         directories = dict(zip(state.replicas, state.all_directories(), strict=True))
         for broker in self._lost.intersection(directories) - kept.keys():

@@ -70,7 +70,10 @@ class RenamedReplica(Partition, frozen=True):
 
 
 class SuspendedConfig(msgspec.Struct, frozen=True):
-    """An entity whose unclean.leader.election.enable was `value` and is now false. The name "" is the default."""
+    """A config resource on which the recovery disabled unclean.leader.election.enable.
+
+    `value` is the previous setting. An empty `entity_name` means the cluster-wide default.
+    """
 
     entity_type: str
     entity_name: str

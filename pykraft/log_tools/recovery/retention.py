@@ -42,14 +42,20 @@ class Retention(NamedTuple):
 
 
 class Retentions(NamedTuple):
-    """Three estimates of a replica's retention. Each explains at least the missing messages that the previous does."""
+    """Three estimates of a replica's retention settings, from the most certain to the most speculative.
+
+    A message that counts as expired under one estimate also does under the later ones.
+    """
 
     confirmed: Retention
-    """The retention stated in the metadata log or the node's own file. Only this makes a backup unnecessary."""
+    """The retention stated in the metadata log or in the node's verified properties file.
+
+    Of the three estimates, only this one can justify not backing up messages that a replica lacks.
+    """
     likely: Retention
-    """The retention including an unconfirmed properties file and its defaults. It decides whether a replica stays."""
+    """The retention if an unverified properties file is trusted too. It decides whether a replica is kept."""
     possible: Retention
-    """The retention including Kafka's defaults if the node's own file is missing. It only affects the leader choice."""
+    """The retention if Kafka's defaults are assumed for a missing properties file. Used only to choose the leader."""
 
 
 def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[str] = ()) -> dict[Replica, Retentions]:

@@ -1,4 +1,4 @@
-"""What a stopped node's disks hold, and how Kafka would load it; no IO. The fields are those of a survey file.
+"""The data model of a survey file: the contents of a stopped node's disks, and how Kafka would load them; no IO.
 
 A message is identified by its offset and leader epoch: an epoch has one leader, which writes each offset once.
 """
@@ -51,9 +51,12 @@ class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
     has_unread_bytes: bool = False
     """Bytes other than zeros follow the valid batches. They may hold further messages, and Kafka cuts them off."""
     has_wrong_index: bool = False
-    """The segment is damaged, and Kafka would trust it. `runs` has what Kafka loads once the index is gone."""
+    """Whether the segment is damaged but has an index, so that Kafka would load it without validation.
+
+    `runs` then describes what Kafka loads after the index is removed.
+    """
     is_loaded: bool = True
-    """False if Kafka may remove the file at its start, as it does with the segments that follow a torn one."""
+    """False if Kafka may delete this segment at startup, for example because it follows a torn segment."""
     is_torn: bool = False
     """Whether any bytes, even zeros, follow the valid batches."""
     is_cut: bool = False
@@ -95,7 +98,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     removed_segments: tuple[int, ...] | None = None
     """The base offsets of index files whose segment is missing and was not renamed by Kafka.
 
-    None if the survey file lacks this field. It then also lacks the following fields, `is_torn` and `is_cut`.
+    None in older survey files, which also lack the fields below, `Segment.is_torn` and `Segment.is_cut`.
     """
     lacks_epoch_file: bool = False
     """The batches have leader epochs, and there is no leader-epoch-checkpoint. Kafka never removes that file."""
@@ -104,7 +107,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def directory(self) -> str:
-        """The path that the user knows, which may be on another host or lead into an archive."""
+        """The replica's directory as shown to the user. It may be on another host or inside an archive."""
         return f"{self.log_dir}/{self.name}"
 
     @property
@@ -132,7 +135,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @cached_property
     def loaded(self) -> list[Segment]:
-        """The segments that Kafka keeps at its start, in order."""
+        """The segments that Kafka keeps when the broker starts, in order."""
         return [segment for segment in self.segments if segment.is_loaded]
 
     @cached_property
@@ -184,9 +187,10 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @cached_property
     def with_swaps_completed(self) -> Replica:
-        """The replica after Kafka has renamed each `.swap` segment whose predecessor is gone. Source: LogLoader.load.
+        """This replica as it will be after Kafka completes the log cleaner's interrupted `.swap` renames.
 
-        This shows which messages survive a crash of the cleaner. No backup may be omitted because of it.
+        Only swaps whose original segment is gone are applied. The result shows which messages survive a crash of the
+        cleaner, but must not be used to skip a backup. Source: LogLoader.load.
         """
         live = {segment.base_offset for segment in self.segments if not segment.is_swap}
         swaps = [segment for segment in self.segments if segment.is_swap and segment.base_offset not in live]
@@ -201,7 +205,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def locates_damage(self) -> bool:
-        """Whether the survey file has the fields that locate damage and distinguish it from the effects of a crash."""
+        """Whether this replica's survey data is detailed enough to distinguish disk damage from a crash's effects."""
         return self.removed_segments is not None
 
     @property

@@ -279,7 +279,7 @@ def _is_complete(snapshot: Sequence[TextRecord]) -> bool:
 
 
 def _contained_time_ms(snapshot: Sequence[TextRecord]) -> int:
-    """Return the time of the last record that a snapshot contains; without its header, when it was written."""
+    """Return the last contained log timestamp from a snapshot's header, or else its first record's timestamp."""
     for each in snapshot[:1]:
         if each.control_type == ControlRecordType.SNAPSHOT_HEADER and each.value is not None:
             return SnapshotHeaderRecord.decode(each.value, 0).last_contained_log_timestamp
@@ -288,7 +288,7 @@ def _contained_time_ms(snapshot: Sequence[TextRecord]) -> int:
 
 
 def _end_by_time(snapshot: Sequence[TextRecord], records: Sequence[TextRecord]) -> OffsetAndEpoch:
-    """Return where a snapshot ends, from the time of its last record: the JSON lines do not tell the offset."""
+    """Estimate a snapshot's end offset and epoch by timestamp, since a JSON dump does not include that offset."""
     time_ms, epoch = _contained_time_ms(snapshot), max(0, snapshot[0].epoch)
     if not records or not time_ms:
         return OffsetAndEpoch(0, epoch)

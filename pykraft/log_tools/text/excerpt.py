@@ -196,7 +196,7 @@ class Excerpt:
 
 
 def _messages(records: Iterable[TextRecord]) -> Iterator[tuple[int, Any]]:
-    """Yield the batch and the message of each metadata record that changes something."""
+    """Yield (batch number, decoded message) for each readable metadata record except NoOpRecords."""
     for each in records:
         if each.control_type is None and each.value is not None and each.value != NO_OP_VALUE:
             yield each.batch, decode_record(each.value).message

@@ -29,7 +29,7 @@ from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.record_frame import encode_record
 
 UNKNOWN: Final = -1
-"""An epoch, or the id of an elected controller, that the text does not tell."""
+"""The placeholder for a leader epoch or leader id that the text dump does not include."""
 
 _NUMBER: Final = r"\s*([0-9]{1,18})(?![0-9])\s*"
 _BATCH: Final = re.compile(
@@ -75,7 +75,7 @@ class TextRecord(NamedTuple):
 
 @dataclass
 class TextSnapshot:
-    """The records of a snapshot; `end` is None if the text does not tell it."""
+    """The records of a snapshot in a text dump. `end` is None if the dump does not include the end offset."""
 
     end: OffsetAndEpoch | None
     records: list[TextRecord] = field(default_factory=list)
@@ -99,18 +99,20 @@ class _Batch(NamedTuple):
 
 
 class Parser:
-    """Collects the `records` of all segments in a text, in its order, and its `snapshots`.
+    """Parses a text dump into segment `records`, in input order, and `snapshots`.
 
-    `unnumbered` counts the records whose offset or time is made up, `unplaced` the unreadable ones without an offset,
-    `adjusted` those with other fields than their schema, and `damaged_batches` those with a wrong CRC. `undecoded` is
-    the number of whole lines without a payload.
+    It also counts defects: `unnumbered` (records whose offset or time had to be made up), `unplaced` (unreadable
+    records without an offset), `adjusted` (records that do not match their schema), `damaged_batches` (wrong CRC), and
+    `undecoded` (complete lines without a payload).
     """
 
     def __init__(self) -> None:
         self.records: list[TextRecord] = []
         self.snapshots: list[TextSnapshot] = []
         self.idle_offsets: set[int] = set()
-        """The offsets of missing records that their batch header shows to be control records or NoOpRecord-sized."""
+        """The offsets missing from the dump that, judging by their batch header, held control records or
+        NoOpRecords.
+        """
         self.busy_offsets: set[int] = set()
         """The first missing offset of each batch whose size shows that more than NoOpRecords is missing."""
         self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0
@@ -145,9 +147,7 @@ class Parser:
         self._drop_quotations()
 
     def _drop_quotations(self) -> None:
-        """Drop each record without an offset that duplicates a record with an offset, as a quote in
-        a bug report does.
-        """
+        """Drop records without an offset that duplicate a record with one, such as a payload quoted in a bug report."""
         if self._loose and self._has_offsets:
             numbered = {each.value for at, each in enumerate(self.records) if at not in self._loose}
             quoted = {at for at in self._loose if self.records[at].value in numbered}
@@ -155,10 +155,10 @@ class Parser:
             self.unnumbered -= len(quoted)
 
     def _end_batch(self, next_offset: int | None) -> None:
-        """Finish the current batch, and note its missing records.
+        """Finish parsing the current batch, and note which of its records are missing from the dump.
 
-        Bare payloads got their offsets by counting, so they are added to `unnumbered` if a line may be missing among
-        them.
+        Records printed without an offset were numbered sequentially. If a line may be missing among them, those offsets
+        are unreliable, and the records are counted in `unnumbered`.
         """
         batch = self._batch
         own = takewhile(
@@ -270,8 +270,11 @@ def _is_truncated_line(line: str) -> bool:
 
 
 def _unwrapped(parts: list[str]) -> str:
-    """Join the lines of an entry. A terminal wraps anywhere, and a mail program at a space, which it drops: the size of
-    the record tells which it was."""
+    """Rejoin the lines of a dump entry that was wrapped by a terminal or a mail program.
+
+    Mail programs drop the space at which they wrap. So the lines are joined with spaces if the record then has its
+    stated size, and without spaces otherwise.
+    """
     if len(parts) > 1 and (size := _VALUE_SIZE.search(spaced := " ".join(parts))):
         value = _content(spaced)[1]
         if value is not None and len(value) == int(size[1]):
@@ -312,7 +315,7 @@ def _object(text: str) -> dict[str, Any]:
 
 
 class _Adjusted(bytes):
-    """The value of a record whose text has other fields than its schema."""
+    """Marks an encoded record whose fields in the text dump did not match its schema."""
 
 
 def _metadata_value(found: dict[str, Any]) -> bytes | None:
