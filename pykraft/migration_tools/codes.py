@@ -1,4 +1,7 @@
-"""The codes with which the ids of findings and waits begin. Users store them in `accept`, so none is ever renamed."""
+"""The codes that prefix the ids of migration findings and wait reasons.
+
+Users put these ids in a plan's `accept` list, so a code must never be renamed.
+"""
 
 from __future__ import annotations
 

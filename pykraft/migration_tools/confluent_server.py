@@ -32,10 +32,11 @@ _PROCEDURE: Final = (
 
 
 def check_confluent_server(files: Sequence[tuple[str, KafkaConfig]], *, has_begun: bool) -> Iterator[Finding]:
-    """Yield one finding if any file is Confluent Server's. `files` may have a name once for each of its node's modes.
+    """Yield one finding if any properties file looks like Confluent Server's.
 
-    It is a blocker if a file has one of the two settings wrong, unless the migration `has_begun`, or the files may
-    be those of Apache Kafka with keys that it ignores.
+    The finding is a blocker if a Confluent-specific migration setting is wrong, the nodes certainly run Confluent
+    Server, and the migration has not begun. Otherwise it is a warning. `files` may list a file name once per migration
+    mode.
     """
     names = sorted({name for name, config in files if _is_confluent_server(config)})
     if not names:

@@ -202,7 +202,7 @@ def _store_of(key: str) -> tuple[str, ...] | None:
 
 
 def _has(controller: KafkaConfig, key: str) -> bool:
-    """Whether a controller's config has this setting or a synonym, or its own key or trust store in its place."""
+    """Return whether a controller's config sets `key` or an equivalent, such as a synonym or its own key store."""
     plain = without_listener(key)
     prefix = key.removesuffix(plain)
     if store := _store_of(key):

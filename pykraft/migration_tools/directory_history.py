@@ -26,7 +26,7 @@ class DirectoryHistory:
         self._may_have_run_in_kraft_mode: set[int] = set()
         self._offset = -1
         self.has_unread_past = False
-        """Whether registrations were read from a snapshot, so that the leader's older records may reveal more."""
+        """Whether registrations came from a snapshot, in which case the log before it may hold earlier ones."""
 
     def add(self, record: Message, offset: int) -> None:
         """Track the directories in a broker registration record. A repeated offset marks a record from a snapshot."""
@@ -44,8 +44,9 @@ class DirectoryHistory:
             self._may_have_run_in_kraft_mode.add(record.broker_id)
 
     def supersede(self, partial: DirectoryHistory) -> None:
-        """Mark this history as complete, and fill its gaps from `partial`, which may have seen
-        records deleted since.
+        """Mark this history as fully read, and take any directories of unknown origin from the earlier `partial` one.
+
+        `partial` may have seen records that the leader has since deleted.
         """
         self.has_unread_past = False
         for directory, is_formatted in partial._is_formatted.items():

@@ -73,7 +73,7 @@ async def finalize(
 
 
 def image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[EpochStart]]:
-    """Return the image of a log, and the first record that it has of each epoch. Raises LogError."""
+    """Return a log's final metadata image, and the first offset and time of each leader epoch. Raises LogError."""
     image, starts = log.image(), list[EpochStart]()
     for logged in log.batches(is_live=True, no_ops="last"):
         header = logged.batch.header

@@ -26,8 +26,10 @@ class Severity(StrEnum):
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """A precondition that does not hold. `code` names the check, `subject` a znode, a file or a broker. `id` is the
-    same in every run that finds the same thing, and accepts the finding in a plan."""
+    """A failed migration check. `code` identifies the check, and `subject` the znode, file or broker.
+
+    `id` is stable across runs. The operator adds it to the plan's `accept` list to ignore the finding.
+    """
 
     code: Code
     severity: Severity
@@ -82,16 +84,17 @@ class Acceptances:
         self._has_matched = dict.fromkeys(ids, False)
 
     def accepts(self, id_: str) -> bool:
-        """Whether the operator has accepted this id, or its beginning up to a colon: `a:b` accepts `a:b:c`."""
+        """Return whether the operator has accepted this finding id or a prefix of it: `a:b` also accepts `a:b:c`."""
         parts = id_.split(":")
         matches = self._has_matched.keys() & {":".join(parts[:end]) for end in range(1, len(parts) + 1)}
         self._has_matched.update(dict.fromkeys(matches, True))
         return bool(matches)
 
     def accepted_names(self, code: Code, names: Iterable[str]) -> set[str]:
-        """Return those of `names` for which the operator has accepted the finding `code`.
+        """Return the subset of `names` for which the operator has accepted the finding `code`.
 
-        An accepted id may name a single one of them, all of them, or all that are not accepted singly.
+        A name is accepted by its own finding id or by a combined id. A combined id must list either all of `names`, or
+        exactly the names that are not accepted individually.
         """
         found = {*names}
         left = {name for name in found if not self.accepts(finding_id(code, name))}

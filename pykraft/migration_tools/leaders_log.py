@@ -89,9 +89,9 @@ class LeadersLog:
         return (await self.read())[1]
 
     async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
-        """Fetch the epochs and times at those `offsets` that precede the snapshot. Raises NodeRequestError.
+        """Fetch the leader epoch and timestamp for each of `offsets` that is older than the loaded snapshot.
 
-        The result is in order, and begins after the last of these offsets that the leader has deleted.
+        The result is in offset order, and omits offsets that the leader has deleted. Raises NodeRequestError.
         """
         first_read = self.epoch_starts[0].offset if self.epoch_starts else image.offset + 1
         found: list[EpochStart] = []
@@ -113,10 +113,10 @@ class LeadersLog:
         return isinstance(records.get(offset), ZkMigrationStateRecord | EndTransactionRecord)
 
     async def _batches_at(self, offset: int, newest_epoch: int) -> list[Batch]:
-        """Fetch the batches at an offset from the leader. Raises NodeRequestError.
+        """Fetch the batches at `offset` from the leader. Raises NodeRequestError.
 
-        The Fetch names the newest epoch, so the leader refers to a snapshot only for deleted records or the log's
-        start. The result is then empty.
+        Returns an empty list if the leader responds with a snapshot id instead. Since the request carries the newest
+        epoch, that happens only for deleted records and for the start of the log.
         """
         async with self.search.connected(CONTROLLER_TIMEOUT_S) as (node, now):
             try:
@@ -144,7 +144,10 @@ class LeadersLog:
         return None
 
     async def read_history(self, image: MetadataImage) -> None:
-        """Read the records before the snapshot, if needed to complete `directories`. Raises NodeRequestError."""
+        """Read the log before the snapshot if it may show how brokers' log directories were created.
+
+        Updates `directories`. Raises NodeRequestError.
+        """
         if self.directories.has_unread_past and self.directories.unknown(image):
             whole = await whole_history(self.search.addresses, self._security, image.offset + 1) or self.directories
             whole.supersede(self.directories)
@@ -167,9 +170,9 @@ class LeadersLog:
         self.unwritten.reveal(changes)
 
     def oldest_change_age_s(self) -> float:
-        """Return how long the oldest change not yet in ZooKeeper has waited at the active controller, by its clock.
+        """Return how long the oldest change has been waiting to be written to ZooKeeper, by the leader's clock.
 
-        The result is infinite if a snapshot hides the time.
+        Only the active controller's epoch counts. Returns infinity if the start time is unknown because of a snapshot.
         """
         if self.unwritten.hidden or self._quorum is None:
             return math.inf

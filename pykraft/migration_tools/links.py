@@ -1,4 +1,4 @@
-"""The connections that a migration adds to a cluster, as messages name them."""
+"""The node-to-node connections that a migration introduces, with their names for error messages."""
 
 from __future__ import annotations
 

@@ -51,10 +51,10 @@ class ClosedZnodes:
 
 
 class BusyZnodes:
-    """Finds the znodes that change so often that no reading of them equals the log, although dual write works.
+    """Detects znodes that change too often ever to match the log in a comparison, although dual write works.
 
-    A controller always writes a whole znode. So a znode has every change from before the comparison if it is written
-    again, for a new value in the log, after /migration has reached the offset at which the comparison began.
+    Such a znode counts as up to date if both it and its value in the log change again after /migration has reached the
+    comparison's start offset. A controller always writes whole znodes, so that write includes all earlier changes.
     """
 
     def __init__(self, port: ZooKeeperPort) -> None:

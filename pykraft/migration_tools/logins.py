@@ -1,4 +1,4 @@
-"""How a node or a client connects to a listener, as far as its configuration file tells. Pure.
+"""Derives from a properties file how a node or client authenticates to a listener. Pure.
 
 Source: ChannelBuilders.java, JaasContext.loadServerContext, DefaultKafkaPrincipalBuilder.java.
 """
@@ -31,7 +31,7 @@ ENABLED_MECHANISMS: Final = "sasl.enabled.mechanisms"
 DEFAULT_MECHANISM: Final = "GSSAPI"
 KEY_STORE: Final = ("ssl.keystore.", "ssl.key.password")
 TRUST_STORE: Final = ("ssl.truststore.",)
-"""The key prefixes of a trust store's settings. A node copies all of them from another node, or none."""
+"""The key prefixes of the trust store settings, which are copied between nodes only as a group."""
 
 
 class Connection(NamedTuple):

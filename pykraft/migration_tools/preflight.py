@@ -146,7 +146,10 @@ def check_zookeeper(
 
 
 def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tuple[PasswordEncoder, list[Finding]]:
-    """Return the controller's password encoder. If it is not known, a warning names the secrets that stay unchecked."""
+    """Return (the controller's password encoder, findings).
+
+    If the encoder cannot be built, returns a plain-text encoder and a warning that `secrets` were not checked.
+    """
     if not secrets:
         return PlainPasswords(), []
     try:

@@ -56,7 +56,10 @@ def check_access(
     client: KafkaConfig | None,
     facts: SurveyedCluster,
 ) -> list[Finding]:
-    """Return the findings about the connections between these files. `client` has pykraft's own settings."""
+    """Check from their configs that the nodes can authenticate to each other and are authorized; return findings.
+
+    `client` holds the settings with which pykraft itself connects to the controllers.
+    """
     subjects: dict[_Problem, dict[str, None]] = {}
 
     def add(name: str, problems: Iterable[_Problem]) -> None:

@@ -108,8 +108,9 @@ def _hidden_protocols(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Findin
 
 
 def _hidden_entries(broker: EffectiveConfig) -> dict[str, str]:
-    """Return the controller listeners' entries of a broker's static protocol map that its dynamic
-    map lacks or changes.
+    """Return the controller listener protocols that a broker's dynamic listener.security.protocol.map hides.
+
+    These are the entries of the static map that the dynamic map omits or changes.
     """
     with suppress(ConfigError):  # The checks of the file report it.
         if PROTOCOL_MAP in broker.own:
@@ -154,7 +155,7 @@ def _elections(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> It
 
 
 def _is_about_listeners(key: str, value: str) -> bool:
-    """Whether a dynamic config concerns listeners: Kafka knows its key, and accepts it only for a single broker."""
+    """Return whether a dynamic config is a listener setting, judging by Kafka allowing it only per broker."""
     is_known = group_of(without_listener(key)) is not None or key != without_listener(key)
     is_limit = without_listener(key).startswith(_NODE_LIMITS)
     return is_known and not is_limit and not applicable_dynamic_configs({key: value}, per_broker=False)

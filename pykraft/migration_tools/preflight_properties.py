@@ -653,7 +653,10 @@ def _carried_over(
 def _release_limits(
     in_zookeeper_mode: Mapping[str, EffectiveConfig], versions: Mapping[str, str], facts: SurveyedCluster
 ) -> Iterator[Finding]:
-    """Check for features that the oldest of the brokers' inter.broker.protocol.versions may not migrate correctly."""
+    """Yield findings for features that the cluster's Kafka release may be too old to migrate correctly.
+
+    The release is inferred from the lowest inter.broker.protocol.version.
+    """
     levels = [each for each in map(parse_version, versions.values()) if each and each >= MetadataVersion.IBP_3_4_IV0]
     running = {name: broker.running for name, broker in in_zookeeper_mode.items()}
     yield from check_releases(facts, running, min(map(Release.of_metadata_version, levels), default=None))

@@ -24,7 +24,7 @@ from pykraft.zookeeper.dump import TreeDump
 from pykraft.zookeeper.port import Stat
 
 SINGLE_READS_MAX: Final = 10_000
-"""Up to this many znodes, each one's ACL is read. Beyond it, one ACL stands for a group of znodes."""
+"""The maximum number of znodes whose ACLs are read individually. Above this, one ACL is read per group."""
 _CHILDREN: Final = PERM_CREATE | PERM_DELETE
 _CHANGES: Final = PERM_WRITE | _CHILDREN
 _MAIN_PATHS: Final = {

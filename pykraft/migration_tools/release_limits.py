@@ -1,7 +1,7 @@
-"""The table of what older releases of Kafka lose in a migration, and the findings for a cluster that uses it. Pure.
+"""Lists the features that older Kafka releases mishandle in a migration, and checks a cluster for them. Pure.
 
-A controller that ignores a setting still describes it, so no comparison of the cluster's behaviour can notice.
-`pykraft.controller.releases` has the source of each row.
+A controller still reports a setting that it ignores, so comparing the cluster's behaviour cannot detect this.
+`pykraft.controller.releases` cites the Kafka source for each entry.
 """
 
 from __future__ import annotations
@@ -108,7 +108,10 @@ MISCOPIED: Final = (
         "copy topics that are marked for deletion, which then stay",
     ),
 )
-"""The metadata that older controllers of Apache Kafka copy wrongly. pykraft's controller copies it in every release."""
+"""The kinds of metadata that older Kafka controllers copy incorrectly from ZooKeeper.
+
+pykraft's controller copies them correctly, whichever release it imitates.
+"""
 
 OF_BROKERS: Final = (
     Limit(
@@ -155,7 +158,7 @@ def check_releases(
 
 
 def in_image(image: MetadataImage, controllers_release: Release) -> SurveyedCluster:
-    """Collect from an image the uses of settings that old controllers ignore: unclean election, mutation quotas."""
+    """Extract from an image the unclean election settings and mutation quotas, which older controllers ignore."""
     values = {name: image.topic_configs(name).get(UNCLEAN_ELECTION) for name in image.topics_by_name}
     return SurveyedCluster(
         unclean_topics=[name for name, value in values.items() if meaning(UNCLEAN_ELECTION, value) is True],

@@ -264,7 +264,10 @@ _NOT_FOR_PLUGINS: Final = (
     "advertised.port",
     "advertised.host.name",
 )
-"""Keys outside KafkaConfig that belong to a listener, to a broker's own plugins, or to releases before 3.0."""
+"""Patterns for keys that KafkaConfig does not define but that are not meant for a controller plugin either.
+
+They belong to listeners, to broker-only plugins, or to releases before 3.0.
+"""
 _PUBLISHED: Final = (QUORUM, ACCEPTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY)
 
 

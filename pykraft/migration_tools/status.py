@@ -97,12 +97,15 @@ _blocked, _unknown = partial(_Result, StageState.BLOCKED), partial(_Result, Stag
 
 
 class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of ZooKeeper. `brokers` maps registered brokers to their addresses. `not_ready` lists brokers whose
-    ApiVersions response lacks ZkMigrationReady, `ready` those whose has it, and `silent` the unreachable ones with the
-    reason. `replicas` names one partition for each broker that has replicas.
+    """The data from ZooKeeper and its brokers that a migration's status is based on.
 
-    Nothing about topics and users is read after the copy.
-    `migration` and `cluster_id` are None if their znodes do not exist. `refusal` names the logs that were refused."""
+    `brokers` maps registered brokers to their addresses. `ready` and `not_ready` split them by ZkMigrationReady in
+    their ApiVersions response, and `silent` maps unreachable brokers to the error. `replicas` gives one example
+    partition for each broker that has replicas.
+
+    Topics and users are read only before the copy. `migration` and `cluster_id` are None if their znodes do not exist.
+    `refusal` identifies the metadata logs that were rejected as older than ZooKeeper.
+    """
 
     brokers: Mapping[int, str] = {}
     not_ready: Sequence[int] = ()
@@ -208,11 +211,11 @@ def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: 
 
 
 def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]) -> bool:
-    """Whether a controller with a different metadata log has claimed or written ZooKeeper.
+    """Return whether a controller with a different metadata log has written /controller or /migration.
 
-    `log` has the start of each leader epoch; a snapshot may hide the start of the first. After the copy, this makes the
-    same checks as a controller. Before the copy, it looks for a claim that is older than its epoch, by the leader's
-    clock.
+    `log` has the start of each leader epoch; a snapshot may hide the start of the first. After the copy from ZooKeeper,
+    this makes the same checks as a controller. Before the copy, it checks whether /controller was written before its
+    epoch began in this log, by the leader's clock.
     """
     holder, stored = zookeeper.controller, zookeeper.migration
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
@@ -240,7 +243,7 @@ def is_of_other_cluster(facts: StatusFacts) -> bool:
 
 
 def has_wrong_zookeeper(facts: StatusFacts) -> bool:
-    """Whether ZooKeeper has no cluster or another one at this address, so that its znodes prove nothing."""
+    """Return whether the ZooKeeper address seems wrong: it holds no Kafka cluster, or one with a different id."""
     if facts.zookeeper is None or facts.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         return False
     holder = facts.zookeeper.controller
@@ -250,7 +253,10 @@ def has_wrong_zookeeper(facts: StatusFacts) -> bool:
 
 
 def identifying_offsets(zookeeper: ZooKeeperFacts) -> set[int]:
-    """Return the log offsets stored in ZooKeeper to identify the last controller's log and the rejected older logs."""
+    """Return the log offsets that pykraft stores in ZooKeeper as fingerprints of metadata logs.
+
+    They identify the last active controller's log, and the logs that were rejected as outdated.
+    """
     stored, claim, refusal = zookeeper.migration, zookeeper.claim, zookeeper.refusal
     if stored is None or not stored.guards_against_older_logs:
         return set()
@@ -302,9 +308,10 @@ def is_dual_write_working(facts: StatusFacts) -> bool:
 
 
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
-    """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown.
+    """Return the status of every migration stage, in order.
 
-    A stage that follows a blocked one has no steps: they would lead on from a state that does not work.
+    `if_unknown` is appended to the detail of a stage whose state is unknown. Stages after a blocked stage list no
+    operator steps, since the blocker must be fixed first.
     """
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     found: list[StageStatus] = []
@@ -318,10 +325,10 @@ def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
 
 
 def _with_wrong_zookeeper(facts: StatusFacts, name: StageName, check: Callable[[StatusFacts], _Result]) -> _Result:
-    """Evaluate a stage when the given ZooKeeper is not this cluster's.
+    """Evaluate a migration stage when the given ZooKeeper does not belong to this cluster.
 
-    The first three stages are checked as usual and report that. Later ones count as done only if the log alone shows
-    it.
+    The first three stages are checked as usual, which reports the mismatch. Later stages count as done only if the
+    metadata log alone proves it.
     """
     if name in (StageName.QUORUM, StageName.CONTROLLERS, StageName.BROKERS):
         return check(facts)
@@ -571,9 +578,9 @@ def _copy(facts: StatusFacts) -> _Result:
 
 
 def _other_attempt(facts: StatusFacts) -> str | None:
-    """Return why znodes from an earlier migration attempt block the copy, or None.
+    """Return an error message with advice if znodes from an earlier migration attempt block the copy, else None.
 
-    The advice allows for Kafka reading /migration only at startup.
+    The advice includes stopping the controllers, because Kafka reads /migration only at startup.
     """
     if facts.zookeeper is None or facts.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
         return None

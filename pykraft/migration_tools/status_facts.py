@@ -148,8 +148,10 @@ def _needs_comparison(facts: StatusFacts, log: LeadersLog) -> bool:
 async def _missing_writes(
     log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts, *, only_unwritten: bool
 ) -> tuple[list[ZkOperation], list[str]]:
-    """Return the writes that ZooKeeper lacks, and the znodes that may not be read. With `only_unwritten`, return only
-    the writes that the records after the offset in /migration explain."""
+    """Compare ZooKeeper with the metadata log, and return (missing writes, paths of unreadable znodes).
+
+    With `only_unwritten`, consider only the writes for records after the offset stored in /migration.
+    """
     closed, busy = ClosedZnodes(port), BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
@@ -193,8 +195,11 @@ async def _has_stored(port: ZooKeeperPort, offset: int) -> bool:
 
 
 async def _is_idle_write_due(log: LeadersLog, facts: StatusFacts) -> bool:
-    """Return whether /migration is behind the log under a controller that is known to write it while idle, and a
-    ZooKeeper-mode broker still depends on that controller's writes. `idle_writes` has the reasons."""
+    """Return whether the controller should have advanced the offset in /migration, even in an idle cluster.
+
+    That requires /migration to trail the log, a controller known to update it after every record, and a remaining
+    ZooKeeper-mode broker. See the `idle_writes` module.
+    """
     image, zookeeper = facts.image, facts.zookeeper
     if zookeeper is None or (stored := zookeeper.migration) is None or not _is_copied(facts):
         return False

@@ -1,4 +1,4 @@
-"""Runs tasks in the background of a block."""
+"""Helpers for running trio background tasks for the duration of an `async with` block."""
 
 from __future__ import annotations
 

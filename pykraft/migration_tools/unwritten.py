@@ -141,7 +141,10 @@ class Unwritten:
         return by_name | {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects}
 
     def lacking(self, operations: Iterable[ZkOperation], image: MetadataImage) -> list[ZkOperation]:
-        """Return those `operations` that the pending changes explain. Another program may have caused the rest."""
+        """Filter missing ZooKeeper writes down to those that correspond to pending metadata changes.
+
+        Other differences may have been caused by another program.
+        """
         writes = [operation for operation in operations if operation.ops]
         if self.hidden:
             return writes

@@ -15,7 +15,10 @@ POLL_INTERVAL_S: Final = 1.0
 
 
 class WaitResult(NamedTuple):
-    """`facts` show the stage as done, or are None after a timeout. `detail` describes the stage or the obstacle."""
+    """The result of waiting for a migration stage.
+
+    `facts` is the final cluster status, or None after a timeout. `detail` describes the stage, or what held it up.
+    """
 
     facts: StatusFacts | None
     detail: str

@@ -39,12 +39,12 @@ async def missing_operations(
     *,
     topics: Collection[str] | None = None,
 ) -> list[ZkOperation]:
-    """Return how the metadata that a broker would read from ZooKeeper differs from the image.
+    """Compare ZooKeeper with the metadata image, and return the differences that persist.
 
-    These are the writes that would repair ZooKeeper, and then the differences that no write repairs. `read` applies a
-    function to the current image, and may leave out differences. The znodes that differ are read again at least once,
-    and until `settle_s` after the first reading. With `topics`, only their znodes are read and compared. Raises as
-    `read` does, ZooKeeperError.
+    The result lists the writes that would repair ZooKeeper, followed by the differences that no write can repair.
+    `read` calls the given comparison function on the current image, and may filter its result. Differing znodes are
+    re-read at least once, and for up to `settle_s`. With `topics`, only those topics' znodes are compared. Raises
+    ZooKeeperError and any error of `read`.
     """
     if topics is None:
         contents = await read_contents(port, passwords, strict=False)

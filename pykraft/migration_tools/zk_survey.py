@@ -140,7 +140,10 @@ async def stored_metadata(port: ZooKeeperPort) -> StoredMetadata:
 async def zookeeper_facts(
     port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float, read_stored: ReadStored = stored_metadata
 ) -> ZooKeeperFacts:
-    """Read ZooKeeper for a status. Assignments and brokers are queried only with `before_copy`. Raises ZnodeError."""
+    """Read the ZooKeeper data needed to compute a migration's status. Raises ZnodeError.
+
+    With `before_copy`, also read the replica assignments and query the brokers' readiness.
+    """
     controller = await get_data(port, paths.CONTROLLER)
     stored = await get_data(port, paths.MIGRATION)
     migration = None if stored is None else state_from(stored)

@@ -164,9 +164,9 @@ def _brokers(before: Facts, now: Facts) -> Iterator[Difference]:
 
 
 def _controller(before: Observation, now: Observation) -> Iterator[Difference]:
-    """Yield each setting of a KRaft controller whose value no broker had in the baseline.
+    """Yield a difference for each KRaft controller setting whose value matches no broker's in the baseline.
 
-    Any of the brokers could have been the ZooKeeper-mode controller.
+    Every broker's value is acceptable, because any broker could have been the ZooKeeper-mode controller.
     """
     brokers = before.facts.get(Aspect.BROKER_CONFIG, {})
     for config in now.facts.get(Aspect.CONTROLLER_CONFIG, {}).values():

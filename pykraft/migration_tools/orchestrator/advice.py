@@ -1,4 +1,4 @@
-"""The likely causes of a wait that lasts, and what an operator can safely do about them. Pure."""
+"""Explains the likely causes of a stalled migration, and what an operator can safely do about them. Pure."""
 
 from __future__ import annotations
 

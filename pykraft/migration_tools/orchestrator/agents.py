@@ -144,7 +144,7 @@ class AgentsCluster(PlannedCluster):
         ]
 
     def too_old_for(self, step: Step) -> str | None:
-        """Return the reason why the agent of a step's node must be upgraded first, if any."""
+        """Return an error message if the target node's agent is too old to execute `step`, otherwise None."""
         node = step.node
         if step.action is not Action.CHANGE or node is None or self._last_reports[node.node_id].revision:
             return None
@@ -213,7 +213,7 @@ async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter
 async def _follow_goal(
     cluster: AgentsCluster, executor: AgentsExecutor, port: ZooKeeperPort, reporter: Reporter
 ) -> None:
-    """Orchestrate until the goal is reached or replaced."""
+    """Run the migration towards the target stage stored in ZooKeeper, until it is reached or the target changes."""
     state = await read_state(port)
     if state.goal in ("", state.reached):
         return

@@ -60,7 +60,10 @@ class Brokers(Protocol):
         """Return what a broker knows of these topics."""
 
     async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        """Return each partition's end offset at a broker: of the given epoch if it leads, else of its whole log."""
+        """Query a broker for the end offset of each partition.
+
+        A leader reports the end of the given leader epoch, and a follower reports its log end offset.
+        """
 
 
 class ListeningBrokers:

@@ -103,7 +103,10 @@ def _unaccepted(found: list[ZkOperation], acceptances: Acceptances) -> list[ZkOp
 
 
 def version_mismatch(image: MetadataImage | None, brokers: Iterable[KafkaConfig]) -> list[str]:
-    """Return the reason why the brokers cannot register with controllers that have this image, if any."""
+    """Return an error message if a broker's inter.broker.protocol.version differs from the metadata.version.
+
+    Such a broker cannot register with the controllers. The list is empty if there is no mismatch.
+    """
     if image is None or not has_metadata(image) or not (other := other_version(brokers, image.metadata_version)):
         return []
     return [

@@ -113,7 +113,7 @@ class PlannedCluster:
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
         """The function that reads all partitions from ZooKeeper.
 
-        Like `read_stored`, it may be replaced if the topics cannot change.
+        A rehearsal, whose topics cannot change, may replace this and `read_stored` with cached versions.
         """
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
@@ -161,7 +161,7 @@ class PlannedCluster:
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[Self]:
-        """Open the cluster for the block. The ZooKeeper session and its lock last from first use until the end."""
+        """A context manager that keeps the ZooKeeper session and the migration lock, once acquired, until it exits."""
         async with background_tasks() as self._nursery:
             yield self
 
@@ -393,7 +393,9 @@ class PlannedCluster:
         return blockers + checks.version_mismatch(image, self.brokers.values()), warnings
 
     async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        """Return the blockers and the warnings for the settings that can change after the first broker's restart."""
+        """Repeat the preflight checks of dynamic configs, which can change mid-migration. Return (blockers,
+        warnings).
+        """
         files = self.files
         findings = files.restart_findings()
         if status is not None and (release := await self._controllers_release(status)) is not None:
@@ -416,7 +418,7 @@ class PlannedCluster:
 
     @property
     def _copying_controller(self) -> KafkaConfig | None:
-        """The settings with which a controller will copy ZooKeeper, if this process knows their secrets."""
+        """The config of a controller in migration mode, or None if this process does not have its secrets."""
         return parse(self.text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
 
     async def review(self, occasion: Occasion) -> list[Finding]:
@@ -426,7 +428,7 @@ class PlannedCluster:
         return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
 
     def worded(self, step: Step) -> Step:
-        """Return the step unchanged. A subclass can override this to reword the reasons for its own users."""
+        """A hook for subclasses to reword a step's wait messages. By default, returns the step unchanged."""
         return step
 
     # -- planned changes -------------------------------------------------------------------------------------------
@@ -466,7 +468,7 @@ class PlannedCluster:
 
 
 def _restarts_further_broker(state: ClusterState) -> bool:
-    """Whether some brokers are in KRaft mode, and only the comparison with ZooKeeper is left before the next one."""
+    """Return whether the next step restarts another broker in KRaft mode, after at least one has already moved."""
     modes = {node.mode for node in state.nodes if node.kind is Kind.BROKER}
     if not state.is_dual_write or len(modes) == 1:
         return False

@@ -66,7 +66,7 @@ _FIRST_AGENTS_KEYS: Final = frozenset(
         "broker.id",
     }
 )
-"""The only settings that an agent which reports `revision` 0, the oldest, can write."""
+"""The settings that the oldest version of the node agent (revision 0) is able to write."""
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")
 _VOTER_OPTIONS: Final = re.compile(r"--standalone|--initial-controllers|\s-[sI]\b")
@@ -101,7 +101,9 @@ class ClusterFiles:
             raise SettingsError(f"{self._name(node_id)}: {error}") from error
 
     def needs_new_agent(self, node_id: int, mode: Mode) -> bool:
-        """Whether the node's agent must be newer than revision 0 to write the correct server.properties for `mode`."""
+        """Return whether switching a node to `mode` needs config changes that a revision 0 (oldest) agent
+        cannot make.
+        """
         node = self._nodes[node_id]
         now, then, original = Properties(node.text), Properties(self.text_for(node_id, mode)), parse(node.original())
         changed = {key for key in then if then[key] != now.get(key)} - _FIRST_AGENTS_KEYS
@@ -158,7 +160,7 @@ class ClusterFiles:
         return {self._name(node_id): parse(self._nodes[node_id].text) for node_id in running}
 
     def restart_findings(self) -> list[Finding]:
-        """Check the dynamic configs of the brokers that have yet to restart in KRaft mode. They change at any time."""
+        """Check the current dynamic configs of the brokers that have yet to restart in KRaft mode."""
         ahead = {
             self._name(node_id): EffectiveConfig(parse(self.text_for(node_id, Mode.KRAFT)), node_id, self._live)
             for node_id in self._ids(Kind.BROKER)

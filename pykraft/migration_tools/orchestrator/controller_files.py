@@ -56,8 +56,11 @@ class Quorum(NamedTuple):
 
 
 class ControllerFiles(NamedTuple):
-    """The text of each controller's file, and `notes` about what the operator has to check. `client` has pykraft's
-    settings for the controllers if they need any, and `broker_client` those for the brokers if they differ."""
+    """The generated properties files: `texts` by controller id, with `notes` for the operator to check.
+
+    `client` holds pykraft's settings for connecting to the controllers, if any are needed. `broker_client` holds its
+    settings for connecting to the brokers, if those differ.
+    """
 
     texts: dict[int, str]
     client: str | None

@@ -120,7 +120,10 @@ def broker_host(registration: BrokerRegistration, config: KafkaConfig | None) ->
 
 
 def brokers_release(brokers: Mapping[str, KafkaConfig]) -> str | None:
-    """Return the inter.broker.protocol.version that brokers, given by file name, set. Raises PlanError."""
+    """Return the brokers' common inter.broker.protocol.version, or None if no broker sets it.
+
+    `brokers` is keyed by file name. Raises PlanError if the versions differ.
+    """
     texts = {name: text for name, config in brokers.items() if (text := config.known.get(IBP))}
     if len(set(map(parse_version, texts.values()))) > 1:
         shown = some([f"{text} in {name}" for name, text in texts.items()])
@@ -144,7 +147,10 @@ def match_brokers(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> d
 
 
 def _broker_id(name: str, config: KafkaConfig, facts: SurveyedCluster) -> int:
-    """Find a file's broker by its id, else by its addresses, else by a number in its path."""
+    """Return the id of the broker that a properties file belongs to.
+
+    Tries the configured id, then the advertised addresses, then a number in the file's path. Raises PlanError.
+    """
     if mode_of(config) is not Mode.ZOOKEEPER:
         raise PlanError(f"{name} is not the file of a broker in ZooKeeper mode: give the files from before a migration")
     if not has_generated_id(config) and config.first_key("node.id", "broker.id") not in config.unknown:

@@ -55,10 +55,12 @@ class Lag(NamedTuple):
 
 
 class Following(msgspec.Struct, frozen=True, kw_only=True):
-    """How the brokers follow the active controller. `unproven` and `unqueried` have the reason for each broker.
+    """The result of checking whether each broker receives metadata from the active controller.
 
-    Only a rollback has the other fields. `at_risk` maps partitions to the broker whose messages the next leader may
-    lack, and `outages` has the partitions that the stop of each KRaft-mode broker would make unwritable.
+    `unproven` and `unqueried` map broker ids to the reason why the check was inconclusive or impossible.
+
+    `at_risk` and `outages` are set only in a rollback. `at_risk` maps partitions to the broker whose messages the next
+    leader may lack. `outages` maps each KRaft-mode broker to the partitions that become unwritable if it stops.
     """
 
     lags: Mapping[int, Lag] = {}
@@ -91,7 +93,7 @@ def all_topics(status: StatusFacts) -> list[str]:
 
 
 def changed_topics(status: StatusFacts, since_offset: int) -> set[str]:
-    """Return the topics with a partition change since `since_offset`, or whose last change a snapshot hides."""
+    """Return the topics with a partition change since `since_offset`, or whose last change has an unknown offset."""
     topics, changes = status.image.topics_by_id, status.history.changes
     return {topic.name for topic in topics.values() if changes.get(topic.id, since_offset) >= since_offset}
 

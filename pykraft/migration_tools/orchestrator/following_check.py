@@ -139,11 +139,11 @@ class FollowingCheck:
     async def _complete_reports(
         self, brokers: Brokers, status: StatusFacts, sampled: Mapping[int, _Report], sample: Sequence[str]
     ) -> dict[int, _Report]:
-        """Query the brokers about each topic of which they may have an outdated state, and about their replicas.
+        """Query each broker about the topics that it hosts or may have stale metadata for; return reports by broker id.
 
-        A broker that follows the controller can be wrong only about a topic that has changed since the copy, or since
-        the broker last knew all. That includes a partition that was moved away from it. Any other broker is asked
-        about every topic, and so, once, is one that has restarted in migration mode since the copy.
+        If a broker receives the controller's updates, only topics that changed since the copy from ZooKeeper, or since
+        its last full check, can be stale. That includes partitions that were moved off the broker. Other brokers are
+        queried about all topics. A broker that has restarted in migration mode since the copy also gets one full check.
         """
         every_topic, hosted = following.all_topics(status), following.hosted_topics(status.image)
         changed_since = cache(partial(following.changed_topics, status))
@@ -233,7 +233,7 @@ def _followers(state: ClusterState) -> list[NodeState]:
 
 
 def _restarting_again(state: ClusterState) -> list[NodeState]:
-    """Return the brokers that may still lead partitions in their former mode, because their change is unfinished."""
+    """Return the brokers whose restart is pending or had no effect, so they may still lead in their old mode."""
     if not state.is_dual_write:
         return []
     running = (node for node in state.nodes if node.runs and node.node_id in state.registered)

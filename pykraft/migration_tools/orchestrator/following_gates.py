@@ -61,7 +61,10 @@ def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
 
 
 def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[str]:
-    """Yield warnings about broker checks that could not be made before `node` stops, or, if None, at a stage's end."""
+    """Yield a warning if it could not be verified that the brokers receive metadata from the active controller.
+
+    `node` is the node that is about to stop, or None at the end of a migration stage.
+    """
     if state.status is None or (node is not None and node.kind is Kind.CONTROLLER):
         return
     found = state.following
@@ -79,7 +82,7 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
 
 
 def idle_problems(state: ClusterState) -> Iterator[Reason]:
-    """Yield the reason to wait if a controller that writes /migration while it is idle has stopped doing so."""
+    """Yield a reason to wait if the controller has stopped its periodic updates of the /migration znode."""
     if state.status is not None and state.status.have_idle_writes_stopped:
         id_ = finding_id(Code.DUAL_WRITE_STOPPED, str(state.status.leader_id))
         if not state.accepts(id_):
@@ -87,10 +90,11 @@ def idle_problems(state: ClusterState) -> Iterator[Reason]:
 
 
 def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:
-    """Yield the warning for the first restart in KRaft mode if /migration has stood still while the cluster was idle.
+    """Warn that dual write is unverified if /migration has fallen behind the log of an idle cluster.
 
-    This covers the controllers for which `idle_problems` has no proof of a fault, because they leave the znode alone
-    when they are healthy too. Only pykraft's controller without `like_kafka` recovers from a lost response by itself.
+    This runs before the first restart in KRaft mode. It covers controllers that do not update /migration while idle,
+    for which `idle_problems` cannot detect a fault. pykraft's controller without `like_kafka` is exempt, because it
+    recovers from a lost ZooKeeper response by itself.
     """
     status, zookeeper = state.status, state.zookeeper
     if status is None or zookeeper is None or zookeeper.migration is None:

@@ -149,7 +149,7 @@ def install_command() -> str:
 
 
 def prepared_directory(command: str) -> str | None:
-    """Return the directory that a command passes to SCRIPT, if it does."""
+    """Return the directory that a `format` command passes to the generated helper script, or None."""
     found = _PREPARED.search(command)
     return None if found is None else found[1]
 

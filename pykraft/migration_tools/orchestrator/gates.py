@@ -100,7 +100,7 @@ def wrong_log_problems(state: ClusterState) -> tuple[Reason, ...]:
 
 
 def missing_id(subjects: Iterable[str]) -> str:
-    """Return the finding id with which a plan accepts that ZooKeeper lacks the changes to these subjects."""
+    """Return the id to put in the plan's `accept` list to ignore missing ZooKeeper writes for `subjects`."""
     return finding_id(Code.ZOOKEEPER_LACKS, *subjects)
 
 

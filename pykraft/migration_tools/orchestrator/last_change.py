@@ -18,16 +18,19 @@ from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ZooKeeperPort
 
 NOT_LED_MAX: Final = 2_000
-"""The maximum number of stored partitions that a broker did not lead before its restart, although preferred.
+"""The maximum number of partitions to exclude from the preferred leader election after a broker's restart.
 
-For any further ones, the broker is elected leader after the restart.
+Partitions are excluded if the broker was their preferred replica but not their leader before the restart.
 """
 
 
 async def begun_change(
     port: ZooKeeperPort, step: Step, last: LastChange | None, partitions: Sequence[Partition]
 ) -> LastChange:
-    """Return the record of a change that begins now, after the change `last`. Raises ZooKeeperError."""
+    """Build the LastChange record for the node restart or stop that `step` is about to begin.
+
+    `last` is the previous record, whose data is reused on a retry. Raises ZooKeeperError.
+    """
     node = step.node
     assert node is not None
     if node.kind is Kind.CONTROLLER:

@@ -1,7 +1,7 @@
-"""Gives a restarted broker back the partitions that it led as their preferred replica.
+"""Restores a restarted broker's leadership of the partitions for which it is the preferred replica.
 
-Without this, a rolling restart piles the leaderships up on a few brokers until the next automatic rebalance, and for
-good with auto.leader.rebalance.enable=false.
+Without this, a rolling restart concentrates leaderships on a few brokers until the next automatic rebalance, or
+permanently with auto.leader.rebalance.enable=false.
 """
 
 from __future__ import annotations

@@ -57,7 +57,10 @@ async def read_state(port: ZooKeeperPort) -> SharedState:
 
 
 async def update_state(port: ZooKeeperPort, **changes: str) -> None:
-    """Give the agents a new `goal` and `request`, or record the goal as `reached`. Raises as `read_state` does."""
+    """Update fields of the agents' shared state in ZooKeeper, such as `goal`, retrying on version conflicts.
+
+    Raises the same errors as `read_state`.
+    """
     await read_state(port)  # Rejects a newer format before anything is created.
     await ensure_paths(port, [REPORTS])
     for _attempt in range(UPDATE_ATTEMPTS_MAX):

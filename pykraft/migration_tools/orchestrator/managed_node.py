@@ -98,8 +98,10 @@ class ManagedNode:
         return False
 
     async def last_error(self) -> str:
-        """Return the last error in the output of the plan's `log` command, which runs once in LOG_FRESH_S at most.
-        Empty without such a command or error."""
+        """Return the last error in the node's log, or an empty string if there is none or no `log` command is set.
+
+        The result of the plan's `log` command is cached for LOG_FRESH_S.
+        """
         if self._nodes.log is not None and trio.current_time() >= self._error_s + LOG_FRESH_S:
             with tempfile.NamedTemporaryFile(prefix="pykraft-log-") as file:
                 command = self._nodes.command(self._nodes.log, self.node_id)
@@ -109,10 +111,10 @@ class ManagedNode:
         return self._error
 
     async def change(self, text: str, mode: Mode, *, is_new: bool) -> None:
-        """Write `text` as the server.properties and restart the node, or stop a controller for ZooKeeper mode. A
-        controller that `is_new` is formatted first. Raises CommandError.
+        """Write `text` to server.properties and restart the node in `mode`. Raises CommandError.
 
-        A change that has begun is shielded from cancellation: a restart that is cut off leaves its node down.
+        A controller is stopped instead if `mode` is ZOOKEEPER, and formatted first if `is_new`. The operation is
+        shielded from cancellation, because an interrupted restart would leave the node down.
         """
         await trio.lowlevel.checkpoint()
         try:

@@ -49,7 +49,10 @@ def forward_refusals(state: ClusterState, *, finalizes: bool) -> Iterator[Reason
 
 
 def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
-    """Yield the reasons why a rollback would fail after stopping the controllers; none once it has stopped one."""
+    """Yield reasons to refuse a rollback because it would fail after the controllers have been stopped.
+
+    Yields nothing if the rollback has already stopped a controller.
+    """
     if state.has_no_controller or (state.is_claimed and has_stopped_voter(state.nodes, state.status)):
         return
     if state.without_backup:

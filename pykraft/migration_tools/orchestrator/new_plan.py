@@ -40,8 +40,11 @@ PASSWORD_BYTES: Final = 24
 
 
 class PlanRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The operator's choices. `hosts` has each controller's host for the plan's commands. `release` is the brokers'
-    release, for files that do not tell it."""
+    """The operator's inputs for generating a migration plan.
+
+    `hosts` maps each controller id to the host used in the plan's commands. `release` is the brokers' Kafka release,
+    needed if their properties files do not state it.
+    """
 
     zookeeper: str
     hosts: Mapping[int, str]
@@ -93,7 +96,10 @@ def write_plan(path: Path, request: PlanRequest, facts: SurveyedCluster) -> tupl
 
 
 def existing_copies(path: Path, broker_ids: Iterable[int]) -> dict[str, Properties]:
-    """Return the brokers' files that are next to the plan at `path` already. Raises ConfigError, UserFileError."""
+    """Read the broker properties files that already exist in the plan's directory.
+
+    Raises ConfigError, UserFileError.
+    """
     copies = (path.parent / BROKER_FILE.format(id=node_id) for node_id in broker_ids)
     return {str(copy): Properties.read(copy) for copy in copies if copy.exists()}
 
@@ -149,7 +155,7 @@ def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
 def _controllers(
     directory: Path, brokers: Mapping[str, KafkaConfig], request: PlanRequest
 ) -> tuple[dict[Path, bytes], list[str]]:
-    """Return the files of the controllers and of pykraft's client, and notes."""
+    """Generate the controller and client properties files. Return (contents by path, notes for the operator)."""
     paths = {node_id: directory / CONTROLLER_FILE.format(id=node_id) for node_id in request.hosts}
     if not brokers:
         return {}, [

@@ -33,7 +33,10 @@ class NodeFile:
         self._before, self._due = path.with_name(path.name + BEFORE_MIGRATION), path.with_name(path.name + DUE)
 
     def read(self) -> NodeProperties:
-        """Read server.properties, its backup and any pending new version. Raises PlanError if the first is missing."""
+        """Read server.properties, its backup and any pending new version.
+
+        Raises PlanError if server.properties is missing.
+        """
         if not self.path.is_file():
             raise PlanError(f"{self.path} is missing: copy the server.properties of the {self.kind} there")
         before, due = (_read(path) if path.exists() else None for path in (self._before, self._due))

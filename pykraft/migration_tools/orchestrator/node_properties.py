@@ -239,7 +239,10 @@ def _broker(mode: Mode, file: Properties, given: KafkaConfig, added: Mapping[str
 
 
 def _add_protocols(file: Properties, protocols: Mapping[str, SecurityProtocol]) -> None:
-    """Add the listeners that the protocol map lacks. If a provider supplies the map, they follow the placeholder."""
+    """Append the missing `protocols` to listener.security.protocol.map.
+
+    If the map comes from a config provider, all entries are appended after the placeholder.
+    """
     config = KafkaConfig.of_other_machine(file)
     known = {} if PROTOCOL_MAP in config.unknown else config.protocol_map
     if added := [f"{name}:{protocol.name}" for name, protocol in protocols.items() if name not in known]:
@@ -247,7 +250,7 @@ def _add_protocols(file: Properties, protocols: Mapping[str, SecurityProtocol]) 
 
 
 def _protocol_entries(file: Properties) -> tuple[str, ...]:
-    """Return the entries of the protocol map as they are written, or those that apply without a map."""
+    """Return the entries of listener.security.protocol.map as written, or the default entries if it is not set."""
     if PROTOCOL_MAP not in file:
         with suppress(ConfigError):
             protocols = KafkaConfig.of_other_machine(file).protocol_map
@@ -256,8 +259,11 @@ def _protocol_entries(file: Properties) -> tuple[str, ...]:
 
 
 def _controller_login(broker: KafkaConfig, given: KafkaConfig) -> dict[str, str]:
-    """Return a broker's TLS and SASL settings for the controller listener: the given ones, else its own ones for the
-    inter-broker listener. A listener of the broker with the same name keeps its settings."""
+    """Return the TLS and SASL settings that a broker needs to connect to the controller listener.
+
+    SASL settings in `given` take precedence. The rest are copied from the broker's inter-broker listener, unless the
+    broker already sets them for the controller listener's name.
+    """
     theirs = Connection.to_controllers(given)
     found = {theirs.prefix + name: value for name, value in theirs.settings().items() if not name.startswith("ssl.")}
     with suppress(UnknownValueError):  # The dry run then finds no login.
@@ -394,7 +400,7 @@ def _restore(file: Properties, old: Properties, keys: Collection[str]) -> None:
 
 
 def _has_same_other_lines(now: str, before: str) -> bool:
-    """Whether two files have the same comments, and the same lines for the settings in which they agree."""
+    """Return whether two properties texts are identical apart from the settings whose values differ."""
     files = Properties(now), Properties(before)
     for key in [key for key in {*files[0], *files[1]} if files[0].get(key) != files[1].get(key)]:
         for file in files:

@@ -77,7 +77,7 @@ def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptan
 
 
 def accepted_as_gone(partitions: Iterable[Partition], planned: Collection[int], acceptances: Acceptances) -> set[int]:
-    """Return the brokers whose absence the operator has accepted. A broker of the plan always has to catch up."""
+    """Return the brokers that have replicas, are not in the plan, and that the operator has accepted as missing."""
     others = {broker for each in partitions for broker in each.replicas if broker not in planned}
     return {
         each for each in others if acceptances.accepts(finding_id(Code.BROKER_WITH_REPLICAS_MISSING, f"broker {each}"))

@@ -1,8 +1,8 @@
-"""Puts values into the commands of a plan so that no shell reads them as code. Pure.
+"""Substitutes values into a plan's shell commands without allowing shell injection. Pure.
 
-Quoting a value is not enough where `ssh` or `sh -c` hands its arguments to a second shell. So a host may have only
-characters that mean nothing to a shell, and any other path is quoted and allowed only in a local command. A message can
-be any text: it is on standard input, and `{message}` becomes a variable, which no second shell may get.
+Quoting is not enough when `ssh` or `sh -c` passes its arguments to a second shell. So a host must contain no shell
+metacharacters, and a path that contains any is quoted and allowed only in a local command. A message can be any text:
+it is passed on standard input, and `{message}` becomes an environment variable that must not reach a second shell.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def names_in(text: str) -> set[str]:
 
 
 def message_variables(message: str) -> dict[str, str]:
-    """Return the environment for a command from `with_message_variables`."""
+    """Return the environment variables that pass `message` to a command, as plain text and JSON-escaped."""
     message = message[:MESSAGE_CHARACTERS_MAX]
     return {
         "PYKRAFT_MESSAGE": message.replace("\0", "\\x00").encode(errors="backslashreplace").decode(),
@@ -78,7 +78,7 @@ def message_variables(message: str) -> dict[str, str]:
 
 
 def with_message_variables(command: str) -> str:
-    """Replace {message} and {message_json} with variables that expand to one word inside the quotes around them."""
+    """Replace {message} and {message_json} with environment variable references, quoted against word splitting."""
 
     def replace(token: re.Match[str]) -> str:
         form = _QUOTED_VARIABLE.get(token.lastgroup or "")
@@ -142,7 +142,7 @@ def _is_in_text(quoted: str) -> bool:
 
 
 def _reaches_shell(commands: list[list[str]] | None, placeholder: re.Pattern[str]) -> bool:
-    """Return whether a placeholder is a shell's script, or an argument of a program that makes a command line of it."""
+    """Return whether a placeholder's value may be interpreted by a second shell, as with `sh -c` or `ssh`."""
     if commands is None:
         return True
     for words in commands:
@@ -176,7 +176,10 @@ def _name(word: str) -> str:
 
 
 def _commands(command: str) -> list[list[str]] | None:
-    """Return the words of each command in a list or a pipeline, or None for syntax in which quotes are uncertain."""
+    """Split a shell command line into its simple commands, each a list of words.
+
+    Returns None if it cannot be parsed reliably, because of nested syntax or unbalanced quotes.
+    """
     command = _SIMPLE_SUBSTITUTION.sub("word", command)
     if _NESTED.search(command):
         return None

@@ -54,7 +54,9 @@ class Progress:
             self._reasons = former
 
     def wait(self, reasons: Sequence[str]) -> None:
-        """Update the reasons for the current wait, and report them if more than their counts has changed."""
+        """Update the reasons for the current wait, and report them if they changed. Changed counts alone are
+        ignored.
+        """
         is_new = _kinds(reasons) != _kinds(self._reasons)
         self._reasons = reasons
         if is_new:

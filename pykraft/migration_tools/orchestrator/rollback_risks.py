@@ -1,8 +1,9 @@
-"""What a rollback puts at risk while brokers do not follow the controller: messages, and partitions that take writes.
+"""Finds the data loss and write outages that a rollback may cause while brokers have stale metadata.
 
-A broker that has not heard of a new leader goes on leading, and acknowledges writes with acks=1. As soon as any
-controller reaches it, it truncates its log to that of the new leader. The same happens to a KRaft-mode leader whose
-restart elects a replica that has stopped fetching. So the logs of such a leader and of its successors are compared.
+A broker that has not learned of a new leader keeps leading, and acknowledges writes with acks=1. As soon as any
+controller reaches it, it truncates its log to match the new leader's. The same happens to a KRaft-mode leader whose
+restart elects a replica that has stopped fetching. So this module compares the logs of such leaders and their
+successors.
 """
 
 from __future__ import annotations
@@ -45,9 +46,10 @@ def own_part(image: MetadataImage, broker_id: int, view: BrokerView) -> BrokerVi
 async def unreplicated(
     brokers: Brokers, image: MetadataImage, views: Mapping[int, BrokerView], restarting: Collection[int]
 ) -> dict[str, int]:
-    """Return the partitions whose acting leader may have messages that a successor lacks, with that leader.
+    """Find the partitions whose current leader may have messages that the next leader lacks.
 
-    `restarting` are the brokers that restart before the controllers stop. Raises NodeRequestError.
+    Returns the current leader's id by partition name. `restarting` are the brokers that restart before the controllers
+    stop. Raises NodeRequestError.
     """
     leader_epochs: dict[_Succession, dict[PartitionKey, int]] = {}
     for succession, key in _successions(image, views, restarting):

@@ -156,7 +156,7 @@ def _unregistering(step: Step) -> str:
 
 
 def _occasion(step: Step, phases: Sequence[Phase]) -> Occasion | None:
-    """Return the occasion for comparing the cluster with its baseline before this step, or None for no comparison."""
+    """Return why the cluster must be compared with its pre-migration baseline before `step`, or None to skip that."""
     if step.action is Action.DONE:
         return Occasion.ROLLED_BACK if phases is ROLLBACK else Occasion.REACHED
     if step.no_effect is not None and step.node is not None and not step.node.runs:

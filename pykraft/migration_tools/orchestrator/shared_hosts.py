@@ -27,8 +27,7 @@ _LOCALHOST: Final = "localhost"
 
 
 class Footprint(NamedTuple):
-    """What a node occupies: its `host` as the plan names it, its `directories`, and the addresses that it `binds`.
-    `names` are further names of the host."""
+    """The host, directories and bind addresses that a node uses. `names` are aliases of the host."""
 
     kind: Kind
     node_id: int

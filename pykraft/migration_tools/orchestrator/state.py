@@ -103,7 +103,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_no_controller(self) -> bool:
-        """Whether a KRaft controller holds /controller without a majority, so that no partition leader is elected."""
+        """Whether the cluster has no working controller: KRaft holds /controller, but its quorum lacks a majority."""
         holder = None if self.zookeeper is None else self.zookeeper.controller
         runs = [node.runs for node in self.nodes if node.kind is Kind.CONTROLLER]
         return holder is not None and holder.is_kraft and sum(runs) <= len(runs) // 2
@@ -129,7 +129,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def outside_quorum(self) -> list[NodeState]:
-        """The controllers that have not caught up, or have not registered although their release does."""
+        """The controllers that have not caught up, or have not registered although metadata.version supports that."""
         joined = self.caught_up
         if self.status is not None and self.status.image.metadata_version.is_controller_registration_supported:
             joined &= self.status.image.controllers.keys()

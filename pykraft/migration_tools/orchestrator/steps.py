@@ -145,7 +145,7 @@ def changes_ahead(
 
 
 def changes_left(state: ClusterState, phases: Sequence[Phase]) -> list[tuple[Phase, NodeState]]:
-    """Return the unfinished change, if there is one, and the changes ahead."""
+    """Return the remaining node restarts and stops in order, starting with an unfinished one, if any."""
     if (unfinished := _unfinished_change(state, phases)) is None:
         return list(changes_ahead(state.nodes, phases, state.leaders))
     phase, node = unfinished
@@ -303,7 +303,7 @@ def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple
 
 
 def _during_restart(state: ClusterState, step: Step) -> Step:
-    """If a normal restart explains a wait, show that as its reason, and move the detailed reasons to `advice`."""
+    """Simplify a WAIT step's message if a node is merely restarting or catching up. The details move to `advice`."""
     starting = next((node for node in state.nodes if node.is_starting), None)
     lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
     if state.is_rejected or state.blockers or step.wait_s or not all(_others_run(state, starting)):
@@ -346,9 +346,10 @@ def _remedy(state: ClusterState, phase: Phase) -> Action | None:
 
 
 def _is_unused(state: ClusterState, node: NodeState) -> bool:
-    """Whether the cluster loses nothing when a node restarts or stops during a rollback.
+    """Return whether a rollback can safely restart or stop a node because the cluster does not depend on it.
 
-    A node that fails to start with its new settings may be the reason for the rollback, so nothing waits for that node.
+    That holds for a controller before the metadata copy, and for a node that is down. The rollback must not wait for
+    such a node, whose failure to start may be the reason for rolling back.
     """
     return is_down(state, node) or (node.kind is Kind.CONTROLLER and state.is_before_copy)
 
@@ -376,8 +377,10 @@ def _rollback_window(state: ClusterState, phase: Phase) -> Reason | None:
 
 
 def is_new(state: ClusterState, node: NodeState) -> bool:
-    """Whether a controller has not joined this migration yet. A controller that an unfinished rollback stopped has
-    joined, and its data must be kept."""
+    """Return whether `node` is a controller that has not joined this migration yet, and so may be formatted.
+
+    False for a controller that was stopped by an unfinished rollback, whose data must be kept.
+    """
     return node.kind is Kind.CONTROLLER and not node.runs and state.is_before_copy
 
 

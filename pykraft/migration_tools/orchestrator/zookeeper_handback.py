@@ -146,12 +146,13 @@ async def _raise(port: ZooKeeperPort, behind: dict[str, range], on_written: Call
 
 
 async def release(port: ZooKeeperPort) -> None:
-    """Delete the claim of stopped KRaft controllers, so that a ZooKeeper-mode broker becomes the controller.
+    """Delete the stopped KRaft quorum's /controller znode, so that a ZooKeeper-mode broker becomes the controller.
 
-    A ZooKeeper-mode controller elects no leader for a partition whose state has a later controller epoch than its own,
-    and KRaft controllers write their own epochs there (KAFKA-20488), so /controller_epoch gets the higher of the two.
-    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146), and so are the znodes of
-    the guard against older logs. Raises ZooKeeperError, ZnodeError.
+    Also raises /controller_epoch to at least the KRaft epoch. KRaft controllers write their own epochs into partition
+    states, and a ZooKeeper-mode controller elects no leader for a state with a later epoch than its own (KAFKA-20488).
+
+    Also deletes /migration, or the next migration would skip the copy (KAFKA-17146), and the znodes with which pykraft
+    detects outdated metadata logs. Raises ZooKeeperError, ZnodeError.
     """
     found = {path: await get_data(port, path) for path in (paths.MIGRATION, refused_logs.PATH, claim_record.PATH)}
     ops: list[Op] = [Delete(path, znode.stat.version) for path, znode in found.items() if znode is not None]
