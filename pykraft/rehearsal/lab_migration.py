@@ -108,7 +108,7 @@ class LabMigration:
         self._quorum: Quorum
         self._watch: Watch
         self._controllers: dict[int, Node] = {}
-        """The controllers by node id; empty until they and `_watch` have started."""
+        """The controllers by node id. Empty until the controllers and their status monitor have started."""
         self._killed: int | None = None
         """The controller that the run has killed on purpose."""
         self._restarted: int | None = None
@@ -260,9 +260,9 @@ class LabMigration:
             self.view.node(self._brokers[node_id].name, Mode.RESTARTING)
 
     def _between_restarts(self) -> None:
-        """Show the restarted broker's mode.
+        """Update the display after a broker's restart.
 
-        If it is the first in KRaft mode, run the admin operations for a mixed cluster.
+        After the first restart in KRaft mode, also run the admin operations that test a mixed-mode cluster.
         """
         broker, self._restarted = self._restarted, None
         if broker is None:

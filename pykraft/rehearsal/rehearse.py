@@ -52,8 +52,11 @@ With 100 000 partitions one node blocks the others for seconds, and each resulti
 def rehearse(
     source: Source, lab: AbstractContextManager[Stages], goal: str, reporter: Reporter, timeout_s: float
 ) -> RunResult:
-    """Start a `simulated_lab` or a `real_lab`, and migrate it to the stage `goal` without asking for approval. A source
-    with blockers is REFUSED, as `run` would not begin either."""
+    """Start a lab copy of the `source` cluster, and migrate it to the stage `goal` without asking for approval.
+
+    `lab` comes from `simulated_lab` or `real_lab`. If the preflight found blockers, the outcome is REFUSED, since a
+    real migration would not start either.
+    """
     for finding in source.findings:
         reporter(str(finding))
     if blockers(source.findings):

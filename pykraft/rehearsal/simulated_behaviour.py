@@ -42,7 +42,7 @@ _DEFAULTS: Final = {
     for key, definition in BROKER_CONFIGS.items()
     if readers.group_of(key) in (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
 }
-"""The settings that decide the responses of a controller, with Kafka's defaults."""
+"""Kafka's default values for the settings that affect a controller's responses."""
 
 
 Aspects: TypeAlias = tuple[dict[str, Facts], Facts]

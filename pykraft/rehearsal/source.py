@@ -102,7 +102,7 @@ def _files(plan: Plan, directory: Path) -> tuple[Mapping[int, NodeProperties], l
 
 
 def _reports(plan: Plan, tree: TreeDump) -> tuple[Mapping[int, NodeProperties], list[str]]:
-    """Return the settings that the agents have reported, and the znodes of the missing reports."""
+    """Read each node's settings from its agent's znode. Return (settings by node id, paths of missing znodes)."""
     paths = {node_id: znodes.report_path(node_id) for kind in Kind for node_id in plan.of(kind).hosts}
     reported = {
         node_id: znodes.decode(path, tree[path].data, znodes.AgentReport).settings
