@@ -36,7 +36,7 @@ class DiskChanges:
     def add_leaderless(self, key: Partition, copies: Iterable[Replica]) -> None:
         """Plan to move aside the future, stray and damaged replicas of a partition.
 
-        This is used when the leader's disk is not among the inputs and the other regular replicas are empty.
+        This is used when no leader can be chosen from the surveyed disks, because their regular replicas are empty.
         """
         for copy in copies:
             if not copy.is_current or any(segment.has_wrong_index for segment in copy.segments):
