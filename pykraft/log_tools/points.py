@@ -137,11 +137,11 @@ class Window(NamedTuple):
             is_past = header.base_offset > last or header.max_timestamp_ms > last_ms
             count = header.record_count if isinstance(header, Joined) else logged.skipped + 1
             has_edge = count > 1 and (is_past or is_inside != was_inside)
-            for each in islice(log.batches(start=logged.begin), count) if has_edge else (logged,):
-                if each.batch.header.max_timestamp_ms > last_ms:
+            for part in islice(log.batches(start=logged.begin), count) if has_edge else (logged,):
+                if part.batch.header.max_timestamp_ms > last_ms:
                     return
-                yield each
-                if each.batch.header.next_offset > last:
+                yield part
+                if part.batch.header.next_offset > last:
                     return  # without a look at the next batch, which may be damaged
 
     def require_reached(self, log: StoredLog, offset: int) -> None:

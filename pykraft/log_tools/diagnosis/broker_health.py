@@ -191,10 +191,10 @@ class BrokerTracker:
             return
         wave = self.wave = wave._replace(back=wave.back | {key})
         if wave.back == wave.brokers and len(wave.brokers) > 1:
-            for each in product(wave.brokers, (Event.FENCING, Event.RECENT_FENCING, Event.FLAPPING)):
-                self.events.pop(each, None)
-                if each in wave.events:
-                    self.events[each] = wave.events[each]
+            for event_key in product(wave.brokers, (Event.FENCING, Event.RECENT_FENCING, Event.FLAPPING)):
+                self.events.pop(event_key, None)
+                if event_key in wave.events:
+                    self.events[event_key] = wave.events[event_key]
             self.wave, self.mass_fencings = None, (*self.mass_fencings, wave.began)[-MASS_FENCINGS_KEPT:]
 
     def is_in_mass_fencing(self, mark: Mark) -> bool:

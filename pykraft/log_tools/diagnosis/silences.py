@@ -120,13 +120,13 @@ class Silences:
 
 def quorum_outages(silences: Iterable[Silence], qualifier: str = "") -> Iterator[Problem]:
     """Report each of the longest periods without log records as a past outage of the quorum."""
-    longest = sorted(silences, key=lambda each: -each.length_ms)
-    for each in sorted(longest[:SHOWN_MAX]):
+    longest = sorted(silences, key=lambda silence: -silence.length_ms)
+    for silence in sorted(longest[:SHOWN_MAX]):
         cause = "the quorum wrote no record, not even its regular NoOpRecords"
-        if each.epochs > 1:
+        if silence.epochs > 1:
             cause += ", and elections failed"
-        if each is longest[0] and len(longest) > SHOWN_MAX:
+        if silence is longest[0] and len(longest) > SHOWN_MAX:
             cause += f" ({counted(len(longest) - SHOWN_MAX, 'shorter outage')} not shown)"
-        predicate = f"had no working controller for {round(each.length_ms / 1000):,} s from {{when}} on"
+        predicate = f"had no working controller for {round(silence.length_ms / 1000):,} s from {{when}} on"
         repair = "Read the controllers' logs from that time: a majority must run and reach each other."
-        yield Explanation("past-quorum-outage", predicate, cause + qualifier, repair).of(Subject(each.began))
+        yield Explanation("past-quorum-outage", predicate, cause + qualifier, repair).of(Subject(silence.began))

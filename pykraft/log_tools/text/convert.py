@@ -111,15 +111,15 @@ class Conversion:
     def _in_order(self, records: list[TextRecord]) -> list[TextRecord]:
         """Sort the records by offset, drop duplicates, and raise each leader epoch to at least the previous one."""
         ordered: list[TextRecord] = []
-        records.sort(key=lambda each: (each.offset, each.value is None))
-        epoch, conflicts = next((each.epoch for each in records if each.epoch != UNKNOWN), 0), list[int]()
-        for each in records:
-            if ordered and ordered[-1].offset == each.offset:
-                if each.value not in (None, ordered[-1].value):
-                    conflicts.append(each.offset)
+        records.sort(key=lambda record: (record.offset, record.value is None))
+        epoch, conflicts = next((record.epoch for record in records if record.epoch != UNKNOWN), 0), list[int]()
+        for record in records:
+            if ordered and ordered[-1].offset == record.offset:
+                if record.value not in (None, ordered[-1].value):
+                    conflicts.append(record.offset)
                 continue
-            epoch = max(epoch, each.epoch)
-            ordered.append(each if each.epoch == epoch else each._replace(epoch=epoch))
+            epoch = max(epoch, record.epoch)
+            ordered.append(record if record.epoch == epoch else record._replace(epoch=epoch))
         if conflicts:
             raise NotALogError(
                 f"{self._shown} has different records at offset {conflicts[0]}: put the text of each log or snapshot"
@@ -135,10 +135,10 @@ class Conversion:
         The bootstrap snapshot is used only if there are no records.
         """
         found: dict[OffsetAndEpoch, list[TextRecord]] = {}
-        for each in snapshots:
-            end = each.end or _end_by_time(each.records, records)
-            if each.records and (end.offset or not records):
-                found[end] = max(each.records, found.get(end, []), key=len)
+        for snapshot in snapshots:
+            end = snapshot.end or _end_by_time(snapshot.records, records)
+            if snapshot.records and (end.offset or not records):
+                found[end] = max(snapshot.records, found.get(end, []), key=len)
         complete = {end: content for end, content in found.items() if _is_complete(content)}
         yield from (complete if complete or (records and not records[0].offset) else found).items()
 
@@ -280,10 +280,10 @@ def _is_complete(snapshot: Sequence[TextRecord]) -> bool:
 
 def _contained_time_ms(snapshot: Sequence[TextRecord]) -> int:
     """Return the last contained log timestamp from a snapshot's header, or else its first record's timestamp."""
-    for each in snapshot[:1]:
-        if each.control_type == ControlRecordType.SNAPSHOT_HEADER and each.value is not None:
-            return SnapshotHeaderRecord.decode(each.value, 0).last_contained_log_timestamp
-        return each.timestamp_ms
+    for record in snapshot[:1]:
+        if record.control_type == ControlRecordType.SNAPSHOT_HEADER and record.value is not None:
+            return SnapshotHeaderRecord.decode(record.value, 0).last_contained_log_timestamp
+        return record.timestamp_ms
     return 0
 
 

@@ -167,32 +167,32 @@ class Excerpt:
             dict[int, RegisterBrokerRecord | None](),
             set[int](),
         )
-        for each in messages:
-            if isinstance(each, TopicRecord):
-                topics.setdefault(each.topic_id, None)
-            elif isinstance(each, PartitionRecord | PartitionChangeRecord | RemoveTopicRecord):
-                topics.setdefault(each.topic_id, TopicRecord(uuid_to_text(each.topic_id), each.topic_id))
+        for message in messages:
+            if isinstance(message, TopicRecord):
+                topics.setdefault(message.topic_id, None)
+            elif isinstance(message, PartitionRecord | PartitionChangeRecord | RemoveTopicRecord):
+                topics.setdefault(message.topic_id, TopicRecord(uuid_to_text(message.topic_id), message.topic_id))
                 named = (
                     ()
-                    if isinstance(each, RemoveTopicRecord)
-                    else (each.leader, *(each.replicas or ()), *(each.isr or ()))
+                    if isinstance(message, RemoveTopicRecord)
+                    else (message.leader, *(message.replicas or ()), *(message.isr or ()))
                 )
                 for key in (one for one in named if one >= 0 and one not in brokers):
                     brokers[key] = RegisterBrokerRecord(broker_id=key, broker_epoch=UNKNOWN, fenced=False)
-            elif isinstance(each, RegisterBrokerRecord):
-                brokers.setdefault(each.broker_id, None)
-                changed.add(each.broker_id)
-            elif type(each) in _EPOCH_FIELDS:
-                key, epoch = attrgetter(*_EPOCH_FIELDS[type(each)])(each)
+            elif isinstance(message, RegisterBrokerRecord):
+                brokers.setdefault(message.broker_id, None)
+                changed.add(message.broker_id)
+            elif type(message) in _EPOCH_FIELDS:
+                key, epoch = attrgetter(*_EPOCH_FIELDS[type(message)])(message)
                 if key not in changed:
-                    was_fenced = isinstance(each, UnfenceBrokerRecord) or getattr(each, "fenced", 0) < 0
+                    was_fenced = isinstance(message, UnfenceBrokerRecord) or getattr(message, "fenced", 0) < 0
                     brokers[key] = RegisterBrokerRecord(broker_id=key, broker_epoch=epoch, fenced=was_fenced)
                 changed.add(key)
-        self.unknown_brokers = sorted(key for key, each in brokers.items() if each is not None)
-        self.unknown_topics = sum(each is not None for each in topics.values())
-        for each in filter(None, (*brokers.values(), *topics.values())):
-            self._image.apply(each, -1, 0)
-            self.stand_ins.append(encode_record(each, 0))
+        self.unknown_brokers = sorted(key for key, message in brokers.items() if message is not None)
+        self.unknown_topics = sum(message is not None for message in topics.values())
+        for message in filter(None, (*brokers.values(), *topics.values())):
+            self._image.apply(message, -1, 0)
+            self.stand_ins.append(encode_record(message, 0))
 
 
 def _messages(records: Iterable[TextRecord]) -> Iterator[tuple[int, Any]]:
