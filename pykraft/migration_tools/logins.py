@@ -132,8 +132,8 @@ class Connection(NamedTuple):
             return None
         if self.protocol.has_sasl:
             return None if other.user is None else f"User:{other.user}"
-        is_asked = self.protocol.has_tls and self.client_auth != "none"
-        return None if is_asked and other.has_store(KEY_STORE) else ANONYMOUS
+        requests_certificate = self.protocol.has_tls and self.client_auth != "none"
+        return None if requests_certificate and other.has_store(KEY_STORE) else ANONYMOUS
 
     @property
     def client_auth(self) -> str:

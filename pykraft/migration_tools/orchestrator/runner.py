@@ -221,7 +221,7 @@ class Runner:
         self._approved: set[tuple[str, int | None]] = set()
         self._progress = Progress(reporter)
         executor.report = self._progress.report
-        self._notified = self._asked = ""
+        self._notified = self._approval_prompt = ""
         self._tries: Counter[tuple[int, Mode]] = Counter()
         self._executed_s = trio.current_time()
         self._stalled_since_s = math.inf
@@ -420,11 +420,11 @@ class Runner:
             self._progress.phase = step.phase
         if step.node is not None:
             self._progress.number = len(self._tries.keys() | {(step.node.node_id, step.mode)})
-        if (text := self._describe(step)) != self._asked:
+        if (text := self._describe(step)) != self._approval_prompt:
             if step.no_effect is not None:
                 self._progress.report(step.no_effect)
             self._progress.report(text)
-        self._asked = ""
+        self._approval_prompt = ""
 
     async def _notify(self, text: str) -> None:
         """Send a text once with the plan's `notify` command. A failure does not stop the migration."""
@@ -457,9 +457,9 @@ class Runner:
 
     async def _get_approval(self, step: Step) -> bool:
         self._announce(step)
-        self._asked = self._describe(step)
+        self._approval_prompt = self._describe(step)
         self._progress.begin()
-        text = f"{step.phase}: {self._asked}"
+        text = f"{step.phase}: {self._approval_prompt}"
         await self._notify(f"{text}\nWaiting for your approval.")
         if not await self._approver(ApprovalRequest(text, step.phase == FINALIZED)):
             self._progress.report("not approved: this change was not made")
