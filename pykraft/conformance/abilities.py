@@ -56,15 +56,18 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
 Controllers come first, then brokers, each in the order in which most are implemented.
 """
 NEEDS_ALL: Final = frozenset({"migrate from ZooKeeper", "migrate ACLs"})
-"""The abilities that need all their main cases to pass, since each case tests one part, such as the dual writes."""
+"""The abilities in a report that count as working only if all their main cases pass, not just one.
+
+Each of these cases tests one part of the ability, such as the dual writes of a migration.
+"""
 COMBINED: Final[Mapping[str, Sequence[str]]] = {
     "unfence and fence brokers": ("unfence a broker", "fence a broker"),
     "create and delete topics": ("create a topic", "delete a topic"),
     "shrink and expand an ISR": ("shrink an ISR", "expand an ISR", "send AlterPartition"),
 }
-"""Maps each combined ability to its parts.
+"""Maps each summary ability, such as "create and delete topics", to the abilities that it consists of.
 
-The JSON keeps it for programs that look it up; people see only the parts.
+Summary abilities appear in the JSON report, for programs that look them up, but are not displayed.
 """
 _NOT_SELECTED: Final = "not all of its cases were selected"
 _NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)

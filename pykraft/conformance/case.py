@@ -306,7 +306,10 @@ def above(bound: int) -> Above:
 
 
 def expect(response: AnyStruct, **wanted: object) -> None:
-    """Compare fields of a response, or of a struct in it. Raises FailedError with all of these fields."""
+    """Check that a response, or a struct in it, has the `wanted` field values.
+
+    Otherwise raises a FailedError that lists all compared fields.
+    """
     actual = {name: getattr(response, name) for name in wanted}
     if not all(matches(value, actual[name]) for name, value in wanted.items()):
         raise fields_differ(type(response), wanted, actual)
@@ -344,9 +347,9 @@ def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> Non
 
 
 def expect_rejection(response: Any, error_code: int, **wanted: object) -> None:
-    """Fail if the response has no error, and only warn if its code or the `wanted` fields differ.
+    """Check that a response has an error. If the code or the `wanted` fields are wrong, only warn.
 
-    This is for errors that Kafka's nodes treat like any other.
+    Use this where Kafka's nodes handle all error codes alike.
     """
     with recommended(is_harmless=bool(response.error_code)):
         expect(response, error_code=error_code, **wanted)

@@ -22,9 +22,9 @@ _NO_ERROR: Final = "0 NONE"
 
 
 def causes(results: Sequence[Result]) -> list[Cause]:
-    """Return the causes of failures, warnings and blocked cases. The cause of the most cases comes first.
+    """Return the causes of failures, warnings and blocked cases, those that affect the most cases first.
 
-    A case that lacks several APIs is listed under each. Known failures have no cause: their user has chosen to wait.
+    A case that lacks several APIs is listed under each. Cases that are marked as known failures are left out.
     """
     found: dict[tuple[CauseKind, str], list[Result]] = {}
     for result in results:

@@ -39,7 +39,10 @@ RELAXED: Final = frozenset(
 If one passes while an older known-failures file lists it, that is only a warning.
 """
 RELAXED_GROUP: Final = "C-MIG"
-"""The group whose cases all count as relaxed, because they share one ZooKeeper reader and one set of quotas."""
+"""The group of cases that only get a warning if they pass although a known-failures file lists them.
+
+This applies to the whole group, because its cases share one ZooKeeper reader and one set of quotas.
+"""
 
 
 @dataclass
@@ -83,9 +86,9 @@ class KnownFailures:
             )
 
     def write(self, path: Path, results: Collection[Result]) -> None:
-        """Write the failures of this run, and keep the entries of cases that did not run. Raises OSError.
+        """Write this run's failures to the file, and keep the entries of cases that did not run. Raises OSError.
 
-        A case that has lost the target fails in spite of the list, and keeps its entry too.
+        A listed case that failed because the target exited or became unreachable also keeps its entry.
         """
         tested = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR, Verdict.FAIL)}
         notes = {id_: note for id_, note in self.listed.items() if id_ not in tested}

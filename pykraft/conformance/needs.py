@@ -35,7 +35,7 @@ class Need(NamedTuple):
         return f"{name} v{self.lowest}" + f"-{self.highest}" * (self.highest > self.lowest)
 
     def version(self, versions: NodeApiVersions) -> int | None:
-        """Return the highest version that meets the need, or None when the target lists no such version."""
+        """Return the highest version in the required range that the target supports, or None if there is none."""
         version = versions.latest_usable(self.key, self.highest)
         return version if version is not None and version >= self.lowest else None
 
@@ -47,7 +47,7 @@ class Need(NamedTuple):
 
 
 def parse_needs(text: str) -> tuple[Need, ...]:
-    """Read needs that are separated by commas. Raises ValueError, FaultError."""
+    """Parse comma-separated API requirements, such as `Metadata, Fetch v13+`. Raises ValueError, FaultError."""
     return tuple(Need.parse(each) for each in text.split(", ") if each)
 
 

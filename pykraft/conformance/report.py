@@ -53,7 +53,7 @@ class ReportError(PykraftError, ValueError):
 
 
 class Exchange(msgspec.Struct, omit_defaults=True):
-    """One frame, sent `to` the `target` or the `suite`, `t` seconds after the case began.
+    """One frame, sent `t` seconds after the case began. `to` is the receiver: "target" or "suite".
 
     An empty `hex` means that the sender closed the connection.
     """
@@ -67,7 +67,10 @@ class Exchange(msgspec.Struct, omit_defaults=True):
 
 
 class Result(msgspec.Struct):
-    """A case and its verdict. `rows` has each compared part; `expected` and `got` have the same values in one piece."""
+    """A case and its verdict.
+
+    `expected` and `got` hold the compared values as a whole, and `rows` breaks them down field by field.
+    """
 
     id: Annotated[str, msgspec.Meta(pattern=r"^(?!(?i:index)\Z)[\w-]{1,100}\Z")]
     """The case id. It is also the file name of the case's page, beside index.html."""
@@ -246,7 +249,7 @@ def summary(results: Iterable[Result]) -> dict[str, int]:
 
 
 def differences(result: Result) -> list[Comparison]:
-    """Return the rows of a result that differ. For a report without rows, they are derived from its values."""
+    """Return a result's failed comparisons. If it has no `rows`, derive them from `expected` and `got`."""
     rows = result.rows
     if not rows and (result.expected, result.got) != (None, None):
         expected = result.expected
@@ -264,8 +267,8 @@ def outcome(result: Result) -> str:
 def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:
     """Return the frames in order of time, with the API of each request, up to a total of `bytes_max` bytes.
 
-    The target's responses lose their secrets, as in a journal. Its requests come from a journal, and the requests of
-    the suite have only made-up values, so they stay as they are for `replay`.
+    Secrets in the target's responses are blanked, as in a journal. Requests stay unchanged for `replay`: the target's
+    requests already come from a journal, and the suite's contain only made-up values.
     """
     found, size = [], 0
     requests: dict[tuple[int, bytes], bytes] = {}

@@ -1,4 +1,4 @@
-"""A verdict as data: one row for each compared part, with its field and its expected and actual value."""
+"""The comparisons behind a case's verdict, as report rows with a field, an expected value and an actual value."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def compared(field: str, expected: object, actual: object, part: str = "") -> Co
 
 
 def rows_of(field: str, expected: object, actual: object) -> list[Comparison]:
-    """Return the rows of a failed check: one for each key if both values are mappings or structs, else a single one."""
+    """Build the report rows of a failed check. Mappings and structs get a row per key, other values a single row."""
     wanted, found = _fields(expected), _fields(actual)
     if wanted is not None and found is not None:
         rows = [compared(f"{field} {key}".strip(), wanted.get(key), found.get(key)) for key in {**wanted, **found}]
@@ -128,7 +128,7 @@ def _fields(value: Any) -> Mapping[Any, object] | None:
 
 @cache
 def path_of(struct: type) -> str:
-    """Return where a struct stands in its message, such as `FetchResponse.responses[].partitions[]`."""
+    """Return a struct's path in its message, such as `FetchResponse.responses[].partitions[]`."""
     module = vars(sys.modules[struct.__module__]).values()
     for message in (each for each in module if isinstance(each, type) and issubclass(each, Message)):
         for path, found in _structs(message, message.__name__.removesuffix("Data")):

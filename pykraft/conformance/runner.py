@@ -117,7 +117,7 @@ class Selection:
         return self.includes(case) and all(each in self.allowed for each in case.options)
 
     def require(self, groups: Iterable[Group[Any]], listed: Iterable[str] = ()) -> None:
-        """Raises SelectionError for an unknown id, also among `listed`, and when no case is selected."""
+        """Raise SelectionError if the selection or `listed` has an unknown id, or if no case is selected."""
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
             if not any(_matches_pattern(case.id, pattern) for case in cases):
@@ -144,7 +144,7 @@ def _matches_pattern(id_: str, pattern: str) -> bool:
 
 
 def _meant_case(pattern: str, ids: Sequence[str]) -> str | None:
-    """Return the group or case that an unknown id misspells. A case with another number is another rule."""
+    """Suggest a group or case id for a misspelt id, or return None. The case number itself is not corrected."""
     name = pattern.rstrip(digits)
     group = nearest(name, [id_.rpartition("-")[0] for id_ in ids])
     if name == pattern:
@@ -199,7 +199,7 @@ async def require_target(groups: Iterable[Group[T]], target: T, selection: Selec
 def _with_early_starts(
     groups: Sequence[Group[T]], target: T, selection: Selection, nursery: trio.Nursery
 ) -> Iterator[Group[T]]:
-    """Yield the selected groups. Before each, start the background waits of later groups that may overlap with it."""
+    """Yield the selected groups of cases, and start slow scenarios of later groups early, in the background."""
     selected = [group for group in groups if any(map(selection.includes, group))]
     may_lose_leader = bool(selection.allowed)  # The flags add cases that depose, restart or crash the target.
     # A wait that no case awaits is cancelled at the end of the run, maybe before it knows what it has to remove.

@@ -1,4 +1,4 @@
-"""A run as text: its progress, and then causes, abilities, groups, the rows of each failure, and a summary."""
+"""Formats a conformance run for the terminal: progress, failure causes, abilities, results and a summary."""
 
 from __future__ import annotations
 
@@ -131,7 +131,10 @@ def _level(metadata_version: int | None) -> str | None:
 
 
 def lockouts(report: Report) -> Iterator[str]:
-    """Name the clients that cannot connect to an endpoint, which the list of its abilities does not show."""
+    """Yield a sentence for each failure that keeps client libraries from connecting to the endpoint.
+
+    The report's list of abilities does not show these failures.
+    """
     has_abilities = any(ability.works or ability.works_for_some for ability in report.abilities)
     scope = " The list below holds for clients that can." if has_abilities else ""
     for case in report.cases:
@@ -165,7 +168,7 @@ def ability_lines(report: Report) -> Iterator[Line]:
 
 
 def _wrapped(items: Sequence[str]) -> Iterator[str]:
-    """Yield lines of items with commas between them. No item is split."""
+    """Join the items with commas and yield the text in lines, wrapping only between items."""
     line = ""
     for item in items:
         if line and len(line) + len(item) > _WIDTH - 15:
@@ -192,7 +195,7 @@ def _most_urgent_first(report: Report) -> list[Cause]:
 
 
 def _with_the_same_cases(causes: Iterable[Cause]) -> Iterable[list[Cause]]:
-    """Group the causes of one kind that have the same cases, such as all APIs that only one case needs."""
+    """Group the failure causes that are of the same kind and affect the same cases, such as one case's missing APIs."""
     groups: dict[tuple[str, ...], list[Cause]] = {}
     for cause in causes:
         groups.setdefault((cause.kind, *cause.cases), []).append(cause)
@@ -292,5 +295,5 @@ def _details(result: Result, again: str) -> Iterator[Line]:
 
 
 def details(result: Result, again: str) -> Iterator[str]:
-    """Yield the differing rows of a case as plain text. `again` is the command that runs the case alone."""
+    """Yield a case's failed comparisons as lines of plain text. `again` is the command that reruns the case."""
     return ("".join(text for text, _ in line) for line in _details(result, again))

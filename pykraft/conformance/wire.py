@@ -143,9 +143,9 @@ class WireConnection:
         *,
         sent_version: int | None = None,
     ) -> Any:
-        """Read the next response, of this API and version, to a request in that version or in `sent_version`.
+        """Read the next response and decode it as this API and version. Raises FailedError.
 
-        Raises FailedError.
+        `sent_version` is the version of the request, if that differs.
         """
         name, field = api_name(key), f"{api_name(key)} v{version if sent_version is None else sent_version}"
         try:
@@ -164,7 +164,7 @@ class WireConnection:
         return body
 
     async def send_bytes(self, data: bytes) -> None:
-        """Send raw bytes. A closed connection shows at the next read."""
+        """Send raw bytes. If the connection is closed, the error is not raised until the next read."""
         try:
             await self.stream.send_all(data)
         except trio.BrokenResourceError:

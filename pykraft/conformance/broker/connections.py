@@ -33,7 +33,7 @@ OFFLINE_VOTERS: Final = (0, 2, 3)
 KNOWN: Final = 2
 """The highest version of ApiVersions that the controller supports in B-CON-03."""
 OLDER: Final = ApiKey.ALTER_PARTITION
-"""The API that a broker must still send when B-CON-04 downgrades it.
+"""The API whose highest version the controller lowers in B-CON-04, to test the broker's version negotiation.
 
 Current brokers need the latest versions of the other APIs, which carry the leader endpoint, the supported kraft.version
 and the cordoned log directories.
@@ -84,7 +84,7 @@ def on_connection(broker: Broker, request: Request) -> list[Request]:
 
 
 def _assumed_versions(_: Request) -> ApiVersionsResponseData:
-    """Mutate the broker so that it takes the versions of Kafka 3.9 for granted, and never asks."""
+    """Return Kafka 3.9's API versions, to imitate a faulty broker that assumes them instead of negotiating."""
     return ApiVersionsResponseData(api_keys=[ApiVersion(key, *each) for key, each in Release(3, 9).apis.items()])
 
 

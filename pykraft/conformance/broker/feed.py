@@ -111,9 +111,9 @@ class Feed:
         return min(offset for offset, batch in self._batches.copy().items() if batch.header.leader_epoch == epoch)
 
     async def position(self) -> FetchPartition:
-        """Return the partition of the broker's next Fetch that reflects the feed's current settings.
+        """Wait for the broker's second Fetch from now, and return its partition entry. Raises FailedError.
 
-        Raises FailedError.
+        The first Fetch is skipped because it may not yet reflect the latest changes to this feed.
         """
         broker = self._broker
         return partition_of(await broker.next("Fetch", await broker.next("Fetch", broker.requests.latest)))

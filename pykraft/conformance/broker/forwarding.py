@@ -103,7 +103,10 @@ def _expect_sender(envelope: EnvelopeRequestData, user: str = "ANONYMOUS", host:
 
 
 async def _authenticated(broker: Broker) -> dict[str, WireConnection]:
-    """Restart the broker with a second listener for SASL/PLAIN. Returns a connection for each user, if that works."""
+    """Restart the broker with a SASL/PLAIN listener, and return an authenticated connection for each user.
+
+    Returns an empty dict if that set-up fails.
+    """
     module, password = "org.apache.kafka.common.security.plain.PlainLoginModule required", uuid4().hex
     accounts = " ".join(f'user_{user}="{password}"' for user in USERS)
     address, protocols = (

@@ -154,7 +154,7 @@ async def leader_again(broker: Broker) -> None:
 
 
 async def _append_at_peer(partition: Topic) -> int:
-    """Append a record on the peer broker, which leads, and return the log end offset once the ISR has it."""
+    """Append a record to a partition that the peer broker leads. Return the end offset once it is committed."""
     broker = partition.broker
     replicas = (await broker.cluster.peer()).replicas
     replica = replicas.partitions[TopicPartition(partition.id, partition.index)]

@@ -28,8 +28,10 @@ GROUP: Final = Group[Broker]("B-FET", "Fetch of the metadata log")
 TOPIC_IDS_FROM: Final = 13
 WAIT_MS_MAX: Final = 5_000
 KEPT_BYTES: Final = (-1, 70, 61, 30, 12, 5)
-"""The lengths to which a batch is truncated: before its last byte, in its records, and after or in its header and
-length.
+"""The byte positions at which fetched batches are cut off.
+
+They lie before the last byte, inside the records, after the header, inside the header, after the length field, and
+before the length field.
 """
 FIRST_AFTER_API_VERSIONS: Final = 2
 
@@ -181,7 +183,7 @@ def _end_of_snapshots(broker: Broker) -> int:
 
 
 def _trusts_any_epoch(request: Request, response: Any) -> None:
-    """Mutate the broker so that it takes a response of any leader epoch for a response of its own epoch."""
+    """Hide a stale leader epoch in a Fetch response, to imitate a faulty broker that accepts any epoch."""
     partition = response.responses[0].partitions[0]
     epoch = max(partition.current_leader.leader_epoch, partition_of(request).current_leader_epoch)
     partition.current_leader = LeaderIdAndEpoch(partition.current_leader.leader_id, epoch)
@@ -217,7 +219,7 @@ async def earlier_epoch(broker: Broker) -> None:
 
 
 def _skips_partial_batch(_: Request, response: Any) -> None:
-    """Mutate the broker so that it counts the offsets of a partial batch as fetched."""
+    """Replace a truncated batch with NoOpRecords, to imitate a faulty broker that skips that batch's offsets."""
     for partition in (each for topic in response.responses for each in topic.partitions):
         data, position = partition.records or b"", 0
         while position < len(data) and position + (header := read_header(data, position)).size <= len(data):

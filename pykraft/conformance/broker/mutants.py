@@ -1,4 +1,4 @@
-"""Broker mutants: changes between a correct broker and its controller that make the broker look faulty."""
+"""Faults ("mutants") that test the suite itself: they alter a correct broker's traffic so that it looks faulty."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from pykraft.protocol.records.no_op_record import NoOpRecord
 
 
 def gives_up(api: str, after: str) -> Mutant:
-    """Return a mutant that stops sending an API after the error `after`, or after a lost response if `after` is ""."""
+    """Return a fault that imitates a broker which stops retrying an API after the error `after`.
+
+    If `after` is "", the broker stops after a lost response.
+    """
     return {"gives_up": api, "after": after}
 
 
@@ -26,7 +29,10 @@ def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
 
 
 def misreads(record: str, **fields: object) -> Mutant:
-    """Return a mutant that reads other values in `fields` of a record type; without fields, it skips these records."""
+    """Return a fault that makes the broker misread a type of metadata record, by overwriting `fields`.
+
+    Without `fields`, the broker gets NoOpRecords in place of these records.
+    """
 
     def changed(message: Message, version: int) -> bytes:
         if not fields:

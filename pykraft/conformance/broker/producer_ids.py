@@ -30,8 +30,8 @@ FIELD: Final = "InitProducerIdResponse.producerId"
 class Producers:
     """Requests producer ids from the broker, and checks that each is unique and from a valid block.
 
-    `overlaps` has an entry for each of the next blocks. A number moves the block to that distance from the start of the
-    last valid block, so that they overlap. None leaves the block valid.
+    `overlaps` controls the next blocks that the controller allocates, with one entry per block. None leaves the block
+    valid. A number n makes it start n ids after the start of the last valid block, so that the two overlap.
     """
 
     def __init__(self, broker: Broker, overlaps: Sequence[int | None] = ()) -> None:

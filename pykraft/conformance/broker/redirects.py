@@ -31,7 +31,7 @@ FETCHES: Final = 3
 
 
 def ignores_new_leader(_: Request, response: Any) -> None:
-    """Mutate the broker so that it ignores CurrentLeader and NodeEndpoints."""
+    """Remove CurrentLeader and NodeEndpoints from a Fetch redirect, to imitate a broker that ignores them."""
     partition = response.responses[0].partitions[0]
     if partition.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
         partition.current_leader, response.node_endpoints = LeaderIdAndEpoch(), []
@@ -49,10 +49,10 @@ def naming_leader(
 
 
 async def registration_at_next_leader(broker: Broker) -> Request | None:
-    """Start the broker, and move the leadership before it is registered. Raises FailedError.
+    """Move the quorum leadership while the broker starts, and return its registration at the new leader.
 
-    Returns the registration that the new leader gets, or None if the broker does not fetch from that leader either,
-    or does not register before it has metadata.
+    Returns None if the broker sends no Fetch to the new leader, or does not register before it has metadata. Raises
+    FailedError.
     """
     other, controller = await broker.cluster.other_voter(), broker.controller
     voters = f"{controller.node_id}@{controller.address},{OTHER_LEADER}@{other.address}"
@@ -94,9 +94,10 @@ def _is_stopped(broker: Broker) -> bool:
 
 
 async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
-    """Move the leadership three times. Raises FailedError unless the broker fetches from each new leader.
+    """Move the quorum leadership three times. Raises FailedError unless the broker fetches from each new leader.
 
-    The leaders' addresses are in NodeEndpoints. If they `are_configured`, the broker has them as voters too.
+    Fetch responses carry the leaders' addresses in NodeEndpoints. With `are_configured`, the addresses are also in the
+    broker's controller.quorum.voters.
     """
     voters = {node_id: await broker.cluster.other_voter() for node_id in (OTHER_LEADER, THIRD_LEADER)}
     listed = [f"{broker.controller.node_id}@{broker.controller.address}"]

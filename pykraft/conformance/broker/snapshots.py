@@ -28,9 +28,10 @@ PARTITIONS: Final = 30
 
 
 class Snapshots:
-    """Makes the controller respond as if its log began at the snapshot `named[0]`, which it sends in uneven chunks.
+    """Makes the controller direct a new broker to a snapshot, and send that snapshot in uneven chunks.
 
-    A snapshot in `gone_from` disappears when the broker reaches that position, and Fetch then names the next one.
+    `named` lists the snapshots to offer, in order. `gone_from` maps a snapshot to a byte position: when the broker
+    reaches that position, the snapshot disappears and Fetch offers the next one.
     """
 
     def __init__(self, broker: Broker) -> None:

@@ -100,7 +100,7 @@ class Broker:
 
     MODE: ClassVar[Literal["kraft", "zk"]] = "kraft"
     leader_epoch: ClassVar[int] = 0
-    """The controller epoch that the runner watches for unplanned elections. It is constant: only cases cause any."""
+    """The epoch by which the runner detects unplanned elections. It is constant, since broker tests have none."""
     session_s: ClassVar[float] = math.inf
     """How long a case may take before its brokers are fenced: unlimited, since this broker sends its own heartbeats."""
 
@@ -275,7 +275,10 @@ class Broker:
             self.stage = BrokerStage.STOPPING
 
     async def shut_down(self) -> None:
-        """Complete a controlled shutdown, with a single ShouldShutDown. Raises FailedError without an exit."""
+        """Complete a controlled shutdown of the broker. Raises FailedError if its process does not exit.
+
+        ShouldShutDown is set in just one heartbeat response.
+        """
         is_told = False
 
         def only_once(_: Request, response: Any) -> None:
@@ -293,9 +296,9 @@ class Broker:
 
     @asynccontextmanager
     async def if_possible(self) -> AsyncIterator[None]:
-        """Run an optional set-up step, which other cases test.
+        """Run the block as an optional set-up step: if it fails, kill the broker and let the case continue.
 
-        If it fails, kill the broker and let the case continue.
+        Other cases test the step itself.
         """
         failed_starts = self._failed_starts
         try:
@@ -350,7 +353,7 @@ class Broker:
 
     @asynccontextmanager
     async def case(self) -> AsyncIterator[BrokerTraffic]:
-        """Run a case in the block. Its rules and connections end with it, and a failure kills the broker."""
+        """Run a case in the block, then remove its fault rules, topics and connections. A failure kills the broker."""
         self._begin_case()
         try:
             async with self._exits:
@@ -433,7 +436,7 @@ class Broker:
         return request
 
     async def has_read(self) -> None:
-        """Wait until the broker has fetched all that the metadata log has now. Raises FailedError."""
+        """Wait until the broker has fetched the metadata log up to its current end. Raises FailedError."""
         offset = await self.controller.read(lambda image: image.offset)
 
         def found() -> bool | None:
@@ -443,9 +446,9 @@ class Broker:
         await self.until(found, f"a metadata Fetch with FetchOffset above {offset}")
 
     async def fired(self, rule: AsyncRule, times: int = 1, *, delay_s: float = 0.0) -> Request:
-        """Wait until a rule has fired `times` times, and return that request once it is done. Raises FailedError.
+        """Wait until a fault rule has fired on `times` requests, and return the last of them once it is complete.
 
-        The timeout is for the broker's request alone. The rule's `delay_s` is the suite's own time.
+        `delay_s` is the delay that the rule injects, which is added to the timeout. Raises FailedError.
         """
 
         def arrived(number: int) -> bool | None:

@@ -81,7 +81,10 @@ class Topic:
 
     @classmethod
     async def create_several(cls, broker: Broker, *layouts: Layout, names: Sequence[str] = ()) -> list[Topic]:
-        """Create a topic for each layout in one batch, and return all their partitions. Starts the peers in them."""
+        """Create a topic for each replica assignment in one request, and return all their partitions.
+
+        First starts the peer brokers that host any of the replicas.
+        """
         wanted = []
         for name, layout in zip(names or [cls.new_name() for _ in layouts], layouts, strict=True):
             for peer_id in sorted(set(chain.from_iterable(layout)) - {broker.id}):
@@ -128,7 +131,7 @@ class Topic:
         return replace(self, index=self.index + 1)
 
     async def reassign(self, replicas: Sequence[int]) -> None:
-        """Begin a reassignment. Another order of the same replicas raises only the partition epoch."""
+        """Begin reassigning the partition to `replicas`. Merely reordering them increases only the partition epoch."""
         moved = ReassignableTopic(self.name, [ReassignablePartition(self.index, list(replicas))])
         await self.broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=[moved]))
 
@@ -189,12 +192,12 @@ class Topic:
         return produced(await self.broker.client.send(self.produce_request(value, acks), *PRODUCE_VERSIONS))
 
     async def expect_produce(self, error_code: object) -> None:
-        """Produce with acks=1 and with acks=all. Raises FailedError for another error code."""
+        """Produce with acks=1 and with acks=all. Raises FailedError unless both responses have `error_code`."""
         for acks in (1, ALL):
             expect(await self.produce(acks=acks), error_code=error_code)
 
     async def expect_in_each_produce_version(self, error_code: object) -> None:
-        """Produce in each version. Raises FailedError for another error code."""
+        """Send Produce in each version. Raises FailedError unless each response has `error_code`."""
         for response in await self.broker.client.in_each_version(self.produce_request(), *PRODUCE_VERSIONS):
             expect(produced(response), error_code=error_code)
 

@@ -68,7 +68,10 @@ async def _expect_no_effect(removed: Topic, created: Sequence[Topic]) -> None:
 
 
 async def _short_transaction(broker: Broker, feed: Feed, end: Message) -> Topic:
-    """Create a topic in a transaction whose markers are batches of their own. Raises FailedError if it shows early."""
+    """Create a topic in a metadata transaction whose begin and end records are in separate batches.
+
+    Raises FailedError if the broker shows the topic before the transaction ends.
+    """
     await feed.inject(BeginTransactionRecord(name=None))
     topic = await Topic.create(broker)
     await broker.has_read()

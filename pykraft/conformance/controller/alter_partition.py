@@ -61,9 +61,9 @@ async def _bump_on_shrink(controller: Controller) -> bool:
 
 
 async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Broker]]]:
-    """Create a partition, and return it with ISRs to propose: a smaller one and the current one.
+    """Create a partition, and return it with ISRs to propose: a smaller ISR and the current ISR.
 
-    With `controller.is_varied`, the ISR is shrunk first, so that there is also a larger one.
+    In the richer set-up (`controller.is_varied`), the ISR is shrunk first, and a larger ISR is returned too.
     """
     partition = await in_sync(controller, 3 if controller.is_varied else 2)
     if controller.is_varied:

@@ -22,7 +22,7 @@ from pykraft.log.irregular import Note, decode_irregular
 
 
 def read_batches(data: bytes, note: Note = lambda *_: None) -> Iterator[Batch]:
-    """Yield the batches in the bytes of a response or snapshot, without a last one that is cut off.
+    """Yield the record batches of a Fetch response or snapshot, ignoring a truncated batch at the end.
 
     Raises CorruptBatchError.
     """

@@ -40,7 +40,7 @@ class Broker(BrokerIdentity):
         """Whether the last response said that the broker is unfenced, and the broker is not shutting down."""
         self.previous_epoch = -1
         self.unfencing_s = 0.0
-        """For how long `unfence` repeats its heartbeat, as a real broker does until it is unfenced."""
+        """How long `unfence` keeps sending heartbeats while the broker is still fenced, as a real broker would."""
         self._varied_fields: dict[str, Any] = {}
 
     def vary(self) -> None:

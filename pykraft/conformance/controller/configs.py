@@ -137,9 +137,9 @@ async def replace_configs(
 async def _resources(
     controller: Controller, at_creation: Mapping[str, str] | None = None
 ) -> tuple[list[ConfigResource], list[ConfigResource]]:
-    """Create a broker and a topic (three with `is_varied`), and return the topics and the broker as config resources.
+    """Create a broker and a topic, and return two lists of config resources: the topics and the broker.
 
-    The broker's configs are removed after the case.
+    The richer set-up (`controller.is_varied`) has three topics. The broker's configs are removed after the case.
     """
     (broker,) = await controller.live_brokers(1)
     names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1), configs=at_creation)

@@ -34,7 +34,10 @@ class AdminBroker(NamedTuple):
 
 
 class Discovery:
-    """Looks for the leader among `addresses`: with DescribeQuorum, else with Fetch, else it takes the first node."""
+    """Finds the quorum leader among `addresses` with DescribeQuorum, falling back to Fetch.
+
+    If neither API works, the first node is assumed to lead.
+    """
 
     def __init__(self, addresses: Sequence[str], timeout_s: float, security: ClientSecurity | None) -> None:
         self._addresses = addresses
@@ -130,7 +133,7 @@ async def _denies_leadership(connection: WireConnection, versions: NodeApiVersio
 
 
 async def _leadership(connection: WireConnection, versions: NodeApiVersions) -> QuorumFacts | None:
-    """Learn the quorum from Fetch, as a broker does. Returns None when the node says that it does not lead."""
+    """Find the quorum's leader and epoch with Fetch, as a broker does. Returns None if this node is not the leader."""
     if (version := LOG.version(versions)) is None:
         return UNKNOWN_QUORUM
     epoch = 0

@@ -29,7 +29,10 @@ NOT_FENCED: Final = "fencing is not written to the metadata log"
 NO_ISR_CHANGE: Final = "ISR changes are not written to the metadata log"
 STILL_LEADS: Final = "fenced brokers keep their leaderships"
 _SET_UP: Final = (NOT_REGISTERED, NOT_UNFENCED, NOT_CREATED)
-"""The causes that concern set-up records. Nearly every case writes these, so they only count if it has read the log."""
+"""The failure causes for missing records of routine set-up: registering, unfencing and creating a topic.
+
+Nearly every case takes these steps, so the causes are reported only for cases that have read the metadata log.
+"""
 _FENCE: Final = 1
 """The value of Fenced in a BrokerRegistrationChangeRecord; -1 unfences."""
 

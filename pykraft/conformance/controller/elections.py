@@ -181,9 +181,9 @@ def _ids(*brokers: Broker) -> tuple[int, ...]:
 
 
 async def expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
-    """Check the partition's entry in ListPartitionReassignments, by name and unfiltered.
+    """Check that ListPartitionReassignments lists the partition with the `wanted` fields.
 
-    Without `wanted`, expect none.
+    Without `wanted`, check that the partition is not listed. The request is sent with and without a topic filter.
     """
     places = partition.places if wanted else []
     expected = {str(place): {name: sorted(ids) for name, ids in wanted.items()} for place in places}

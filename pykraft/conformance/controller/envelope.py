@@ -79,7 +79,10 @@ async def _deleted(controller: Controller, version: int) -> None:
 
 
 async def _expect_inner_responses(controller: Controller, *, of_newest_versions: bool) -> None:
-    """Forward each admin API, in its newest version or in all others. Raises FailedError for a malformed response."""
+    """Send each admin API in an Envelope, and raise FailedError if the inner response is malformed.
+
+    `of_newest_versions` selects either the newest version of each API or all of its older versions.
+    """
     answered = await answered_samples(controller, [key for key in FORWARDED if key in controller.versions])
     correlation_ids = cycle(CORRELATION_IDS if of_newest_versions else [CORRELATION_ID])
     for request, version, _ in answered:

@@ -64,9 +64,9 @@ BEYOND: Final = 2**40
 """An offset that no log has."""
 REPEATED: Final = 60
 WAITING_FETCHES: Final = 24
-"""The number of Fetch requests that wait at once.
+"""The number of Fetch requests that wait at once, to check that new records complete all of them.
 
-It is too high for an idle controller's NoOpRecords to complete them one by one within the response timeout.
+A controller that completes just one with each periodic NoOpRecord would exceed the response timeout.
 """
 SHORT_WAIT_MS: Final = 20
 LONG_WAIT_MS: Final = 1000

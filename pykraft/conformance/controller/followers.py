@@ -47,14 +47,14 @@ REPEATED: Final = 10
 
 
 async def addressed(controller: Controller) -> list[Send]:
-    """Return a sender for each bootstrap controller. Raises SkippedError when there is only one."""
+    """Return one send function per bootstrap controller. Raises SkippedError if there is only one controller."""
     if len(controller.settings.addresses) < 2:
         raise SkippedError("--bootstrap-controller has only one address")
     return [await controller.new_sender(address) for address in controller.settings.addresses]
 
 
 async def followers(controller: Controller) -> list[Send]:
-    """Return a sender for each follower among the bootstrap controllers. Raises SkippedError when there is none."""
+    """Return one send function per follower among the bootstrap controllers. Raises SkippedError if there is none."""
     senders = []
     for send in await addressed(controller):
         response = await send(describe_request())

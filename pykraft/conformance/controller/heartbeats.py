@@ -254,7 +254,7 @@ async def leader_is_fenced(controller: Controller) -> None:
 
 
 async def _expect_leaderless(partition: Partition, *candidates: Broker) -> None:
-    """Raises FailedError unless the partition has no leader, and one of the brokers can become its leader."""
+    """Check that the partition has no leader and that one of `candidates` can be elected. Raises FailedError."""
     for state in await partition.states():
         expect_leaderless(state, [broker.id for broker in candidates])
 

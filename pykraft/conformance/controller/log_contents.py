@@ -94,7 +94,10 @@ def log_with(*records: Message, byte: int = 0, value: int | None = None) -> Muta
 
 
 async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
-    """Read the log. Raises FailedError, with a row for each kind, when the log has one of these irregularities."""
+    """Check that the metadata log has none of these kinds of encoding irregularities.
+
+    Otherwise raises a FailedError that lists the result for each kind.
+    """
     require(await records_of(controller), "metadata log", "records", "none")
     log, rows = controller.log, []
     for kind in kinds:

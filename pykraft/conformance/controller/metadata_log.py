@@ -89,7 +89,7 @@ class MetadataLog:
     def __init__(
         self, send: Callable[[Message], Awaitable[Any]], leader_epoch: int, start: tuple[int, int] = (0, 0)
     ) -> None:
-        """`start` is the first offset to fetch, and the epoch of the record before it."""
+        """Prepare to read the log from `start`: the first offset to fetch, and the epoch of the record before it."""
         self.leader_epoch = leader_epoch
         self.snapshot: SnapshotId | None = None
         self.batches: list[BatchHeader] = []

@@ -73,7 +73,10 @@ class Place(NamedTuple):
 
 
 def expect_partition(state: PartitionRegistration, **wanted: Any) -> None:
-    """Compare fields of a partition in the log. Only `replicas` and `directories` have an order. Raises FailedError."""
+    """Check that a partition's state in the metadata log has the `wanted` fields. Raises FailedError.
+
+    The order of the ISR, and of the adding and removing replicas, is ignored.
+    """
     found = {name: getattr(state, name) for name in wanted}
     for name in wanted.keys() & {"isr", "adding_replicas", "removing_replicas"}:
         wanted[name], found[name] = sorted(wanted[name]), sorted(found[name])
@@ -108,14 +111,14 @@ class Partition:
 
     @property
     def indexes(self) -> dict[tuple[str, Uuid], list[int]]:
-        """The indexes of this partition and its `twins`, grouped by topic name and id."""
+        """The indexes of this partition and of those tested with it (`twins`), grouped by topic name and id."""
         found: dict[tuple[str, Uuid], list[int]] = {}
         for topic, topic_id, index in self.places:
             found.setdefault((topic, topic_id), []).append(index)
         return found
 
     def at(self, index: int) -> Partition:
-        """Return the partition with this index in the same topic, with its initial epochs and no `twins`."""
+        """Return a Partition for just this index of the same topic, with the epochs that it had at creation."""
         epochs = self.first_epochs
         return Partition(self.controller, self.topic, self.topic_id, self.replicas, *epochs, index, first_epochs=epochs)
 
@@ -191,7 +194,10 @@ class Partition:
     async def reassign(
         self, *replicas: Broker, allow_replication_factor_change: bool = True, **fields: Any
     ) -> ReassignablePartitionResponse:
-        """Reassign the partition to `replicas`; `fields` override the partition's. Raises FailedError."""
+        """Reassign the partition to `replicas`, and return its result. Raises FailedError.
+
+        `fields` override fields of the request's partition entry.
+        """
         usual: dict[str, Any] = {"replicas": [each.id for each in replicas]}
         topics = [
             ReassignableTopic(name, [ReassignablePartition(index, **(usual | fields)) for index in indexes])
@@ -222,9 +228,9 @@ class Partition:
         )
 
     async def send(self, request: Message, version: int | None = None) -> Any:
-        """Send a request about the partition.
+        """Send a request about the partition, and return the response.
 
-        Raises FailedError for a top-level error, or if one of `neighbours` changes.
+        Raises FailedError for a top-level error, or if the request changes an unrelated partition (`neighbours`).
         """
         before = await self._neighbour_states()
         response = await self.controller.send(request, version)
@@ -239,9 +245,9 @@ class Partition:
         return {str(place): image.partition(place.topic_id, place.partition) for place in self.neighbours}
 
     def result(self, results: Mapping[tuple[str, int], S], *fields: str) -> S:
-        """Return this partition's result.
+        """Return this partition's entry among the per-partition results of a response.
 
-        Raises FailedError unless all `twins` have the same error code and `fields`.
+        Raises FailedError unless the other partitions of the request (`twins`) have the same error code and `fields`.
         """
         keys = [(place.topic, place.partition) for place in self.places]
         require(results.keys() >= set(keys), "partitions in the response", keys, list(results))
@@ -251,7 +257,7 @@ class Partition:
         return own
 
     async def expect_state(self, **wanted: object) -> None:
-        """Compare fields of the partition in the metadata log. Raises FailedError with all of these fields."""
+        """Raise FailedError unless the partition's state in the metadata log has the `wanted` fields."""
         for state in await self.states():
             expect_partition(state, **wanted)
 
@@ -282,7 +288,10 @@ class Partition:
         return (await self.states())[0]
 
     async def states(self) -> list[PartitionRegistration]:
-        """Read the metadata log, and return the states of this partition and its `twins`. Raises FailedError."""
+        """Read the metadata log, and return the states of this partition and of those tested with it (`twins`).
+
+        Raises FailedError.
+        """
         image, states = await self.controller.image(), []
         for place in self.places:
             if (state := image.partition(place.topic_id, place.partition)) is None:
@@ -302,9 +311,9 @@ class Partition:
 
 
 async def partition_with_twins(controller: Controller, *replicas: Broker) -> Partition:
-    """Create two topics, and return a partition whose requests also name two other partitions, its twins.
+    """Create two topics, and return a Partition that includes two more partitions (`twins`) in each request.
 
-    Partition 0 of each topic is a neighbour, which those requests must not change.
+    Partition 0 of each topic is left out of the requests, to check that unrelated partitions do not change.
     """
     first, second = [
         await created_partition(controller, name, controller.topic_ids[name], *replicas)

@@ -63,14 +63,14 @@ async def leadership(controller: Controller) -> describe_quorum_response.Partiti
 
 
 def earlier_epochs(epoch: int) -> list[int]:
-    """Return the last leader epochs before this one, latest first, and 0."""
+    """Return up to EPOCHS_BACK_MAX leader epochs before `epoch` in descending order, followed by epoch 0."""
     return [*range(epoch - 1, max(0, epoch - 1 - EPOCHS_BACK_MAX), -1), 0]
 
 
 def fetch_from(
     controller: Controller, epoch: int, offset: int, last_epoch: int, max_wait_ms: int = 0
 ) -> FetchRequestData:
-    """Build a metadata Fetch. It has a ReplicaId, like a broker's, only if `controller.is_varied`."""
+    """Build a metadata Fetch. The richer set-up (`controller.is_varied`) adds a ReplicaId, as a broker would."""
     request = fetch_request(epoch, offset, last_epoch, max_wait_ms=max_wait_ms)
     if controller.is_varied:
         set_replica(request, controller.version(ApiKey.FETCH), controller.observer_id)

@@ -55,7 +55,10 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
 
 
 async def _brokers_to_register(controller: Controller) -> list[Broker]:
-    """Return brokers to register: a new one, and with `is_varied` also a registered one and a restarted one."""
+    """Return the brokers whose registration is to be tested: by default, one new broker.
+
+    The richer set-up (`controller.is_varied`) adds an already registered broker and a restarted broker.
+    """
     brokers = [await controller.broker()]
     if controller.is_varied:
         brokers += await controller.fenced_brokers(2)

@@ -29,9 +29,9 @@ def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, obj
 
 @asynccontextmanager
 async def changing_nothing(controller: Controller) -> AsyncIterator[None]:
-    """Raise FailedError if the block changes the suite's own metadata.
+    """Raise FailedError if the block changes any metadata that the suite has created.
 
-    This is checked only if `controller.is_varied`.
+    The check runs only when the case is repeated with the richer set-up (`controller.is_varied`).
     """
     image = await controller.image_if_served() if controller.is_varied else None
     before = None if image is None else _own_metadata(controller, image)
@@ -59,7 +59,7 @@ async def error_codes(controller: Controller, requests: Mapping[str, Message]) -
 async def rejects(controller: Controller, request: Message, error_code: int, **wanted: object) -> None:
     """Check that a request is rejected in each tested version.
 
-    Another error code or `wanted` value is only a warning.
+    If the rejection does not match `error_code` or the `wanted` fields, the case only gets a warning.
     """
     for response in (await responses_to(controller, {"": request})).values():
         expect_rejection(response, error_code, **wanted)

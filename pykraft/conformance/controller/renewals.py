@@ -67,7 +67,7 @@ class Renewals:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Repeat the heartbeats during the block, whose error passes through without an exception group."""
+        """Send background heartbeats while the block runs. Its exceptions are not wrapped in an ExceptionGroup."""
         failure: Exception | None = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._start_due, nursery)

@@ -108,7 +108,10 @@ async def expect_expiry(
     sent_s: float,
     meanwhile: Callable[[], Awaitable[object]] | None = None,
 ) -> None:
-    """Wait until the log has fenced a broker whose session began between `sent_s` and now. Raises FailedError."""
+    """Wait until the metadata log shows that the broker was fenced when its session expired. Raises FailedError.
+
+    `sent_s` is the time at which its last heartbeat was sent.
+    """
     latest_s = trio.current_time() + session * (1 + SLACK) + SLACK_S
     field, wanted = "broker without heartbeats", f"fenced after {session:g} s"
     while True:
@@ -148,7 +151,10 @@ async def _only_fetches(controller: Controller, broker: Broker, session: float) 
 
 
 async def _outage(controller: Controller, first: Broker, session: float) -> None:
-    """Stop the heartbeats of two brokers at once, and resume them. They share partitions, some with a third broker."""
+    """Let the sessions of two brokers expire together, check their partitions, and resume their heartbeats.
+
+    The two share partitions, some of which also have a replica on a third broker that stays alive.
+    """
 
     async def hosted() -> States:
         states = await states_with(controller, first)
@@ -228,9 +234,10 @@ SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
     "serves": (_serves, partial(_serves, pause=0.6, is_old=True), partial(_serves, want_shut_down=True)),
     "stops fetching": (partial(_serves, is_stuck=True),),
 }
-"""The session scenarios of each case. Each has its own broker, which leads a partition unless it is the case's first.
+"""Maps each check of broker sessions to the scenarios that test it.
 
-The broker whose metadata offset is stuck delays every controlled shutdown.
+Each scenario gets its own broker. That broker leads a partition, except in the first scenario of a check. The broker
+whose metadata offset is stuck delays every controlled shutdown.
 """
 
 

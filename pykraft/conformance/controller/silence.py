@@ -42,7 +42,7 @@ class Silence:
         return response
 
     def is_silent(self, key: int) -> bool:
-        """Return whether all requests of an API have timed out, and there were enough to tell."""
+        """Return whether an API has never got a response, and has timed out at least UNANSWERED_MAX times."""
         return key not in self.answered and self._unanswered[key] >= UNANSWERED_MAX
 
     def require_response(self, key: int) -> None:

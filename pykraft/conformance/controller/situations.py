@@ -32,7 +32,7 @@ async def begin_shutdown(controller: Controller, broker: Broker) -> None:
 
 
 async def unfenced_brokers(controller: Controller) -> list[Broker]:
-    """Return a new unfenced broker, and with `controller.is_varied` also one in controlled shutdown."""
+    """Return a new unfenced broker. The richer set-up (`controller.is_varied`) adds one in controlled shutdown."""
     if not controller.is_varied:
         return await controller.live_brokers(1)
     *brokers, leaving = await controller.brokers(live=2, fenced=0, has_restarted=True)
@@ -43,7 +43,10 @@ async def unfenced_brokers(controller: Controller) -> list[Broker]:
 
 
 async def fenced_brokers(controller: Controller) -> list[Broker]:
-    """Return a broker that was never unfenced, and with `is_varied` also a fenced one that is an ISR's last member."""
+    """Create and return fenced brokers: by default, one that was never unfenced.
+
+    The richer set-up (`controller.is_varied`) adds a broker that was fenced as the last member of an ISR.
+    """
     if not controller.is_varied:
         return await controller.fenced_brokers(1)
     *brokers, former_leader = await controller.fenced_brokers(2)
@@ -57,7 +60,7 @@ async def fenced_brokers(controller: Controller) -> list[Broker]:
 
 
 async def registered_brokers(controller: Controller) -> list[Broker]:
-    """Return a new unfenced broker, and with `controller.is_varied` also a stopping one and a fenced one."""
+    """Return a new unfenced broker. The richer set-up (`controller.is_varied`) adds a stopping and a fenced one."""
     brokers = await unfenced_brokers(controller)
     if controller.is_varied:
         brokers.append(await controller.fenced_broker())
@@ -102,8 +105,8 @@ async def states_with(controller: Controller, broker: Broker) -> States:
 async def share_partitions(controller: Controller, broker: Broker, other: Broker) -> list[Broker]:
     """Create a partition that `broker` leads and `other` follows. Returns the unfenced brokers besides `broker`.
 
-    If `controller.is_varied`, more partitions are created, in which `broker` is a non-preferred leader, a follower, no
-    replica, or was added by a reassignment. Some of their other replicas are out of sync or fenced.
+    The richer set-up (`controller.is_varied`) adds partitions that `broker` leads as a non-preferred replica, follows,
+    has joined by a reassignment, or does not host. Some of their other replicas are out of sync or fenced.
     """
     await (await new_partition(controller, broker, other)).state()
     others = [other]

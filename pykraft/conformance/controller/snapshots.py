@@ -53,7 +53,7 @@ FILLING_PARTITIONS: Final = 100
 
 
 async def latest(controller: Controller) -> SnapshotId:
-    """Return the id of the snapshot that a new broker is sent to. Raises SkippedError when there is none."""
+    """Return the snapshot id that a new broker gets in its Fetch response. Raises SkippedError if there is none."""
     for offset in (0, 1):  # Releases before 3.9 send the log from offset 0, if it is there.
         partition = await fetch(controller, fetch_request(controller.log.leader_epoch, offset, 0))
         if partition.snapshot_id.epoch >= 0:
@@ -266,7 +266,7 @@ async def _next_snapshot(controller: Controller, brokers: Sequence[Broker]) -> S
 
 
 def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegistration | ControllerRegistration:
-    """Sort the features, listeners and directories of a node, which a snapshot of Kafka's may reorder."""
+    """Return a registration with sorted features, listeners and directories, since snapshots may reorder them."""
     name = attrgetter("name")
     if isinstance(node, BrokerRegistration):
         node = replace(node, directories=tuple(sorted(node.directories)))

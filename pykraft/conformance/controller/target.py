@@ -253,13 +253,13 @@ class Controller:
 
     @property
     def serves_log(self) -> bool:
-        """Whether the controller lists a Fetch in which the metadata log can be read, and responds to it."""
+        """Whether the controller advertises a Fetch version that can read the metadata log, and responds to Fetch."""
         return LOG.version(self.versions) is not None and self.offers(LOG.key)
 
     def take_exit(self) -> None:
-        """Report no exit, because the suite cannot see a controller's process.
+        """Return None, because the suite cannot observe whether a controller's process has exited.
 
-        The next case fails to connect instead.
+        An exit shows when the next case fails to connect.
         """
 
     def require_apis(self, case: Case[Any]) -> None:
@@ -283,7 +283,7 @@ class Controller:
         return self._route(key)[1].latest_usable(key) is not None and not self._silence.is_silent(key)
 
     def _route(self, key: int, *, prefers_broker: bool = False) -> tuple[str, NodeApiVersions]:
-        """Return the address to which requests of an API go, and the versions there."""
+        """Return the address of the node that handles an API, and the API versions that this node supports."""
         broker = self._admin_broker
         if broker and key in ADMIN_APIS and key in broker.versions and (prefers_broker or key not in self.versions):
             return broker.address, broker.versions
@@ -310,9 +310,10 @@ class Controller:
         return range(max(at_least, self._route(key)[1][key][0], request_class(key).MIN_VERSION), highest + 1)
 
     def usable_versions(self, key: int, at_least: int = 0) -> Sequence[int]:
-        """Return an API's common versions. BrokerRegistration without LogDirs is left out if there are later versions.
+        """Return the versions of an API that both the suite and the controller support.
 
-        The metadata.version may rule out a registration without LogDirs.
+        BrokerRegistration versions without LogDirs are left out if later ones exist, because the metadata.version may
+        require LogDirs.
         """
         versions = self.each_version(key, at_least)
         if key == ApiKey.BROKER_REGISTRATION:
@@ -328,7 +329,8 @@ class Controller:
     async def send(self, request: Message, version: int | None = None, *, prefers_broker: bool = False) -> Any:
         """Send a request, by default in the version under test. Raises FailedError, SkippedError.
 
-        Several tasks may send at once. The set-up sends with `prefers_broker`, in the highest common version.
+        Several tasks may send at once. `prefers_broker` is for set-up requests: they use the highest common version,
+        and admin requests go through the broker of --bootstrap-server if possible.
         """
         key = request.API_KEY
         if self.is_varied and self._silence.is_silent(key):
@@ -439,7 +441,10 @@ class Controller:
         raise FailedError(f"an active controller within {self.settings.timeout_s:g} s", got, "quorum")
 
     async def _is_active(self) -> bool:
-        """Return whether the leader is the active controller. One that lacks working heartbeats counts as active."""
+        """Return whether the quorum leader is active: it does not reject a heartbeat with NOT_CONTROLLER.
+
+        A controller that does not support BrokerHeartbeat, or has never responded to it, counts as active.
+        """
         key = ApiKey.BROKER_HEARTBEAT
         if not self.offers(key):
             return True
@@ -554,9 +559,10 @@ class Controller:
         return found
 
     async def registration_offset(self, broker: Broker) -> int | None:
-        """Return the offset of the broker's RegisterBrokerRecord, which only in Kafka is also its epoch.
+        """Return the offset of the broker's RegisterBrokerRecord, or None if it is unknown.
 
-        It is None without a log, and for a record in a snapshot. So read the log before the broker registers.
+        Kafka uses this offset as the broker epoch, but other controllers need not. The offset is unknown if the log
+        cannot be read or the record came from a snapshot, so start reading the log before the broker registers.
         """
         image = await self.image_if_served()
         if image is None or broker.id not in image.brokers:
@@ -617,7 +623,7 @@ class Controller:
             await self._clean_up(broker.heartbeat_request(want_fence=True))
 
     async def _clean_up(self, request: Message) -> Any:
-        """Send a request if its API works, and return the response or None."""
+        """Send a clean-up request and return the response, or None if the API is unavailable or sending fails."""
         if self.offers(request.API_KEY):
             with suppress(FailedError, OSError):
                 return await self.send(request)

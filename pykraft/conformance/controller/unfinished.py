@@ -1,4 +1,4 @@
-"""States that a quorum leader leaves unfinished, and that its successor must continue from the metadata log alone."""
+"""Checks that a new quorum leader continues its predecessor's unfinished operations from the metadata log."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ def leader_of(quorum: Quorum, epochs_ago: int = 0) -> dict[str, Any]:
 
 
 async def expect_same_leader(controller: Controller, before: Quorum) -> None:
-    """Raises FailedError unless the leader and its epoch are as before."""
+    """Raise FailedError if the quorum's leader or leader epoch differs from that in `before`."""
     expect(await describe(controller), **leader_of(before))
 
 
@@ -256,7 +256,7 @@ async def announced_again(controller: Controller) -> None:
 
 
 async def expect_new_leader(controller: Controller, **log: Any) -> None:
-    """Send a non-voter's Vote for the next epoch; expect a leader afterwards that still knows the brokers."""
+    """Send a non-voter's Vote for the next epoch, then check that the quorum has a leader that knows the brokers."""
     brokers = await controller.brokers(live=2, fenced=1)
     before = await describe(controller)
     partition = await partition_of(controller, vote(**await candidacy(controller, 1) | log))

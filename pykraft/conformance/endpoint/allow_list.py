@@ -50,7 +50,7 @@ _RANGES: Final = {
 }
 """The values that the suite may send in a request field, by the field's name."""
 _OWN_PATTERN: Final = re.compile(r"[a-z]+(\.\*)?")
-"""What may follow the run's prefix in a subscription's regular expression, so that it matches no topic of others."""
+"""The part of a subscription regex that may follow the run's name prefix. It cannot match other users' topics."""
 _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
     K.METADATA: ("topics", "name"),
     K.LIST_GROUPS: ("groups", "group_id"),
@@ -71,7 +71,10 @@ class RefusedError(PykraftError):
 
 
 class AllowList:
-    """Allows requests about names that begin with `prefix`, and remembers what they may have left in the cluster."""
+    """Restricts requests to topics, groups and transactional ids whose names begin with `prefix`.
+
+    It also tracks what these requests may have created, for the clean-up.
+    """
 
     def __init__(self, prefix: str) -> None:
         self.prefix = prefix
@@ -158,7 +161,8 @@ class AllowList:
     def _was_issued(self, producer_id: int, epoch: int) -> bool:
         """Return whether the target has issued this producer id, and the suite may use it with this epoch.
 
-        An idempotent producer raises its epoch itself. In a transaction, a later epoch would fence the markers.
+        An idempotent producer may increase its own epoch. A transactional producer may not, because partitions would
+        then reject the coordinator's transaction markers.
         """
         if producer_id not in self.producers or epoch < 0:
             return False

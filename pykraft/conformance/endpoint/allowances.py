@@ -17,9 +17,10 @@ Compared: TypeAlias = FieldValues
 
 
 class Place(NamedTuple):
-    """The context of a response's struct: the request, the enclosing topic, and whether that got DeleteRecords.
+    """The context in which a struct of a response is compared: the request and the enclosing topic.
 
-    `wanted` returns the request's entry for a partition of the topic, or None.
+    `wanted` returns the request's entry for a partition of the topic, or None. `is_truncated` is true if DeleteRecords
+    was sent for the topic.
     """
 
     request: ApiMessage
@@ -58,7 +59,8 @@ def _fetch(found: Compared, place: Place) -> Compared:
 def _list_offsets(found: Compared, place: Place) -> Compared:
     """Drop the fields of a ListOffsets result that cannot be compared.
 
-    Without an offset, the timestamp and epoch mean nothing. For the largest timestamp, Kafka may name a deleted record.
+    If no offset was found, the timestamp and epoch mean nothing. After DeleteRecords, Kafka may return the offset of a
+    deleted record for MAX_TIMESTAMP.
     """
     if (listed := found.get("old_style_offsets")) is not None:  # Version 0, from which the suite wants one offset.
         return {"offset": listed[0] if len(listed) == 1 else str(listed)} | _without(found, "old_style_offsets")
@@ -101,7 +103,10 @@ def _consumer_group_describe(found: Compared, _: Place) -> Compared:
 
 
 def _transactions(found: Compared, _: Place) -> Compared:
-    """Key a transaction by its transactional id alone, so that another producer id shows as a wrong value."""
+    """Identify a listed transaction by its transactional id alone.
+
+    A differing producer id is then reported as a wrong value, not as a missing entry.
+    """
     if "transactional_id" not in found:
         return found
     names = {"name": found["transactional_id"], "producer": found["producer_id"]}

@@ -53,7 +53,7 @@ class _Member:
             self.join()
 
     def take_join_response(self) -> None:
-        """Take the response to a waiting JoinGroup, if it has come."""
+        """Process the response to the pending JoinGroup if it has arrived, and rejoin after a retriable error."""
         if self.joined is None and (outcome := self.connection.poll(_POLL_S)) is not None:
             response = checked(K.JOIN_GROUP, outcome, ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS)
             self.id = response.member_id or self.id
@@ -65,7 +65,7 @@ class _Member:
 
 
 def _rebalance(t: Trial, members: Sequence[_Member]) -> list[_Member]:
-    """Let all members reach one new generation, check what they are told, and return them with the leader first."""
+    """Complete a rebalance, check the JoinGroup responses, and return the members with the leader first."""
     before = max(member.generation for member in members)
 
     def is_complete() -> bool:

@@ -85,7 +85,7 @@ class Endpoint:
     timed_out: set[str] = field(default_factory=set)
     """The labels of the waits that have timed out. Later waits with the same label are short."""
     unanswered: dict[HostPort, list[str]] = field(default_factory=dict)
-    """The requests that each broker has left without a response since its last response."""
+    """For each broker, the requests that got no response. Any response from the broker clears its list."""
     slowest_s: dict[int, float] = field(default_factory=dict)
     """The longest time that a response of each API has taken."""
 
@@ -106,14 +106,14 @@ class Client:
         self.topics: dict[str, ApiStruct] = {}
         """The metadata of the topics that the client has created."""
         self.members: set[tuple[ApiKey, str, str]] = set()
-        """The API, the group and the member id of each join."""
+        """The group members that this client has created, as (API used to join, group id, member id)."""
         self.traffic: list[Sent] = []
         self.trailing_bytes: dict[tuple[int, int], int] = {}
         """The number of extra bytes after the last response, by API key and version."""
         self.is_stoppable = True
         """Whether a request raises StoppedError once the run is ending."""
         self.group_wait_s = 2 * endpoint.timeout_s
-        """The response timeout of JoinGroup and SyncGroup, for which clients wait longer too."""
+        """The response timeout of JoinGroup and SyncGroup. As in real clients, it is longer than that of other APIs."""
         self.opened: list[Connection] = []
         self._brief_api: int | None = None
         self._client_id = CLIENT_ID
@@ -151,7 +151,7 @@ class Client:
 
     @contextmanager
     def sending_as(self, client_id: str) -> Iterator[None]:
-        """Put another client id into the headers of the exchanges in a block."""
+        """Use `client_id` in the headers of the requests that are sent in the block."""
         self._client_id = client_id
         try:
             yield
@@ -288,9 +288,10 @@ class Client:
         return response
 
     def _require_alive(self, node: int) -> None:
-        """Probe a broker with ApiVersions.
+        """Check that a broker responds to ApiVersions on a new connection.
 
-        Raises UnreachableError if it hangs, or has exited behind a forwarded port.
+        Raises UnreachableError on a timeout, or if the connection is closed, as a port forwarder does once the broker
+        has exited.
         """
         endpoint, address = self.endpoint, self._address(node)
         with closing(Connection(address, self.allowed, endpoint.timeout_s, endpoint.security)) as connection:
@@ -403,7 +404,7 @@ class Client:
             self.wait("a group's configs", lambda: all(map(self._has_configs, groups)))
 
     def transaction_state(self, transactional_id: str) -> str:
-        """Return the state of a transaction, or an empty text if the cluster does not tell."""
+        """Return a transaction's state from DescribeTransactions, or an empty string if it is unavailable."""
         response = self.query(K.DESCRIBE_TRANSACTIONS, transactional_ids=[transactional_id])
         return "".join(each.transaction_state for each in getattr(response, "transaction_states", ()))
 

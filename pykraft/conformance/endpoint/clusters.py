@@ -30,9 +30,9 @@ class Clusters:
 
     @cached_property
     def release(self) -> Release:
-        """The Kafka release to compare with: the user's choice, or the one nearest to the target.
+        """The Kafka release to compare with: the user's choice, or the release most similar to the target.
 
-        The nearest release depends on the probes of the target, so read this only after them.
+        Read this only after probing the target, because the value depends on the probes and is cached.
         """
         return self._chosen or self.target.nearest_release
 
@@ -48,7 +48,7 @@ class Clusters:
     def client(self, endpoint: Endpoint, prefix: str | None = None) -> Iterator[Client]:
         """Yield a client, and afterwards remove what it has created.
 
-        Its names begin with `prefix`, or with a new prefix. All prefixes have the same length.
+        The names of its topics and groups begin with `prefix`, by default a new one. All prefixes have the same length.
         """
         client = Client(endpoint, prefix or f"{self.prefix}{next(self._numbers):06x}-")
         try:

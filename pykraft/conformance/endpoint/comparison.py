@@ -141,7 +141,7 @@ class View:
         return "" if value is None else value
 
     def _is_compared(self, entry: ApiStruct) -> bool:
-        """Return whether to compare a list entry. A transaction's internal topics and unset configs are skipped."""
+        """Return whether to compare a list entry. Skips unset configs, and internal topics in DescribeTransactions."""
         if hasattr(entry, "read_only"):
             is_set = entry.config_source == TOPIC_CONFIG_SOURCE if self.version else not entry.is_default
             return is_set and entry.name in dict(CONFIGS)
@@ -150,7 +150,10 @@ class View:
         return True
 
     def _time(self, time_ms: int) -> int | str:
-        """Return a record's time, or a placeholder for a log append time, which is much later than the records'."""
+        """Normalize a record's timestamp for comparison: replace a log append time with a placeholder.
+
+        Log append times can be recognized because the generated timestamps are hours old.
+        """
         return "the broker's time" if AGE_MS / 2 < time_ms - self.now_ms < 10**8 else time_ms
 
     def _wanted(self, topic: str, index: int) -> ApiStruct | None:

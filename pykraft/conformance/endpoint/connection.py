@@ -94,7 +94,7 @@ class Connection:
     def send(self, request: ApiMessage, version: int, *, in_pieces: bool = False) -> None:
         """Send a request if the allow list permits it. Raises UnreachableError, RefusedError.
 
-        A version above the latest known one gets the body of the latest.
+        If `version` is newer than pykraft knows, the body is encoded in the latest known version.
         """
         self._guard.check(request, version)
         self._write(request, version, _CUTS if in_pieces else ())
@@ -156,7 +156,9 @@ class Connection:
             return Unanswered(Kind.UNDECODABLE, str(error))
 
     def _take(self, frame: bytes) -> ApiMessage:
-        """Decode and record a response, without listed topics, groups or transactions that are not the run's own."""
+        """Decode, record and return a response. Other users' topics, groups and transactions are removed from
+        listings.
+        """
         may_be_listing = any(is_listing(sent.request) for sent in self._in_flight)
         request, version, correlation_id = sent = self._in_flight.popleft()
         try:
@@ -221,13 +223,16 @@ class Connection:
         return self._socket
 
     def log_in(self) -> None:
-        """Authenticate on the open connection, also a second time. Raises OSError."""
+        """Authenticate or re-authenticate on the open connection. Raises OSError."""
         assert self._socket is not None
         assert self._security is not None
         self.session_ms = run_blocking(_log_in, self._socket, self._security, self._address.host)
 
     def open_with_bare_tokens(self) -> None:
-        """Connect, and authenticate as clients did before SaslAuthenticate. Raises OSError, UnreachableError."""
+        """Connect and authenticate the legacy way: SaslHandshake v0, then raw SASL tokens without SaslAuthenticate.
+
+        Raises OSError, UnreachableError.
+        """
         assert self._security is not None
         assert self._security.log_in is not None
         opened = self._open(logs_in=False)

@@ -30,7 +30,7 @@ _BATCH_OVERHEAD_MAX: Final = 80
 
 
 def _offered_versions(t: Trial, version: int) -> NodeApiVersions:
-    """Negotiate as a client does: begin with its version, and fall back to version 0."""
+    """Return the target's API versions. Like a client, send ApiVersions in `version`, and fall back to v0."""
     is_offered = version == 0 or t.target.listed.supports(K.API_VERSIONS, version)
     response = t.response(t.send(K.API_VERSIONS, version), *([] if is_offered else [ErrorCode.UNSUPPORTED_VERSION]))
     return listed_versions(t.response(t.send(K.API_VERSIONS, 0)) if response.error_code else response)

@@ -82,7 +82,7 @@ class Consistency:
                     yield Difference("replica_nodes", wanted, partition.replica_nodes, topic.name)
 
     def _new_producer(self, request: ApiMessage, response: ApiMessage) -> Iterator[Difference]:
-        """Check that no other producer has the assigned id, or their batches would be dropped as duplicates."""
+        """Check that InitProducerId assigns an unused id. With a shared id, batches would be dropped as duplicates."""
         if response.producer_id in self._producers and response.producer_id != request.producer_id:
             owner, _ = self._producers[response.producer_id]
             if owner is None or owner != request.transactional_id:
@@ -103,7 +103,10 @@ class Consistency:
 
 
 def _repeated_entry(response: Outcome, version: int) -> str | None:
-    """Describe an entry that a list has twice. Lists that are joined from several brokers may have repetitions."""
+    """Describe a duplicate entry in any list of a response, or return None.
+
+    Responses that were merged from all brokers are not checked.
+    """
     if not is_response(response) or APIS[ApiKey(response.API_KEY)].route is Route.EACH:
         return None
     for _, field, entries in walk(response, version):

@@ -122,7 +122,10 @@ class _Group:
                 raise FailedError(f"the owners of {self.text(shared)}", "one member", f"{other.name} and {member.name}")
 
     def wait_for_revocation(self, member: _Member) -> _Partitions:
-        """Return the partitions that a member is told to give up. It keeps them over some more heartbeats."""
+        """Send heartbeats until the coordinator revokes partitions from `member`, and return these partitions.
+
+        The member then sends a few more heartbeats without acknowledging the revocation.
+        """
 
         def revoked() -> _Partitions:
             for sender in self.members:
@@ -138,7 +141,9 @@ class _Group:
         return revoked()
 
     def settle(self) -> None:
-        """Send heartbeats until each partition has an owner, and the members of one subscription all have work."""
+        """Send heartbeats until each partition has an owner, and no member is idle among those with equal
+        subscriptions.
+        """
 
         def is_settled() -> bool:
             for member in self.members:

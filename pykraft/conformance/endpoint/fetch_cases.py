@@ -71,7 +71,10 @@ class _Consumer:
         return self.take(self._t.response(K.FETCH, *allowed))
 
     def require_values(self, expected: Mapping[int, list[bytes]], **fields: FieldValue) -> None:
-        """Fetch until as many values as expected have come since the last call, and compare them by partition."""
+        """Fetch until enough records have arrived, and check that their values equal `expected` for each partition.
+
+        Only the records consumed since the previous call count.
+        """
 
         def has_enough() -> bool:
             self.fetch(**fields)
@@ -88,7 +91,9 @@ def _require_wait(t: Trial, subject: str) -> None:
 
 
 def _prompt_response(t: Trial, subject: str, *allowed: ErrorCode) -> ApiMessage:
-    """Return the response to a Fetch with kafka-go's long wait, which must come well before the end of that wait."""
+    """Return the response to a pending Fetch with a long MaxWaitMs. Raises FailedError if it takes over half of
+    that.
+    """
     if (response := t.response_within(K.FETCH, _HALF_WAIT_S, *allowed)) is None:
         t.response(K.FETCH, *allowed, extra_s=_HALF_WAIT_S)
         raise FailedError(subject, "a response at once", "a wait to the end", Level.SHOULD)
@@ -96,7 +101,7 @@ def _prompt_response(t: Trial, subject: str, *allowed: ErrorCode) -> ApiMessage:
 
 
 def _two_partitions_of_one_leader(t: Trial) -> list[int]:
-    """Create the topic, connect to a broker that leads two of its partitions, and return those."""
+    """Create the topic, connect to a broker that leads two of its partitions, and return their indexes."""
     partitions = t.create_topic(partitions=_MANY_PARTITIONS).partitions
     [(leader, count)] = Counter(partition.leader_id for partition in partitions).most_common(1)
     if count < 2:

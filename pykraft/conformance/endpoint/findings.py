@@ -56,10 +56,13 @@ _AS_GOOD: Final = (
 )
 """Pairs of Kafka's error and an acceptable alternative.
 
-For an invalid config of an absent topic, ZooKeeper mode reports the absent topic.
+For example, Kafka in ZooKeeper mode returns UNKNOWN_TOPIC_OR_PARTITION for an invalid config of a missing topic.
 """
 _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
-"""The errors whose absence is reported once for a whole group of APIs, since they usually share one validation."""
+"""Errors that usually come from a validation that several APIs share.
+
+If the target fails to return such an error, that is reported once for the whole group of APIs.
+"""
 _LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
 _ESSENTIAL: Final = {
     K.METADATA: f"topics partitions leader_id brokers topic_id {ADDRESS}",
@@ -91,7 +94,10 @@ _NEEDED_BY_CLIENTS: Final = frozenset(
         "protocol_name",
     }
 )
-"""Further fields in which a wrong, non-empty value has level MUST if a client with default settings depends on it."""
+"""The response fields, besides _ESSENTIAL, that clients with default settings depend on.
+
+A wrong, non-empty value in a response to such a client's request is a MUST-level failure.
+"""
 _ONLY_REPORTED: Final = frozenset({"base_offset", "last_stable_offset", "high_watermark", "error_message"})
 """The fields whose wrong values do not stop a client: it passes them to its application and continues."""
 _LOOK_UPS: Final = {
@@ -146,12 +152,13 @@ class Symptom(NamedTuple):
         return self.part(unusual.field, f"only with {camel_case(unusual.field)}={unusual.value}")
 
     def of_look_up(self, timestamp: int | None) -> Symptom:
-        """Return the variant of this symptom for a ListOffsets timestamp, or the symptom itself for None."""
+        """Narrow this symptom to the kind of ListOffsets lookup that `timestamp` requests. None leaves it unchanged."""
         return self if timestamp is None else self.part(*_LOOK_UPS.get(timestamp, ("time", "for a time")))
 
     def of_recoverable_request(self, difference: Difference) -> Symptom:
-        """Return a SHOULD-level variant if the target has rejected a request that clients can do
-        without, else `self`.
+        """Return this symptom as it applies to a request that clients do not depend on.
+
+        If the target has rejected the request, the level is lowered to SHOULD. Otherwise the symptom is unchanged.
         """
         if difference.expected != _NONE:
             return self
@@ -207,7 +214,7 @@ def _id(group: str, *facts: str) -> str:
 def stops_clients(difference: Difference) -> bool:
     """Return whether a MUST-level difference from Kafka keeps a real client from working.
 
-    A high watermark that is too low does, because kafka-go reads only up to it.
+    For example, a high watermark that is too low stops kafka-go, which does not read beyond it.
     """
     if rejecting_client(difference):  # librdkafka gets its records after several attempts.
         return False

@@ -22,7 +22,7 @@ K = ApiKey
 class FixedCase(NamedTuple):
     """A scripted test, which runs only if the APIs in `needs` work.
 
-    `stops` has pairs of a client and the ability that it loses if the case fails.
+    `stops` lists what a failure breaks, as pairs of a client library and an ability, such as storing records.
     """
 
     id: str

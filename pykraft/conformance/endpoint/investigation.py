@@ -63,8 +63,9 @@ class Investigation:
         self._known = {*known, symptom.id}
 
     def run(self) -> Evidence | None:
-        """Return the shortest sequence that shows the difference, or None if it disappears when the target gets more
-        time.
+        """Shrink the request sequence, and return it as evidence of the response difference.
+
+        Returns None if the difference cannot be reproduced, or disappears when the target gets more time.
         """
         whole, deadline_s = self._episode.steps, real_time.monotonic() + SHRINKING_S_MAX
         if self._evidence(whole) is None:

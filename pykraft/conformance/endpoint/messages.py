@@ -67,9 +67,9 @@ def message_in(key: ApiKey, version: int, /, **fields: object) -> ApiMessage:
 
 
 def message_with(key: ApiKey, version: int, by_name: Mapping[str, FieldValue]) -> ApiMessage:
-    """Return a request whose fields have these values at any depth, as far as the version has them.
+    """Build a request, setting the fields in `by_name` at any nesting depth. Fields that `version` lacks are ignored.
 
-    A list of structs is given as dictionaries, each with the values that differ for its entry.
+    Give a list of structs as a list of dicts, each of which overrides `by_name` for its entry.
     """
 
     def build(cls: type, scope: Mapping[str, FieldValue]) -> object:
@@ -111,7 +111,7 @@ def values(struct: ApiStruct, version: int, roles: Collection[str]) -> list[Fiel
 
 
 def named(request: ApiMessage, version: int) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the name of each topic, group and transactional id that a request names."""
+    """Yield (kind, name) for each topic, group and transactional id that a request refers to."""
     for struct, field, value in walk(request, version):
         if field.kind != "string" or value is None or type(struct).__name__.endswith(("Config", "Protocol")):
             continue
@@ -125,7 +125,7 @@ def named(request: ApiMessage, version: int) -> Iterator[tuple[str, str]]:
 
 
 def mapped(struct: StructT, change: Callable[[ApiStruct, Field, FieldValue], object]) -> StructT:
-    """Return a copy of a message, with `change(struct, field, value)` for each value that is no struct."""
+    """Return a copy of a message in which each scalar value is replaced by `change(struct, field, value)`."""
     found = {}
     for field in layout(type(struct)):
         value = getattr(struct, field.attr)

@@ -1,4 +1,4 @@
-"""What a request can get instead of a response."""
+"""The outcomes of a request other than a valid response, such as a timeout or a closed connection."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def is_response(outcome: object) -> TypeGuard[ApiMessage]:
 
 
 def response_of(outcome: Outcome | None) -> ApiMessage:
-    """Assert that an outcome is a decoded response, as pykraft's own cluster always gives, and return it."""
+    """Assert that an outcome is a decoded response, and return it. Use this for requests to pykraft's own cluster."""
     assert is_response(outcome), outcome
     return outcome
 

@@ -26,7 +26,7 @@ Like ADDRESS, it stands for several fields of a response.
 
 
 class ClusterMetadata(NamedTuple):
-    """What a target has said in other responses: Metadata, CreateTopics, and DescribeConfigs of a topic."""
+    """The brokers, topics and config names from the target's Metadata, CreateTopics and DescribeConfigs responses."""
 
     brokers: Mapping[int, HostPort]
     cluster_id: str | None
@@ -91,9 +91,9 @@ def _replication_factor(created: ApiStruct, name: str, cluster: ClusterMetadata)
 
 
 def _new_configs(created: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
-    """Check that CreateTopics lists the common configs that DescribeConfigs has.
+    """Check that a CreateTopics response lists the common topic configs that DescribeConfigs returns.
 
-    Only the names count, because a controller may have other defaults than the brokers.
+    Values are not compared, because the controller's defaults may differ from the brokers'.
     """
     absent = sorted(set(cluster.config_names) - {config.name for config in created.configs or ()})
     if not absent or created.topic_config_error_code:

@@ -77,11 +77,13 @@ def is_rejected(step: Step) -> bool:
 
 @dataclass
 class Playback:
-    """Compares a cluster's responses with the recorded ones, and goes on after a difference.
+    """Replays recorded requests on a cluster and compares the responses, continuing after a difference.
 
-    A read is repeated for `settle_s` while it has a difference that is not `known`, by id, and a response whose
-    absence is known gets only a brief wait. `accepted` has the APIs and errors of requests that the cluster is known
-    not to reject; they are left out to keep the states alike.
+    `known` has the ids of the differences found so far. A read request with a new difference is retried for up to
+    `settle_s`. A request that is known to get no response has a short timeout.
+
+    `accepted` has (API, expected error) pairs for invalid requests that the cluster is known to accept. These requests
+    are skipped, so that the cluster's state does not diverge from the recording.
     """
 
     episode: Episode
@@ -122,7 +124,8 @@ class Playback:
     def _pause_after_s(self, change: Step) -> float:
         """Return how long to pause after a request that changes state.
 
-        A delayed effect gets a short pause, or the whole settle time in a replay that confirms a difference.
+        If the change takes effect after the response, pause briefly, or for all of `settle_s` when confirming a
+        difference.
         """
         if change.note != DELAYED:
             return self.pause_s
@@ -177,7 +180,10 @@ class Playback:
         return attempts[-1]
 
     def _broken_rules(self, request: ApiMessage, version: int, expected: Outcome, actual: Outcome) -> list[Difference]:
-        """Return one violation of each rule for the values that are not compared with the reference's."""
+        """Validate the parts of a response that cannot be compared between clusters, such as addresses and ids.
+
+        Returns the first violation of each rule.
+        """
         first: dict[str, Difference] = {}
         if excess := self.client.trailing_bytes.get((request.API_KEY, version)):
             first[TRAILING] = Difference(TRAILING, 0, excess, "")
@@ -197,9 +203,9 @@ class Playback:
 def _most_telling(
     step: Step, differences: Sequence[Difference], level: Callable[[Difference], Level]
 ) -> Iterator[Difference]:
-    """Yield one difference for each topic or group of a response, since its other fields mostly follow from that one.
+    """Yield the main difference for each topic or group in a response. The others are usually its consequences.
 
-    A harmless difference explains nothing else, so a difference of level MUST beside it is yielded too.
+    If the main difference is harmless, the first MUST-level difference is yielded too.
     """
     is_of_one_group = step.request.API_KEY in (K.JOIN_GROUP, K.LEAVE_GROUP)
     by_subject: dict[str, list[Difference]] = {}

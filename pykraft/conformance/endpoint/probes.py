@@ -39,7 +39,10 @@ A new cluster may need more than one timeout to create its internal topics.
 
 
 def probe_topics(client: Client, target: Target) -> None:
-    """Find out how the target creates a topic: with its own replication factor, or else with 1. Raises TargetError."""
+    """Create a test topic, and record the usable replication factor and the topic defaults in `target`.
+
+    Tries the cluster's default replication factor first, and then 1. Raises TargetError.
+    """
     topic = None
     if client.versions.get(K.CREATE_TOPICS, [0])[-1] >= DEFAULT_REPLICAS_SINCE:
         with suppress(TargetError):

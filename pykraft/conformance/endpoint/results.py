@@ -57,7 +57,9 @@ class Results:
         return sorted(found, key=lambda case: (*self._urgency(case), list(GROUPS).index(case.group)))
 
     def _urgency(self, case: Result) -> tuple[bool, bool, MetBy]:
-        """Return a sort key: first faults that stop default clients, then those they see, last those of old API
+        """Return a key that sorts failures by their impact on clients with default settings.
+
+        Failures that break these clients come first, then other failures that they encounter, and last those in old API
         versions.
         """
         stopped = chain.from_iterable((case.stops or {}).values())
@@ -75,9 +77,9 @@ class Results:
         return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
     def _stops(self, id_: str) -> dict[str, list[str]]:
-        """Map each ability to the clients for which this difference breaks it.
+        """Return the client libraries that a response difference breaks, by ability, such as storing records.
 
-        A client's compression type is named only if the client works without compression.
+        If a client breaks only with compression, the compression type is added to its name.
         """
         evidence = self._tally.causes[id_]
         if evidence.level is not Level.MUST or not stops_clients(evidence.difference):
@@ -130,7 +132,9 @@ class Results:
                 yield self._ability(name, related)
 
     def _cases_of_ability(self, name: str, cases: Sequence[Result]) -> list[Result]:
-        """Return the cases that bear on an ability, or none if no case is about one of its APIs."""
+        """Return the results that are relevant to an ability, such as storing records; empty if none covers its
+        APIs.
+        """
         keys = set(chain.from_iterable(ABILITIES[name]))
         of_apis = {case.id for case in cases if keys.intersection(self._apis(case.id)) or case.id in map(_id_of, keys)}
         if not of_apis:
@@ -139,7 +143,7 @@ class Results:
         return [case for case in cases if case.id in related or name in (case.stops or {})]
 
     def _ability(self, name: str, cases: Sequence[Result]) -> Ability:
-        """Decide whether clients that can connect have an ability, from the cases that bear on it."""
+        """Decide from these results whether an ability, such as storing records, works for clients that can connect."""
         ids = [case.id for case in cases]
         stopped_by_case = {case.id: case.stops[name] for case in cases if case.stops and name in case.stops}
         remarks = {id_: f"{id_} stops {', '.join(clients)}" for id_, clients in stopped_by_case.items()}
@@ -158,8 +162,9 @@ class Results:
         return Ability(name, True, separator.join(remarks.get(id_, id_) for id_ in faults), ids, faults)
 
     def _verdict_without(self, lacking: Sequence[ApiKey], cases: Sequence[Result]) -> tuple[bool | None, str]:
-        """Return `works` and a reason for an ability with APIs that never succeeded: False for a fault, None if
-        untested.
+        """Return (works, reason) for an ability whose required APIs in `lacking` have never succeeded.
+
+        `works` is False if an API is missing or faulty, and None if the ability could not be tested.
         """
         if missing := [api_name(key) for key in lacking if key not in self._target.listed]:
             return False, f"{missing[0]} is missing"
@@ -168,8 +173,9 @@ class Results:
         return None, self._why_not(lacking[0]) or "no valid request had the expected response"
 
     def _clients_tried(self, ability: str) -> set[str]:
-        """Return the clients whose default requests for an ability were all sent. kafka-go does not
-        count for KIP-848.
+        """Return the client libraries whose default requests for an ability were all sent.
+
+        For KIP-848 groups, kafka-go is left out.
         """
         untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
         return CLIENTS.keys() - untried - ({KAFKA_GO.name} if ability == RUN_KIP_848_GROUPS else set())

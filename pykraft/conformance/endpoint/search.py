@@ -38,12 +38,15 @@ K = ApiKey
 ROUNDS: Final = (2, 4, 5, 5)
 """For each round of a seed, how many random request sequences of each kind it runs."""
 PATIENT_ROUND: Final = 1
-"""The round in which one sequence of each kind fetches with a real consumer's MaxWaitMs, which is too slow for all."""
+"""The search round in which one request sequence of each kind fetches with a real consumer's MaxWaitMs.
+
+Using that wait in every sequence would be too slow.
+"""
 LATEST_VERSIONS_ROUND: Final = 2
 RANDOM_VERSIONS_ROUND: Final = 3
-"""The round in which the scripted workflows run with random API versions, after a round with the latest ones.
+"""The search round in which scripted workflows use random API versions. An earlier round uses the latest ones.
 
-By then the simple causes are known, and have their short sequences.
+By this round, the simple differences have been found and reduced to short request sequences.
 """
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
@@ -52,7 +55,7 @@ ATTEMPTS_MAX: Final = 3
 
 @dataclass
 class Tally:
-    """What a run has seen so far. Causes are keyed by their ids."""
+    """The request counts and response differences that a search has collected. Differences are keyed by id."""
 
     generated: int = 0
     compared: dict[ApiKey, Counter[int]] = field(default_factory=lambda: defaultdict(Counter))
@@ -88,9 +91,10 @@ class _EpisodePlan(NamedTuple):
 
 
 class Search:
-    """Searches for differences between the target and the reference, with the kinds of sequences in `themes`.
+    """Searches for differences between the responses of the cluster under test and pykraft's reference cluster.
 
-    A difference is investigated only if `wanted` accepts its id and its wider ids.
+    `themes` are the kinds of request sequences to generate. `wanted` decides whether to investigate a difference, given
+    its id and the ids of its more general forms.
     """
 
     def __init__(
@@ -215,9 +219,9 @@ class Search:
         )
 
     def _may_be_wanted(self, symptom: Symptom) -> bool:
-        """Return whether a symptom is selected, or one of its variants that need an unusual request value.
+        """Return whether the user has selected this kind of difference, or any variant with an unusual request value.
 
-        Only the investigation shows which variant a difference is.
+        Variants count because it is not known which one applies until the difference has been investigated.
         """
         return any(self._wanted(form.id, *form.wider_ids) for form in (symptom, *map(symptom.only_with, UNUSUAL)))
 

@@ -37,9 +37,10 @@ from pykraft.protocol.api import api_name
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a run searches for, and how long. `cases` and `skipped` have ids of groups or causes.
+    """The options of an endpoint comparison: what to test, and for how long. Raises SelectionError.
 
-    Without `duration_s`, the run has the rounds of one seed. Raises SelectionError.
+    `cases` and `skipped` have ids of case groups or of single differences. Without `duration_s`, only the request
+    sequences of `seed` are run.
     """
 
     seed: int
@@ -69,7 +70,7 @@ class Plan:
         return [each for each in useful if not each.groups.startswith(tuple(self.skipped))]
 
     def includes(self, id_: str, *wider_ids: str) -> bool:
-        """Return whether a case is selected and not skipped, by its own id, its group or one of `wider_ids`."""
+        """Return whether --case and --skip select a case. They can match its id, its group, or a more general id."""
         names = {id_, *wider_ids, id_.rpartition("-")[0]}
         return (not self.cases or not names.isdisjoint(self.cases)) and names.isdisjoint(self.skipped)
 

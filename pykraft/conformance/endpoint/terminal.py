@@ -1,4 +1,4 @@
-"""A run as text: a line for each cause, the abilities, the evidence, what was compared, and a summary."""
+"""Formats an endpoint report for the terminal: differences, abilities, evidence, API coverage and a summary."""
 
 from __future__ import annotations
 

@@ -39,9 +39,9 @@ class Episode(NamedTuple):
 
 
 class Translation:
-    """Maps the ids and epochs of a recording to those of the cluster on which it is replayed.
+    """Maps the ids and epochs of recorded requests to those of the cluster on which they are replayed.
 
-    Epochs may have other values; if `is_strict`, they must rise at the same steps.
+    The cluster's epochs may differ from the recorded ones. With `is_strict`, both must increase at the same requests.
     """
 
     def __init__(self, episode: Episode, client: Client, *, is_strict: bool) -> None:
@@ -140,5 +140,5 @@ class Translation:
 
 
 def _move_alike(recorded_change: int, actual_change: int) -> bool:
-    """Return whether the actual epoch rose, by any amount, where the recorded one rose, and stayed where it stayed."""
+    """Return whether the recorded and the actual epoch changed in the same direction, regardless of the amount."""
     return actual_change == 0 if recorded_change == 0 else (recorded_change > 0) == (actual_change > 0)

@@ -115,17 +115,19 @@ class Trial:
         return {"transactional_id": name, "producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
 
     def version(self, key: ApiKey, before: int | None = None) -> int:
-        """Return the version that Java's client would choose, if possible among those `before` a version."""
+        """Return the API version that the Java client would choose, preferring versions below `before` if given."""
         offered = self.client.versions[key]
         return JAVA.version(key, [version for version in offered if before is None or version < before] or offered)
 
     def request(self, key: ApiKey, version: int, fields: Mapping[str, object]) -> ApiMessage:
-        """Return a request about the trial's topic and group."""
+        """Build a request for this test's topic and group. `fields` override the default values."""
         subject = {} if key is K.METADATA else self._topic
         return message_with(key, version, {**_VALUES, **subject, "group_id": self.group, **fields})
 
     def call(self, key: ApiKey, *allowed: ErrorCode, before: int | None = None, **fields: FieldValue) -> ApiMessage:
-        """Send a request to its leader or coordinator. Return its response, which has only `allowed` errors."""
+        """Send a request to its leader or coordinator, and return the response. An error not in `allowed` ends the
+        case.
+        """
         version = self.version(key, before)
         self._describe(key, version, fields)
         return checked(key, self.client.exchange(self.request(key, version, fields), version), *allowed)
@@ -231,7 +233,10 @@ class Tried(NamedTuple):
 
 
 def try_case(clusters: Clusters, run: Callable[[Trial], None]) -> Tried:
-    """Run a case on the target. A failure counts only if it repeats under new names. Raises UnreachableError."""
+    """Run a scripted case on the target, and return its outcome. Raises UnreachableError.
+
+    A failure counts only if it recurs with new topics and groups.
+    """
     failed = None
     for _ in range(_ATTEMPTS):
         with clusters.client(clusters.target.endpoint) as client:

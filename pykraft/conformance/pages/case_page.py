@@ -1,4 +1,4 @@
-"""The page of one case: its rule, and for each distinct outcome the differing rows and the conversations."""
+"""Renders the HTML page of one case: its rule, and each distinct outcome's failed comparisons and traffic."""
 
 from __future__ import annotations
 

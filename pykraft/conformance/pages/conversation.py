@@ -28,7 +28,10 @@ _RESPONSE: Final = " response"
 
 
 def conversation(result: Result) -> Iterator[Element]:
-    """Yield the frames of a result. Those before the first difference and those of the clean-up are folded."""
+    """Yield a case's requests and responses as HTML.
+
+    The frames before the first mismatch and the frames of the clean-up are collapsed.
+    """
     lines = list(transcript(result.wire))
     bodies = [json.loads(line.message) if line.message.startswith("{") else line.message for line in lines]
     checked = sum(line.exchange.t <= (math.inf if result.checked_s is None else result.checked_s) for line in lines)

@@ -36,9 +36,9 @@ def marks(messages: Sequence[tuple[str, Any]], rows: Sequence[Comparison]) -> di
 
 
 def _of_parts(fields: Sequence[_Field], rows: Sequence[Comparison]) -> dict[Place, Comparison]:
-    """Locate comparisons of one field across several requests.
+    """Locate the failed comparisons of a case that checks the same field for several requests.
 
-    They match the last consecutive occurrences of the field that have exactly their actual values.
+    Searches backwards for consecutive occurrences of the field whose values equal the actual values in `rows`.
     """
     by_path: dict[str, list[_Field]] = {}
     for each in reversed(fields) if rows else ():

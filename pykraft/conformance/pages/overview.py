@@ -1,4 +1,7 @@
-"""The first page: totals, what to fix next, what works, and the table of cases, which opens on the differences."""
+"""Renders the report's index.html: totals, what to fix next, what works, and the table of cases.
+
+The table is initially filtered to the cases with differences.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ def _totals(name: str, report: Report) -> Element:
 
 
 def _findings(column: int, name: str, report: Report) -> Element:
-    """Return the causes and abilities of a report. Only those of the first report are unfolded."""
+    """Render a report's failure causes and the target's abilities as HTML, collapsed except for the first report."""
     found, parts = causes(report.cases), list[Element]()
     for heading, listed_causes in by_urgency(found, report.cases).items():
         items = [_cause(column, each, report) for each in listed_causes]
@@ -156,7 +159,7 @@ def _why(row: Row, names: Sequence[str]) -> Element | None:
 
 
 def _brief(result: Result) -> str:
-    """Return the first differing row of a result, or its reason."""
+    """Return a short text with a case's first failed comparison, or else with the reason for its verdict."""
     rows = differences(result)
     more = f" ({and_more(len(rows) - 1)})" * (len(rows) > 1)
     return shortened(str(rows[0]) if rows else reason(result), OUTCOME_MAX) + more

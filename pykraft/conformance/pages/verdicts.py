@@ -47,13 +47,13 @@ def tally(shown: Look, count: int) -> str:
 
 
 def breakable(text: str) -> list[Node]:
-    """Return a text whose paths may wrap after a dot, so that no word is split."""
+    """Return the text as HTML nodes with `<wbr>` after dots, so that long field paths wrap between words."""
     first, *others = _AFTER_DOT.split(text)
     return [first, *(node for each in others for node in (e("wbr"), each))]
 
 
 def command_line(command: str) -> Element:
-    """Return a command that wraps between its words, not at their hyphens."""
+    """Render a command as an HTML `code` element that wraps at spaces, but not at hyphens."""
     words = (node for word in command.split(" ") for node in (" ", e("span", word)))
     return e("code", *list(words)[1:], class_="command")
 

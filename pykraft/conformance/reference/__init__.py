@@ -38,7 +38,10 @@ def kinds(reports: Iterable[Report]) -> list[str]:
 
 
 def comparable(wanted: Sequence[str], reports: Iterable[Report]) -> dict[str, Report]:
-    """Return the wanted reports for the kind of target of `reports`, by name. Raises ReportError."""
+    """Load the bundled Kafka reports named in `wanted`, for comparison with `reports`.
+
+    Returns them by name, for the same kind of target, such as a controller. Raises ReportError.
+    """
     if not wanted:
         return {}
     found = kinds(reports)

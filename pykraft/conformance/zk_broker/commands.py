@@ -104,7 +104,7 @@ async def assign(
     errors: Mapping[Topic, int] | None = None,
     **fields: object,
 ) -> None:
-    """Send LeaderAndIsr. Raises FailedError unless exactly the partitions in `errors` get their error."""
+    """Send LeaderAndIsr. Raises FailedError unless each partition gets its code in `errors`, by default NONE."""
     response = await broker.command(leader_and_isr(roles, broker.live_brokers), **fields)
     expect(response, error_code=ErrorCode.NONE)
     names = {partition.id: partition.name for partition in roles}
@@ -115,7 +115,7 @@ async def assign(
 async def stop(
     broker: ZkBroker, label: str, stops: Mapping[Topic, tuple[int, bool]], errors: Mapping[Topic, int] | None = None
 ) -> None:
-    """Send StopReplica. Raises FailedError unless exactly the partitions in `errors` get their error."""
+    """Send StopReplica. Raises FailedError unless each partition gets its code in `errors`, by default NONE."""
     response = await broker.command(stop_replica(stops))
     expect(response, error_code=ErrorCode.NONE)
     found = [(entry.topic_name, entry) for entry in response.partition_errors]

@@ -82,7 +82,7 @@ async def stale(broker: ZkBroker) -> None:
 
 
 async def _settled(broker: ZkBroker) -> Topic:
-    """Return a new topic once the broker shows it, so that no UpdateMetadata of the controller is on its way."""
+    """Create a topic and return it once the broker's Metadata has it, so that no UpdateMetadata is still in flight."""
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.shown(leader_id=broker.id)

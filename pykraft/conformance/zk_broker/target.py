@@ -45,7 +45,10 @@ class ZkBroker(Broker):
     zookeeper: ZooKeeperPort
     """The chroot of the broker's cluster."""
     configured_level: MetadataVersion
-    """The broker's inter.broker.protocol.version. Above 3.7-IV4, it is one level below the controller's."""
+    """The broker's inter.broker.protocol.version.
+
+    It equals the controller's metadata.version up to 3.7-IV4, and is one level lower for later versions.
+    """
     _takeover: AsyncRule
     _raised_epoch = 0
 
@@ -91,11 +94,14 @@ class ZkBroker(Broker):
         await super().start(**own | properties)
 
     async def registered(self) -> None:
-        """Let the broker register and be unfenced. The controller takes over only at `serving`. Raises FailedError."""
+        """Let the broker register and be unfenced, without starting the migration yet. Raises FailedError."""
         await super().serving()
 
     async def _find_release(self) -> Release:
-        """Return the release of the broker's client software, because it registers only its configured version."""
+        """Return the Kafka release from the broker's ClientSoftwareVersion, or the latest one if it is not Kafka.
+
+        Its registration does not reveal the release, only the configured inter.broker.protocol.version.
+        """
         await self.registering()
         version = self._version_of_kafka()
         return RELEASES[-1] if version is None else Release.from_text(version)

@@ -45,7 +45,10 @@ async def delete_acls(migration: MigrationRun, *acls: Acl) -> None:
 
 
 async def delete_cluster_acls(migration: MigrationRun) -> None:
-    """Delete the suite's ACLs of the cluster, also in a cancelled run. Warns unless that is known to have worked."""
+    """Delete the suite's ACLs on the cluster resource, even if the run was cancelled.
+
+    Logs a warning if the deletion cannot be confirmed.
+    """
     if not migration.has_opened_cluster:
         return
     problem: str | None = "the deletion did not end"
@@ -64,10 +67,10 @@ async def delete_cluster_acls(migration: MigrationRun) -> None:
 
 
 async def _delete_everywhere(migration: MigrationRun) -> str | None:
-    """Delete the suite's cluster ACLs at the controller and in ZooKeeper. Return None, or why the User:* ACL may
-    remain.
+    """Delete the suite's cluster ACLs at the controller and in ZooKeeper.
 
-    An equal ACL is left alone in a log that has none of the suite's other ones: there it is not the suite's.
+    Returns None on success, or the reason why the User:* ACL may remain. If the metadata log has none of the suite's
+    other cluster ACLs, a User:* ACL in the log belongs to someone else and is kept.
     """
     has_copied = await migration.znodes.field(paths.MIGRATION, "kraft_metadata_offset") not in (None, -1)
     image = await migration.controller.image()

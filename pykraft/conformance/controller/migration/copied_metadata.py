@@ -61,7 +61,7 @@ MANY_ACLS: Final = 250
 
 
 async def _copy(migration: MigrationRun) -> MetadataImage:
-    """Return the metadata as it was copied, without the elections and deletions that the controller has made since."""
+    """Return the metadata image as copied from ZooKeeper, ignoring later partition changes and topic deletions."""
     log, image = migration.controller.log, MetadataImage()
     await log.read()
     for record in log.records:

@@ -233,7 +233,7 @@ async def configured_topic(migration: MigrationRun) -> str:
 
 
 def _edits(first: str, second: str, third: str) -> list[list[Edit]]:
-    """Return requests that set three numeric configs, change one, delete one among others, and delete the last."""
+    """Return a series of config edits: set three numeric configs, change one, delete one, then delete the rest."""
     return [
         [(first, Operation.SET, "1000")],
         [(second, Operation.SET, "20000"), (third, Operation.SET, "30000")],
@@ -475,7 +475,7 @@ async def deleted_acls(migration: MigrationRun) -> None:
 async def create_token(migration: MigrationRun, *renewers: str) -> str:
     """Create a delegation token, and return its id. Raises FailedError, SkippedError.
 
-    One with several renewers is requested for another owner, if the controller has a version for that.
+    With several renewers, the token is also requested on behalf of another owner, if the API version allows that.
     """
     controller, key = migration.controller, ApiKey.CREATE_DELEGATION_TOKEN
     request = CreateDelegationTokenRequestData(

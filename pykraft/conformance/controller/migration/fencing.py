@@ -72,7 +72,10 @@ async def _elect(migration: MigrationRun) -> None:
 
 
 async def _fail_over(migration: MigrationRun) -> None:
-    """Force an election, and wait until its winner has claimed ZooKeeper and told the brokers. Raises FailedError."""
+    """Force an election, and wait until ZooKeeper and all brokers have the new controller epoch.
+
+    Raises FailedError.
+    """
     before = await migration.znodes.read(paths.CONTROLLER_EPOCH)
     await _elect(migration)
 
@@ -114,7 +117,7 @@ _rival_claim: Final = partial(_rival, path=paths.CONTROLLER, brokerid=RIVAL_ID, 
 
 
 def _unrelated_acls(name: str, pattern: PatternType) -> list[Acl]:
-    """Return new ACLs that match no topic of the suite, whose own requests they would deny."""
+    """Return ACLs for a topic name that the suite does not use, so that they cannot deny the suite's requests."""
     return similar_acls(f"beside-{name}", pattern)
 
 
@@ -237,7 +240,10 @@ async def fenced_by_epoch(migration: MigrationRun) -> None:
 
 
 async def _further_changes(migration: MigrationRun) -> Changes:
-    """Return functions that replace or remove existing metadata, or change the kinds that `_changes` leaves out."""
+    """Return labelled functions that each change metadata, for example by deleting a config or moving a leader.
+
+    They cover the updates, removals and kinds of metadata that `_changes` leaves out.
+    """
     controller, (a, b, c, *_) = migration.controller, await migration.replicas()
     name, elected, moved = (
         await configured_topic(migration),

@@ -1,4 +1,7 @@
-"""Mutants: faults injected into a migrating controller to test the cases. No change of its traffic can imitate them."""
+"""Faults ("mutants") that are injected into a migrating controller, to check that the cases detect them.
+
+They cannot be imitated by altering the controller's network traffic.
+"""
 
 from __future__ import annotations
 
@@ -11,5 +14,5 @@ def miscopies(record: str, **fields: object) -> Mutant:
 
 
 def omits(operations: str) -> Mutant:
-    """Return a mutant whose dual writes lack the operations that match a regular expression, such as `Delete /a/.*`."""
+    """Return a fault that drops the ZooKeeper dual writes that match a regular expression, such as `Delete /a/.*`."""
     return {"omits": operations}

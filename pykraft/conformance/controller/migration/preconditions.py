@@ -1,4 +1,4 @@
-"""Refuses a controller or a ZooKeeper that holds a cluster, which the migration cases would change for good."""
+"""Refuses to test a controller or ZooKeeper that is in use, because the migration cases change it irreversibly."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ def is_configured_to_migrate(controller: Controller) -> bool:
 
 
 async def require_unused(controller: Controller) -> None:
-    """Raises SkippedError if the controller or its ZooKeeper holds a cluster, and ZooKeeperError. Only reads."""
+    """Raise SkippedError if the controller or its ZooKeeper already has a cluster's data.
+
+    Changes nothing. Also raises ZooKeeperError.
+    """
     if (obstacle := await _obstacle(controller)) is not None:
         raise SkippedError(f"{obstacle}: {_REMEDY}", cause=f"{obstacle}: {_REMEDY}")
 

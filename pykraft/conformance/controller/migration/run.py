@@ -41,7 +41,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 BROKERS: Final = 5
 HOSTS: Final = 3
-"""The number of brokers that host the topics. Of the other two, one has a single replica and one has none."""
+"""How many of the five brokers host the topics. The fourth broker has a single replica, and the fifth none."""
 HEARTBEAT_INTERVAL_S: Final = 0.2
 STEP_TIMEOUT_FACTOR: Final = 4
 """The timeout of a migration step, as a multiple of the response timeout."""
@@ -111,7 +111,7 @@ class MigrationRun:
         await self.znodes.write(election)  # Last, because Kafka 3.4 begins its copy as soon as these exist.
 
     async def _new_broker(self) -> SimulatedBroker:
-        """Return a broker that is not started yet, and whose requests from the controller are kept."""
+        """Create a simulated ZooKeeper-mode broker that records the controller's requests. Does not start it."""
         controller = self.controller
         broker_id = controller.random.choice(BROKER_IDS)
         view = self.views[broker_id] = BrokerView(broker_id)
@@ -187,7 +187,10 @@ class MigrationRun:
     # -- changes, which raise FailedError ------------------------------------------------------------------------
 
     async def partition(self, *replicas: Broker) -> Partition:
-        """Create a partition and others in the same state, by default on the first three brokers."""
+        """Create a partition on `replicas`, by default the first three brokers, and wait until a broker knows it.
+
+        Requests and checks for this partition also cover two more partitions in the same state.
+        """
         partition = await partition_with_twins(self.controller, *(replicas or (await self.replicas())[:HOSTS]))
         await self._announced(*(name for name, _ in partition.indexes))
         return partition
@@ -199,7 +202,9 @@ class MigrationRun:
         return name
 
     async def _announced(self, *names: str) -> None:
-        """Wait until a broker knows a new topic: a controller may merge its creation with a change that follows."""
+        """Wait until a broker knows a new topic, so that the controller cannot merge its creation with the next
+        change.
+        """
 
         async def is_known() -> bool:
             return any(topic in names for broker in self.brokers for topic, _ in broker.leaders)
@@ -282,7 +287,7 @@ class MigrationRun:
         await self.becomes(path, fields, wanted)
 
     async def holds_config(self, path: str, key: str, value: str | None) -> None:
-        """Wait until a config in a znode has this value, or is absent for None. Raises FailedError."""
+        """Wait until a config in a znode has `value`, or is absent if `value` is None. Raises FailedError."""
 
         async def config() -> object:
             return (await self.znodes.configs(path)).get(key)

@@ -19,7 +19,7 @@ RESOURCE_TYPES: Final = ("Topic", "Group", "Cluster", "TransactionalId", "Delega
 STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
 """The znode versions, and thus the partition epochs, that are assigned in turn to the partitions' state znodes."""
 AMPLE: Final = 1_000_000_000
-"""A rate or limit that no run reaches. Those of a default entity also apply to the suite's own requests."""
+"""A quota too high for the tests to reach, because default quotas also apply to the suite's own requests."""
 OPEN_CLUSTER: Final = Acl(
     AclResourceType.CLUSTER, "kafka-cluster", PatternType.LITERAL, "User:*", "*", AclOperation.ALL, AclPermission.ALLOW
 )
@@ -29,7 +29,7 @@ Once that resource has any ACL, allow.everyone.if.no.acl.found no longer applies
 """
 
 LONG_MAX: Final = 2**63 - 1
-"""Long.MAX_VALUE, the usual quota for an unlimited user. The metadata log stores a double, which is one higher."""
+"""Long.MAX_VALUE, the usual quota for an unlimited user. The metadata log rounds it up to the double 2^63."""
 
 SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
 """The replicas, the leader and the ISR."""
@@ -84,7 +84,10 @@ def usual_topic(name: str, ids: Sequence[int]) -> dict[str, object]:
 
 
 def common_topics(ids: Sequence[int]) -> dict[str, object]:
-    """Return the topics of every migration. The fourth broker has one replica, which is out of sync and comes last."""
+    """Return the znodes of the topics with which every test migration starts.
+
+    The fourth broker hosts a single replica, which is out of sync and last in its partition's replica list.
+    """
     a, b, c, absent, *_ = ids
     usual = usual_partitions(ids)
     many = [*usual, ([c, b, a], NO_LEADER, [c]), *usual, ([b, a, absent], a, [a, b]), *usual, ([c, a, b], c, [a, b, c])]
@@ -155,13 +158,15 @@ def acls_of_each_kind(name: str) -> list[Acl]:
 
 
 def token_znodes(tokens: Iterable[DelegationToken] = ()) -> dict[str, object]:
-    """Return the znodes of these tokens, and the empty ones that a ZooKeeper-mode broker creates for tokens."""
+    """Return the znodes of these delegation tokens, and the empty parent znodes that a ZooKeeper-mode broker
+    creates.
+    """
     znodes: dict[str, object] = dict.fromkeys([paths.DELEGATION_TOKENS, paths.DELEGATION_TOKEN_CHANGES])
     return znodes | {paths.delegation_token(token.token_id): {"version": 3, **token_fields(token)} for token in tokens}
 
 
 def client_entities(user: str, client: str) -> list[Mapping[str, str | None]]:
-    """Return each kind of entity that has quotas for clients, with plain names, names to escape, and defaults."""
+    """Return client quota entities of each kind, with plain names, names that need escaping, and defaults."""
     odd_user, odd_client = f"CN={user}/x y+z@ü", f"{client}*:%41 +"
     return [
         {"user": user},

@@ -1,4 +1,4 @@
-"""Generates episodes: sequences of requests as clients send them, with a mistake at times.
+"""Generates episodes: sequences of requests as clients send them, with occasional invalid values.
 
-The project's own comparison with Kafka extends these classes with the requests that only its own clusters may get.
+pykraft's own tests against Kafka extend these classes with requests that must not be sent to a user's cluster.
 """

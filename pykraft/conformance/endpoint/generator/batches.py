@@ -64,7 +64,7 @@ class Encoding(NamedTuple):
         producer: Sequence[int] = NO_PRODUCER,
         compression: str | None = None,
     ) -> bytes:
-        """Return a batch of these values. They have a key, which a topic's cleanup policy may ask for."""
+        """Encode a batch with a record for each value. Each record has a key, which compacted topics require."""
         body = b"".join(record(offset, value, b"k") for offset, value in enumerate(values))
         if compression is not None:
             body = self.framings[compression](body)
@@ -81,7 +81,7 @@ def lz4(data: bytes, *, content_checksum: bool = False, block_linked: bool = Fal
 
 
 def xerial(pieces: Iterable[bytes]) -> bytes:
-    """Return the stream of snappy-java, with a block for each piece."""
+    """Compress data in snappy-java's (xerial) stream format, with one block for each piece."""
     blocks = (bytes(cramjam.snappy.compress_raw(piece)) for piece in pieces if piece)
     return b"\x82SNAPPY\0\0\0\0\1\0\0\0\1" + b"".join(len(each).to_bytes(4) + each for each in blocks)
 

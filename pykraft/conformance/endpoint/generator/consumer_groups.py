@@ -62,7 +62,7 @@ class ConsumerGroups(Recorder):
             self.described[self.group] = None if group.error_code else group
 
     def members(self, *, is_classic: bool | None = None) -> list[ApiStruct]:
-        """Return the members of a consumer group, or those of one protocol, oldest first."""
+        """Return the consumer group's members, oldest first. `is_classic`, if given, filters them by protocol."""
         members = self.oldest_first(getattr(self.described[self.group], "members", []))
         return [each for each in members if is_classic in (None, each.member_type == 0)]
 
@@ -128,7 +128,9 @@ class ConsumerGroups(Recorder):
         self.heartbeat(**fields | changed)
 
     def epoch(self, right: int) -> int:
-        """Return the right member epoch, or occasionally one far ahead, which is wrong however the target counts."""
+        """Return the correct member epoch `right`, or occasionally an epoch so high that any coordinator must reject
+        it.
+        """
         return self.pick([right], right + 50, rate=0.15)
 
     def resubscribe(self) -> None:
@@ -161,7 +163,7 @@ class ConsumerGroups(Recorder):
         )
 
     def version_with_epoch(self, key: ApiKey) -> int:
-        """Return a version of OffsetCommit or OffsetFetch that knows member epochs."""
+        """Return a random version of OffsetCommit or OffsetFetch that supports member epochs."""
         return self.rng.choice([each for each in self.versions.get(key, ()) if each >= 9] or [9])
 
     def commit(self) -> None:
@@ -190,7 +192,7 @@ class ConsumerGroups(Recorder):
         self.send_fields(K.OFFSET_FETCH, version, groups=[group])
 
     def administration(self) -> dict[ApiKey, FieldValues]:
-        """Return the fields of each request that an administrator may send."""
+        """Return the request fields for each group admin API, such as DeleteGroups or ListGroups."""
         others = self.rng.sample(self.wrong_groups, min(len(self.wrong_groups), self.rng.randrange(3)))
         offsets = [self.topic(0, 1, partitions=[{"partition_index": 0}])]
         return {

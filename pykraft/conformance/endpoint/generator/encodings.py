@@ -35,7 +35,10 @@ def _snappy_stream(data: bytes) -> bytes:
 
 
 def _lz4_frame(data: bytes, descriptor: bytes, block_bytes: int) -> bytes:
-    """Return a frame without the block checksums that cramjam's frames always have. The data must be compressible."""
+    """Compress data into an LZ4 frame without block checksums, which the cramjam library would always add.
+
+    The data must be compressible.
+    """
     blocks = [bytes(cramjam.lz4.compress_block(piece, store_size=False)) for piece in _pieces(data, block_bytes)]
     return _LZ4_MAGIC + descriptor + b"".join(len(block).to_bytes(4, "little") + block for block in [*blocks, b""])
 
@@ -50,7 +53,7 @@ def _lz4_with_checksum(data: bytes) -> bytes:
 
 
 def _zstd_stream(data: bytes, *, flushes: bool = False) -> bytes:
-    """Return a frame that does not state its content's size. After a flush, its last block is empty."""
+    """Compress data into a zstd frame without a content size. With `flushes`, the frame ends in an empty block."""
     stream = cramjam.zstd.Compressor()
     stream.compress(data)
     return (bytes(stream.flush()) if flushes else b"") + bytes(stream.finish())

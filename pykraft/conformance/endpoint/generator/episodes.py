@@ -23,7 +23,7 @@ Versions: TypeAlias = Mapping[ApiKey, Sequence[int]]
 _Member: TypeAlias = tuple[str, str | None]
 """A member id and its instance id."""
 AGE_MS: Final = 5 * 3_600_000
-"""How old the records' timestamps are, which tells them from log append times."""
+"""How far generated record timestamps lie in the past, so that they can be distinguished from log append times."""
 PARTITIONS: Final = 3
 DEFAULT_REPLICAS_SINCE: Final = 4
 OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
@@ -170,7 +170,9 @@ class Recorder:
         self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
     def keep_to_one_transaction_protocol(self, prefers_new: Callable[[], bool]) -> bool:
-        """Keep only the API versions from before KIP-890 or only the later ones. Return True for the later ones."""
+        """Restrict the API versions to one transaction protocol. Return True for KIP-890's, and False for the older
+        one.
+        """
         since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
         is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and prefers_new()
         for key, first in since.items():
@@ -265,9 +267,9 @@ class Recorder:
         return sorted(members, key=lambda each: self.seen[each.member_id])
 
     def sender(self, key: ApiKey, known: Sequence[_Member]) -> _Member:
-        """Choose the member id and instance id for a request, occasionally an unknown one.
+        """Choose the member id and instance id for a request, occasionally those of an unknown member.
 
-        OffsetCommit may have none.
+        For OffsetCommit, the member id may also be empty.
         """
         if not known and key is not K.OFFSET_COMMIT:
             self.builder.mistakes += 1

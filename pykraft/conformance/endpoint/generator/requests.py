@@ -39,7 +39,10 @@ TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
     "stamped": [{"message.timestamp.type": "LogAppendTime", "compression.type": each} for each in ("producer", "gzip")],
     "packed": [{"compression.type": each} for each in ("uncompressed", "gzip", "snappy", "lz4", "zstd")],
 }
-"""The generated topics, each with the config sets that it may get. Only in `plain` do batches keep their size."""
+"""Maps each generated topic to the alternative configs that it may be created with.
+
+`plain` is the only topic whose stored batches keep the size with which they were produced.
+"""
 CONFIGS: Final = (("delete.retention.ms", "5"), ("cleanup.policy", "compact"), ("max.message.bytes", "4000"))
 WRONG_CONFIGS: Final = (("delete.retention.ms", "soon"), ("unknown", "1"), ("cleanup.policy", "shred"))
 ZSTD_SINCE: Final = 7
@@ -55,7 +58,7 @@ class RequestBuilder:
     """
 
     mistakes_max: ClassVar[float] = 1
-    """The most invalid values in one request. With two, either error would be a correct response."""
+    """The maximum number of invalid values in a request. With more than one, the expected error is ambiguous."""
     timeout_ms: ClassVar[int] = TIMEOUT_MS
     values: ClassVar[Mapping[str, tuple[FieldValue, ...]]] = {
         "acks": ([-1, -1, -1, -1, 1, 1, 0], 2),
@@ -124,7 +127,7 @@ class RequestBuilder:
         return self.pick(self.groups, self.prefix + "absent", rate=0.06)
 
     def build(self, key: ApiKey, version: int, /, **given: object) -> ApiMessage:
-        """Return a request; `given` has values for fields of these names, wherever they are."""
+        """Build a random request. `given` sets fields by name, at any nesting depth."""
         self.key, self.version, self.notes, self.current = key, version, [], {}
         self.is_limited = key is K.FETCH and self.rng.random() < 0.4
         """Whether the request is a Fetch with small limits."""

@@ -122,7 +122,7 @@ class Transactions(Recorder):
     # -- requests ------------------------------------------------------------------------------------------------
 
     def fields_by_api(self) -> dict[ApiKey, Callable[[], FieldValues]]:
-        """Return the methods that make the fields of each request."""
+        """Map each API to the method that generates the fields of its requests."""
         return {
             K.INIT_PRODUCER_ID: self.init_producer_id,
             K.ADD_PARTITIONS_TO_TXN: self.add_partitions_to_txn,

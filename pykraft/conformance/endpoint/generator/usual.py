@@ -37,7 +37,7 @@ _PARTITIONS: Final = (0, 1)
 class Activity(Recorder):
     """Imitates a client library with default settings, on one topic and one group.
 
-    `ability` is what that client loses if the next request fails.
+    `ability` names the feature, such as storing records, that is reported as broken if the next request fails.
     """
 
     topic_names: ClassVar[Sequence[str]] = ("plain",)
@@ -83,7 +83,7 @@ class Activity(Recorder):
 
 
 class Listing(Activity):
-    """Asks for the brokers, a topic and all topics, and creates a topic with the cluster's replication factor."""
+    """Requests Metadata for the brokers, one topic and all topics, then creates a topic with default replication."""
 
     def generate(self) -> None:
         self.ability = abilities.DESCRIBE_TOPICS
@@ -127,7 +127,7 @@ class Compressing(Activity):
 
 
 class Consuming(Activity):
-    """Looks up both ends of two partitions, and reads from the beginning, from within a batch and at the end."""
+    """Lists the earliest and latest offsets of two partitions, then fetches at the start, mid-batch and at the end."""
 
     def generate(self) -> None:
         for index in _PARTITIONS:

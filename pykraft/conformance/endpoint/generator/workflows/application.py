@@ -61,9 +61,9 @@ _MEMBERS_IN_TRANSACTIONS_SINCE: Final = 3
 
 
 def successful(outcome: Outcome | None) -> ApiMessage:
-    """Return a response without errors, or raise RefusedError to end the workflow.
+    """Return the outcome if it is a response without errors. Otherwise raise RefusedError to end the workflow.
 
-    The cluster's configs can cause that.
+    Even a valid request can fail because of the cluster's configs.
     """
     if not is_response(outcome) or error_names(outcome):
         raise RefusedError("the workflow cannot go on")
@@ -95,9 +95,10 @@ class Application(Recorder):
     def call(
         self, key: ApiKey, /, *, since: int = 0, note: str = "", sending: Sending = exchange, **fields: FieldValue
     ) -> Outcome | None:
-        """Send a request in a version from `since` on. `fields` apply at any depth, as in `message_with`.
+        """Send a request in version `since` or later. `fields` sets fields by name, at any nesting depth.
 
-        Without such a version, a read is left out, and a change ends the workflow with RefusedError.
+        If no such version is offered, a read-only request returns None, and any other ends the workflow with
+        RefusedError.
         """
         if not self.offers(key, since):
             if APIS[key].changes:
@@ -110,7 +111,7 @@ class Application(Recorder):
         return self.send(message_with(key, version, _VALUES | subjects | fields), version, sending)
 
     def topic(self, name: str) -> FieldValues:
-        """Return the fields that name a topic in any API."""
+        """Return a topic's full name and id as request fields, under each field name that the APIs use for them."""
         name = self.prefix + name
         return {"name": name, "topic": name, "topic_id": self.builder.topic_ids.get(name, UNKNOWN_TOPIC_ID)}
 
@@ -153,7 +154,7 @@ class Application(Recorder):
         codec: str = "none",
         value_bytes: int = 0,
     ) -> bytes:
-        """Return a batch with a distinct record for each time. The times count from the start of the episode."""
+        """Encode a batch with a distinct record for each of `times_ms`, which are relative to the base timestamp."""
         values = [(b"v%d" % next(self._record_numbers)).ljust(value_bytes, b"x") for _ in times_ms]
         body = b"".join(batches.record(at, values[at], b"k", ms - times_ms[0]) for at, ms in enumerate(times_ms))
         codec_attribute, compress = batches.CODECS[codec]
@@ -221,7 +222,7 @@ class Member:
 
     @property
     def identity(self) -> FieldValues:
-        """The fields that name the member in any API."""
+        """The member id, instance id and generation, as request fields for any group API."""
         generation = dict.fromkeys(("generation_id", "generation_id_or_member_epoch"), self.generation)
         return {"member_id": self.id, "group_instance_id": self.instance_id, **generation}
 
@@ -297,12 +298,12 @@ class Producer:
 
     @property
     def identity(self) -> FieldValues:
-        """The fields that name the producer in any API."""
+        """The transactional id, producer id and producer epoch, as request fields for any API."""
         transactional_id = self.name and self.app.prefix + self.name
         return {"transactional_id": transactional_id, "producer_id": self.id, "producer_epoch": self.epoch}
 
     def copy(self) -> Producer:
-        """Return a producer that stays at the present epoch, as a zombie or a retried request does."""
+        """Return a copy that keeps the current epoch and sequence numbers, to imitate a zombie producer or a retry."""
         return replace(self, sequences=self.sequences.copy(), added=set(self.added))
 
     def init(self, **fields: FieldValue) -> Producer:

@@ -133,7 +133,7 @@ def commit_offsets_in_and_beside_transactions(app: Application) -> None:
 
 
 def _commit_as_each(producer: Producer, member: FieldValues, *zombies: FieldValues) -> None:
-    """Commit an offset of partition 0 as a member, and one of partition 1 as each zombie, in one transaction."""
+    """Commit offsets in one transaction: for partition 0 as `member`, and for partition 1 as each stale member."""
     producer.send_offset(len(producer.app.steps), **member)
     for zombie in zombies:
         producer.send_offset(99, partition_index=1, **zombie)
@@ -190,7 +190,7 @@ def delete_a_topic_in_a_transaction(app: Application) -> None:
 
 
 def run_a_pipeline_through_random_events(app: Application) -> None:
-    """An exactly-once pipeline writes and commits, with a rebalance, a restart or a change of its topic in between."""
+    """Run an exactly-once pipeline whose transactions are interrupted by rebalances, restarts or topic changes."""
     app.create_topic("input")
     app.keep_group("input")
     member, producer, partitions = Member(app, topic="input"), Producer(app, "tx-0").init(), PARTITIONS
