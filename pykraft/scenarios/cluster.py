@@ -19,7 +19,7 @@ from pykraft.testing.migration.start import real_migration, simulated_migration
 from pykraft.zookeeper.fake.small_cluster import BROKERS, small_zookeeper
 
 REAL_SETTINGS: Final = {"broker.heartbeat.interval.ms": "200"}
-"""The heartbeat interval of real brokers is shorter than every session timeout in a scenario."""
+"""The configs of real brokers: a heartbeat interval that is shorter than every scenario's session timeout."""
 
 
 @contextmanager

@@ -45,8 +45,8 @@ class ScenarioError(PykraftError):
 class Scenario:
     """A reproducible migration failure.
 
-    `title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids, and `ends`
-    the fix. `run` runs the scenario. `only_simulated` says why real brokers cannot be used.
+    `title` names the failure. `kafka` describes the behaviour of Apache Kafka's controller, with issue ids. `ends`
+    describes the fix. `run` runs the scenario. `only_simulated` says why real brokers cannot be used.
     """
 
     title: str
@@ -82,7 +82,9 @@ class ScenarioRun:
 
     @contextmanager
     def controller(self, **options: Any) -> Iterator[Controller]:
-        """A controller that migrates the cluster; the options are those of `pykraft.testing.controller`."""
+        """Run a controller that migrates the cluster during the block. `options` are as in
+        `pykraft.testing.controller`.
+        """
         controllers = self._cluster.groups[Kind.CONTROLLER]
         assert isinstance(controllers, ThreadControllers)
         controllers.renew({"seed": 1, **options})
@@ -115,7 +117,7 @@ class ScenarioRun:
         self.tell("controller", "has copied all topics, and writes every change to ZooKeeper too: dual write")
 
     def event(self, c: Controller, event: str, text: str, **fields: Any) -> None:
-        """Wait for an event of the controller, and show it; `text` can name its fields."""
+        """Wait for a controller event, and print `text` with its placeholders filled from the event's fields."""
         self.tell("controller", text.format_map(c.wait_event(event, TIMEOUT_S, **fields)))
 
     def change_zookeeper(self, what: str, *ops: Op) -> None:
