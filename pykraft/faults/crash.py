@@ -52,7 +52,7 @@ class CrashRule(Rule[Any]):
     match: Match | ZooKeeperMatch | None
 
     def meets(self, thing: Any) -> bool:
-        """Count a matching message, and return whether the rule fires. A crash completes the message at once."""
+        """Count a matching message, and return whether the rule fires. If so, count the message as completed too."""
         if not super().meets(thing):
             return False
         self.finish()
@@ -123,7 +123,7 @@ _is_inner: ContextVar[bool] = ContextVar("_is_inner", default=False)
 
 
 class Crashes:
-    """The interceptor that crashes the controller when a crash rule fires. It is the one nearest to the network.
+    """The interceptor that crashes the controller when a crash rule fires. In the chain, it is nearest to the network.
 
     Once `is_dead` is set it lets no message pass, so clean-up code can neither write nor send.
     """

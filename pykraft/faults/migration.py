@@ -41,7 +41,7 @@ class MigrationHold:
         return await deliver(message)
 
     def begin_run(self) -> None:
-        """Forget the previous migration driver when the controller starts, so that the new one gets the held states."""
+        """Forget the old migration driver when the controller starts, so that the new driver is told where to pause."""
         self._deliver = None
 
     async def apply(self) -> None:

@@ -96,7 +96,7 @@ _FORMS_OF_GROUPS: Final = {
     "request": _Form(lambda value: hasattr(value, "API_KEY"), "a request, such as CreateTopicsRequestData(…)"),
 }
 _FORMS: Final = {name: form for names, form in _FORMS_OF_GROUPS.items() for name in names.split()}
-"""The check and the advice for each argument name, shared by all functions of the test API."""
+"""Maps each argument name of the test API to a validator, and to the advice to show for an invalid value."""
 _CHECKED_LATE: Final = (
     "name",
     "topic",
@@ -109,7 +109,10 @@ _CHECKED_LATE: Final = (
     "port",
     "controller_settings",
 )
-"""The arguments whose wrong type is noticed only by the codec or a node's thread, whose errors do not name them."""
+"""The arguments for which a wrong type fails late, in the codec or a node's thread.
+
+The resulting error does not say which argument was wrong.
+"""
 
 _OF_CLUSTERS: Final = (
     "bootstrap_servers",

@@ -165,9 +165,10 @@ OPTIONS: Final = ("broker", "version", "client_id", "topic", "partition", "when"
 
 
 class RequestRule(Rule[Request[RequestT, ResponseT]], Generic[RequestT, ResponseT]):
-    """A rule for requests. `requests` lists the requests that the rule applied to, oldest first.
+    """A fault rule for requests. `requests` lists the requests that the rule applied to, oldest first.
 
-    A rule that `is_standing` keeps up a state, such as a network partition: it fires besides any other rule.
+    A rule with `is_standing` simulates a lasting condition, such as a network partition, and fires in addition to any
+    other rule.
     """
 
     match: Match
@@ -194,7 +195,10 @@ def api_key(api: Api) -> ApiKey:
 
 
 def check_function(name: str, function: object) -> None:
-    """Raise FaultError unless `function` returns its result when it is called: a coroutine would count as true."""
+    """Raise FaultError unless `function` is a plain callable, not an async function or a generator function.
+
+    The coroutine or generator that these return would always count as true.
+    """
     if not callable(function) or inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise FaultError(f"{name}={function!r}: give a plain function, without async or yield")
 
@@ -218,9 +222,9 @@ def match_requests(
     when: When | None = None,
     **fields: Any,
 ) -> Match:
-    """Build the Match of a test or a rule; `fields` are those of the request, and `topic` and `partition`.
+    """Build a request filter. `fields` can have request fields, and the special keys `topic` and `partition`.
 
-    Raises FaultError for an unknown API or field, with the closest name.
+    Raises FaultError for an unknown API or field, suggesting the closest name.
     """
     topic, partition = fields.pop("topic", None), fields.pop("partition", None)
     key = None if api is None else api_key(api)
@@ -242,9 +246,10 @@ def _wanted(request: type[Message], name: str, value: object) -> tuple[str, obje
 
 
 def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options: Any) -> RequestRule:
-    """Add a rule: `options` are those of `Match`, `Frequency` and `Action`, and fields of the request.
+    """Add a fault rule for an API's requests, and return it.
 
-    Raises FaultError for what is unknown or makes no sense.
+    `options` can have the fields of `Match`, `Frequency` and `Action`, and request fields to match. Raises FaultError
+    for unknown or contradictory options.
     """
     text = description("on", api_name(api_key(api)), fields=options.keys() - set(OPTIONS), **options)
     times, actions = take(options, FREQUENCY), take(options, ACTIONS)
@@ -266,7 +271,7 @@ def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options
 def _check_error(description: str, match: Match, error: ErrorCode) -> None:
     """Validate a rule's `error`, and warn if Kafka never returns it for this API.
 
-    Raises FaultError if the error is limited to a topic at a node that cannot do that.
+    Raises FaultError if the rule also selects a `topic`, unless the cluster's brokers serve the API.
     """
     assert match.api is not None
     if match.topic is not None and (match.scope is None or match.api not in match.scope.broker_apis):
@@ -369,9 +374,9 @@ class RequestFaults:
         return request.answer
 
     async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
-        """Apply the rule that fired on a FULL control request to its follow-up, if the rule matches that too.
+        """Apply the fault that hit a full-metadata request to a ZooKeeper-mode broker to its follow-up request too.
 
-        The follow-up is neither counted nor delayed.
+        The rule must match the follow-up, which is neither counted nor delayed.
         """
         rule = self._last_fired.get(sequel.broker_id)
         request: Request = Request(sequel, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
@@ -478,9 +483,10 @@ def _written(rule: RequestRule, write: Callable[[], bytes]) -> bytes:
 def _call(
     rule: RequestRule, function: Callable[..., Any], wanted: type[Message], if_none: Message | None, *args: object
 ) -> Message:
-    """Call a rule's callback and return its message, or `if_none` if it returns None after editing that in place.
+    """Call a rule's callback, and return the message that it produces.
 
-    If the function fails or returns another type, the connection closes and `Rule.wait` raises the error in the test.
+    The callback may instead edit the message `if_none` in place and return None. If it raises or returns a wrong type,
+    the connection closes and `Rule.wait` raises the error in the test.
     """
     try:
         with nullcontext() if if_none is None or isinstance(function, ChangedFields) else editable(if_none):

@@ -196,7 +196,9 @@ class Rules:
         self.rng = Random(seed)
         self.on_change: Callable[[], None] = lambda: None
         self.cleared: WeakSet[Rule[Any]] = WeakSet()
-        """The rules that a handle's `reset` or `stop` has removed, which the pytest plugin still checks."""
+        """The rules that a test has removed with `reset` or `stop`, kept so that the pytest plugin can still check
+        them.
+        """
         self._added = 0
         self._first: WeakSet[Rule[Any]] = WeakSet()
         self._rules: tuple[Rule[Any], ...] = ()
@@ -221,7 +223,7 @@ class Rules:
         return rule
 
     def put_first(self, rule: Rule[Any]) -> None:
-        """Evaluate one of pykraft's internal rules before all of the user's at the brokers, even those added later."""
+        """Give an internal rule precedence at the brokers over all user rules, including those added later."""
         with self._lock:
             self._first.add(rule)
             self._rules = tuple(sorted(self._rules, key=self._precedence))

@@ -23,10 +23,10 @@ class Scope:
     broker_apis: set[int] = field(default_factory=set)
 
     def includes(self, request: Request, api: ApiKey | None, broker: int | None, *, standbys: bool = False) -> bool:
-        """Return whether a request counts for a rule or a search that names this `api` and `broker`.
+        """Return whether a cluster-wide rule or search for this `api` and `broker` should see the request.
 
-        Otherwise a replica's Fetch, or a heartbeat that a standby rejects anyway, would use up a rule or end a wait
-        that is meant for the active controller. With `standbys`, the requests that a standby received count too.
+        Without this filter, a replica's Fetch, or a heartbeat that a standby rejects anyway, would use up a rule or end
+        a wait that is meant for the active controller. With `standbys`, the requests that a standby received count too.
         """
         if request.node_id is not None and request.node_id not in self.voters:
             return True

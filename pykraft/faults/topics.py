@@ -50,7 +50,7 @@ def check_selection(api: ApiKey | None, topic: object, partition: object) -> Non
 def concerns(request: Request, topic: str, partition: int | None) -> bool:
     """Return whether a request covers the topic and, if given, the partition.
 
-    A request for all topics does. The request's API must be in WITH_TOPICS. Raises ProtocolError.
+    A request for all topics covers any topic. The request's API must be in WITH_TOPICS. Raises ProtocolError.
     """
     topic_id = (request.sent.topic_ids or {}).get(topic)
     for entry in _topics(request):
@@ -65,7 +65,7 @@ def concerns(request: Request, topic: str, partition: int | None) -> bool:
 
 
 def _topics(request: Request) -> Iterator[Any]:
-    """Yield the request's entry for each topic, a struct or a name, and None where it stands for all topics."""
+    """Yield each topic entry of a request, as a struct or a name. Yield None if all topics are requested."""
     message, key = request.message, request.header.request_api_key
     if key == ApiKey.PRODUCE:
         yield from message.topic_data

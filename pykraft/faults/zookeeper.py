@@ -64,7 +64,7 @@ _LOST: Final = (ZkCode.CONNECTION_LOSS, ZkCode.SESSION_EXPIRED)
 
 
 def error_name(code: ZkCode) -> str:
-    """ZooKeeper's name of an error, as its clients have it: `BadVersion`."""
+    """Return an error's name as ZooKeeper's clients spell it, such as `BadVersion`."""
     return code.name.title().replace("_", "")
 
 
