@@ -194,18 +194,18 @@ class Problem(NamedTuple):
     def findings(self, now_ms: int) -> Iterator[Finding]:
         """Yield a finding for each subject. Its text has whole seconds, since `timestamp_ms` has the exact time."""
         kind, _, _, repair, assumed = self.explanation
-        for each in sorted(self.subjects, key=lambda subject: subject[1:]):
+        for affected in sorted(self.subjects, key=lambda subject: subject[1:]):
             yield Finding(
                 kind,
-                each.since.offset,
-                each.since.time_ms or None,
-                self._sentence(each.name, each.since.text(now_ms)),
+                affected.since.offset,
+                affected.since.time_ms or None,
+                self._sentence(affected.name, affected.since.text(now_ms)),
                 repair,
-                each.topic,
-                each.partition,
-                each.broker,
+                affected.topic,
+                affected.partition,
+                affected.broker,
                 assumed,
-                each.controller,
+                affected.controller,
                 self.kind.level,
             )
 

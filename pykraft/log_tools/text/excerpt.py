@@ -148,15 +148,15 @@ class Excerpt:
         reassigned = set[TopicPartition]()
         for batch, pairs in groupby(_messages(records), lambda pair: pair[0]):
             messages = [message for _, message in pairs]
-            stopping = {getattr(each, _EPOCH_FIELDS[type(each)][0]) for each in messages if _stops(each)}
+            stopping = {getattr(change, _EPOCH_FIELDS[type(change)][0]) for change in messages if _stops(change)}
             if len(stopping) == 1:
                 self._stopping[batch] = min(stopping)
-            for each in messages:
-                if isinstance(each, PartitionChangeRecord):
-                    key = TopicPartition(each.topic_id, each.partition_id)
-                    if each.replicas is not None:
+            for change in messages:
+                if isinstance(change, PartitionChangeRecord):
+                    key = TopicPartition(change.topic_id, change.partition_id)
+                    if change.replicas is not None:
                         reassigned.add(key)
-                    named = [each.leader, *(each.isr or ()), self._stopping.get(batch, NO_LEADER)]
+                    named = [change.leader, *(change.isr or ()), self._stopping.get(batch, NO_LEADER)]
                     if key not in reassigned:
                         self._holders[key] |= dict.fromkeys(one for one in named if one >= 0)
 
