@@ -26,7 +26,7 @@ def require_extra(package: str, extra: str, needed_by: str) -> None:
 
 
 def is_expected(error: BaseException) -> bool:
-    """Return whether the message of an error is enough. Every other error is a bug and keeps its traceback."""
+    """Return whether an error is expected (PykraftError or OSError), and so is shown without a traceback."""
     return isinstance(error, PykraftError | OSError)
 
 

@@ -18,14 +18,17 @@ MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT")
 
 is_sequel: Final[ContextVar[bool]] = ContextVar("is_sequel", default=False)
-"""True while this task sends a broker a follow-up to a FULL control request, rather than a separate update."""
+"""True while this task sends a broker a follow-up to a LeaderAndIsr or UpdateMetadata request of type FULL.
+
+Such a follow-up does not count as a separate metadata update.
+"""
 
 
 class NoResponseError(Exception):
-    """Raised by an interceptor instead of a response to a `KafkaRequest`.
+    """Raised by an interceptor to withhold the response to a `KafkaRequest`.
 
-    With `closes`, the connection closes after `beginning`: the first bytes of what the other side waits for, its
-    length included. Without, the connection stays open until the other side closes it, and nothing on it is answered.
+    If `closes` is true, the bytes in `beginning` (a partial frame, starting with its size prefix) are sent and the
+    connection is closed. Otherwise the connection stays open and silent until the peer closes it.
     """
 
     def __init__(self, *, closes: bool, beginning: bytes = b"") -> None:
@@ -41,9 +44,9 @@ class OneWayRequestError(Exception):
 class KilledError(BaseException):
     """Raised by an interceptor to end the node as if its process were killed.
 
-    No `except Exception` stops it. The interceptor must let nothing pass from then on, so that whatever still runs to
-    clean up can neither write nor send anything. Only `response` still leaves: the frame of the response to the request
-    in which it is raised.
+    `except Exception` does not catch it. The interceptor must block all later messages, so that cleanup code can
+    neither write nor send anything. The one exception is `response`, an optional response frame for the current
+    request, which is still sent.
     """
 
     def __init__(self, response: bytes | None = None) -> None:
@@ -57,15 +60,15 @@ def is_killed(error: BaseException) -> bool:
 
 
 class Interceptor(Protocol):
-    """Takes a message and `deliver`, which sends it on and returns its response; returns the response to use.
+    """A hook that can observe, change or fail a message, and returns the response to use.
 
-    A message is one of these:
+    `deliver` forwards the message and returns its real response. A message is one of these:
 
-    - a `pykraft.transport.KafkaRequest`, answered with a response frame
-    - one of the classes in `pykraft.zookeeper.gated_port`, answered as the port does
+    - a `pykraft.transport.KafkaRequest`, whose response is a frame
+    - one of the classes in `pykraft.zookeeper.gated_port`, whose response is the ZooKeeper client's result
     - a `pykraft.log.disk.DiskOperation`, without response; an interceptor may raise OSError
-    - a `pykraft.raft.events.LogFlushed`, without response: what is on disk is about to be committed
-    - one of `pykraft.migration.events`, without response: the migration driver is about to take it
+    - a `pykraft.raft.events.LogFlushed`, without response: the flushed records are about to be committed
+    - one of `pykraft.migration.events`, without response: the migration driver is about to handle it
     """
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any: ...
@@ -82,9 +85,9 @@ class Gate:
 
     @property
     def wants_disk(self) -> bool:
-        """Whether disk operations must go through the interceptors.
+        """Whether disk operations must pass through the gate, which is the case if it has interceptors.
 
-        Without any, they bypass the gate, whose two thread switches cost more than most disk operations.
+        Otherwise they bypass it, because its two thread switches cost more than most disk operations.
         """
         return bool(self.interceptors)
 

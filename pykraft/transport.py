@@ -38,10 +38,10 @@ FRAME_BYTES_MAX: Final = 100 * 1024 * 1024
 """Kafka's default of socket.request.max.bytes; no response may be larger either."""
 RECEIVE_BYTES_MAX: Final = 65_536
 JOINED_BYTES_MAX: Final = 256 * 1024
-"""The largest frame that is sent in one write with its size prefix.
+"""The largest frame that is concatenated with its size prefix and sent in a single write.
 
-Joining a larger one would keep a copy in memory until the peer has read it. With two writes, the records of 1,000
-partitions would reach a broker 1 ms later.
+A single write lowers latency (by 1 ms for the records of 1,000 partitions), but keeps a copy of the frame in memory
+until the peer has read it.
 """
 
 CONNECT_S_MAX: Final = 30.0
@@ -64,12 +64,14 @@ class FrameError(PykraftError):
 class KafkaRequest(msgspec.Struct, frozen=True):
     """An encoded Kafka request with its context, as the fault-injecting interceptors of a `Gate` see it.
 
-    `peer` is the other side as `host:port`; `is_incoming` is True for a request to this node, False for one it sends.
-    `broker_id` is the broker that it is sent to or, for a request in an Envelope, the one that forwards it, if known.
-    With an `error`, an interceptor rejects it: the response has that error, where Kafka places it.
-    `faults` says what interceptors did to it. `error_topic` and `error_partition` limit the error. A broker that serves
-    clients gives its `topic_ids` by name, and for an incremental Fetch the function that will `complete` the decoded
-    request with the other partitions of its session.
+    `peer` is the other side as `host:port`. `is_incoming` is True for a request to this node, and False for one it
+    sends. `broker_id` is the receiving broker or, for a request in an Envelope, the forwarding broker, if known.
+
+    An interceptor sets `error` to make the response carry that error code, optionally only for `error_topic` and
+    `error_partition`. `faults` lists the faults injected so far.
+
+    For client requests to a broker, `topic_ids` maps topic names to ids, and `complete` adds the fetch session's other
+    partitions to a decoded incremental Fetch.
     """
 
     frame: bytes
@@ -113,13 +115,13 @@ class FrameStream:
 
     @property
     def has_more(self) -> bool:
-        """Whether something of the next frame has been received already."""
+        """Whether any bytes of the next frame are already buffered."""
         return bool(self._buffer)
 
     async def read(self) -> bytes | None:
-        """The next frame without its length; None when the other side closed between two frames.
+        """Read the next frame, without its size prefix. Return None if the peer closed between two frames.
 
-        Raises FrameError for a length that is not allowed and for a frame cut short, trio.BrokenResourceError.
+        Raises FrameError for an invalid size or a truncated frame, and trio.BrokenResourceError.
         """
         buffer, end = self._buffer, _LENGTH.size
         while True:
@@ -304,9 +306,9 @@ async def connect(
     broker_id: int | None = None,
     security: ClientSecurity | None = None,
 ) -> AsyncIterator[Connection]:
-    """Open a connection that is closed at the end of the block, to `broker_id` if that is known.
+    """Connect to a Kafka listener and yield the connection, which is closed at the end of the block.
 
-    Raises OSError when it cannot be opened.
+    `broker_id` identifies the peer to the interceptors of `gate`. Raises OSError if connecting fails.
     """
     async with await open_stream(host, port, security) as stream:
         yield Connection(stream, f"{host}:{port}", client_id, gate, broker_id)
@@ -356,7 +358,7 @@ async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity
 
 
 async def log_in(connection: Connection, security: ClientSecurity, host: str, address: str) -> int:
-    """Authenticate with SASL at `host`, which has the IP `address`; also once more, for a new session (KIP-368).
+    """Authenticate or re-authenticate (KIP-368) a connection with SASL. `address` is the IP address of `host`.
 
     Returns the session's lifetime in ms, or 0 if it does not expire. Raises OSError.
     """
