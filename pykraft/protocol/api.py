@@ -44,9 +44,11 @@ BASE_RELEASE: Final = "3.9.1"
 
 
 class ApiSpec(NamedTuple):
-    """An API as one release of Kafka has it: its range of versions and the listeners it is offered on (`zkBroker`,
-    `broker`, `controller`). `flexible_from` is None where no version is flexible; an unstable latest version is one
-    that is offered only when `unstable.api.versions.enable` says so."""
+    """An API's version range and listener types (`zkBroker`, `broker`, `controller`) in one Kafka release.
+
+    `flexible_from` is the first flexible version, or None. With `latest_version_unstable`, the highest version is
+    offered only if `unstable.api.versions.enable` is set.
+    """
 
     key: ApiKey
     name: str

@@ -32,7 +32,7 @@ class AcceptsFormerOrder(msgspec.StructMeta):
 
 
 def _fits(value: object, field: Field | None) -> bool:
-    """Return whether the value has the type of the field. None stands for `unknown_tagged_fields`."""
+    """Return whether the value has the field's type. A `field` of None means `unknown_tagged_fields`."""
     if field is None:
         return isinstance(value, tuple)
     if value is None:

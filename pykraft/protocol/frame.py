@@ -18,9 +18,9 @@ _CLIENT_ID: Final = struct.Struct(">8xh")
 """The length field of the client id in a request header."""
 
 _LENGTH_LIKELY_MAX: Final = 1 << 16
-"""If a frame's first four bytes are below this number, they are probably a size prefix.
+"""If a frame's first four bytes, read as an int32, are below this number, they are probably a size prefix.
 
-Read as a request header, they would have the API key of Produce.
+The only request header that starts with such bytes is that of Produce (API key 0).
 """
 
 Buffer = bytes | bytearray | memoryview

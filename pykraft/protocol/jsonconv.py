@@ -1,8 +1,8 @@
-"""Messages as the JSON of Kafka's generated JsonConverters, which its tools and its request log print.
+"""Converts messages to and from the JSON of Kafka's JsonConverters, which its tools and request log print.
 
-Fields stand in the schema's order. A field that the version lacks is left out, a tagged field also when it holds
-its default; unknown tagged fields are not shown. Bytes are base64, uuids their 22 characters, and a `records`
-field is an empty text whatever it holds. NaN and the infinities are texts, as Jackson prints them.
+Fields are in schema order. Omitted are fields that the version lacks, tagged fields with their default value, and
+unknown tagged fields. Bytes are base64, uuids are 22 characters, and a `records` field is an empty string by default.
+NaN and the infinities are strings, as Jackson prints them.
 """
 
 from __future__ import annotations

@@ -28,7 +28,10 @@ LENGTH_MAX: Final = 2**31 - 1
 
 
 class Field(NamedTuple):
-    """One field; `kind` is the element's type for an array, `struct` its class when that is a struct."""
+    """The schema of one message field.
+
+    `kind` is its type or, for an array, the element type. If that type is a struct, `struct` is its class.
+    """
 
     name: str
     attr: str

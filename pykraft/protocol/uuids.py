@@ -15,7 +15,7 @@ METADATA_TOPIC_ID: Final[Uuid] = bytes(15) + b"\x01"
 # Java refuses longer text before it decodes it; shorter text cannot hold 16 bytes.
 _TEXT_LENGTH: Final = 22
 _DASH: Final = 62
-"""The six bits that Base64 for URLs writes as a dash."""
+"""The 6-bit value that URL-safe Base64 encodes as `-`."""
 _RESERVED_BELOW: Final = 100
 
 

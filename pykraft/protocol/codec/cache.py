@@ -1,4 +1,4 @@
-"""Keeps the compiled decoders and encoders; each is compiled when it is first asked for."""
+"""Caches the compiled decoders and encoders. Each is compiled on first use."""
 
 from __future__ import annotations
 

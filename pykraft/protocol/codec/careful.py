@@ -1,6 +1,6 @@
-"""The slow way to read and write: field by field, so that an error can name the field and the byte.
+"""The slow codec, which reads and writes field by field so that an error can name the field and the byte.
 
-It takes over when compiled code has given up. Tests compare the two.
+It runs when the compiled codec fails. Tests check that the two codecs agree.
 """
 
 from __future__ import annotations

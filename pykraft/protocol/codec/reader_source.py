@@ -243,7 +243,7 @@ class Reader(Function):
     def tagged_field(self, field: Field, target: str, depth: int) -> None:
         """Emit code that reads the value of a tagged field.
 
-        There, a varint says whether a nullable struct is present.
+        In a tagged field, the presence flag of a nullable struct is a varint.
         """
         if field.struct is not None and not field.is_array and self.version in field.nullable:
             self.emit("n, p = read_varint(data, p)")

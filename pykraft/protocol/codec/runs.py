@@ -32,9 +32,9 @@ SAMPLE: Final = 16
 MET_MIN: Final = 64
 """How often a struct layout must be seen before code is compiled for it. Compiling costs as much as 1,000 reads."""
 PAUSE_MAX: Final = 4096
-"""The limit of the bulk path's backoff, in structs.
+"""The maximum number of structs for which bulk encoding or decoding is suspended when it does not pay off.
 
-The backoff doubles whenever `MET_MIN` structs were sampled without benefit.
+The pause doubles whenever `MET_MIN` structs were sampled without benefit.
 """
 SHAPES_MAX: Final = 32
 """The maximum number of compiled byte layouts per struct type, because a peer could keep sending new ones."""

@@ -103,9 +103,10 @@ def not_default(field: Field, value: str) -> str:
 
 
 def beside_the_line(cls: type[AnyStruct], version: int, value: str) -> list[str]:
-    """Return source conditions that detect values outside a version's untagged fields, which are rare.
+    """Return source expressions that test whether a struct holds more than this version's untagged fields.
 
-    These are tagged fields that are set, and non-default values of non-ignorable fields that the version lacks.
+    They detect two rare cases: a tagged field is set, or a non-ignorable field that the version lacks has a non-default
+    value.
     """
     missing = [field for field in layout(cls) if version not in field.versions and not field.ignorable]
     found = [not_default(field, f"{value}.{field.attr}") for field in (*missing, *tagged(cls, version))]

@@ -71,9 +71,9 @@ def long_tag(data: bytes, p: int) -> tuple[int, int, int]:
 
 
 def read_tags(data: bytes, p: int, count: int) -> tuple[tuple[tuple[int, bytes], ...], int]:
-    """Read tagged fields as (tag, bytes) pairs for a struct whose schema has none, and return the end position too.
+    """Read a struct's unknown tagged fields, and return their (tag, bytes) pairs and the end position.
 
-    `count` is the first byte of the varint that counts them.
+    This is for structs whose schema defines no tagged fields. `count` is the first byte of the field count varint.
     """
     if count > 127:
         count, p = long_varint(data, p, count)
