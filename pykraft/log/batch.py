@@ -112,7 +112,10 @@ _VARINTS = [_varint(i) for i in range(_TABLE_SIZE)]
 _NO_KEY = b"\x01"
 
 _DELTAS: Final = bytes(range(0, 128, 2)), bytes(range(128, 256, 2))
-"""The first varint byte of each of 64 consecutive offset deltas: without, and with, the continuation bit."""
+"""Lookup tables for the first varint byte of 64 consecutive offset deltas.
+
+The first table is for one-byte varints, and the second has the continuation bit set.
+"""
 RUN_MIN: Final = 8
 """The minimum number of consecutive records of equal size that are decoded in bulk instead of one by one."""
 
@@ -255,7 +258,7 @@ def batch_crc(data: bytes | memoryview, position: int, size: int) -> int:
 
 
 def check_crc(data: bytes, header: BatchHeader, position: int, *, file_position: int | None = None) -> None:
-    """Raises `CorruptBatchError` when the whole batch in `data` does not have the crc its header claims."""
+    """Raise `CorruptBatchError` if the CRC of the complete batch at `position` does not match its header."""
     actual = batch_crc(data, position, header.size)
     if actual != header.crc:
         at = position if file_position is None else file_position
@@ -266,7 +269,8 @@ def check_crc(data: bytes, header: BatchHeader, position: int, *, file_position:
 def whole_batches(data: bytes) -> bytes:
     """Drop an incomplete batch from the end of fetched records. Damaged batches stay, for validation to reject.
 
-    Kafka's controllers send as many bytes as they may (LogSegment.java): only the first batch is always whole.
+    Kafka's controllers cut a Fetch response at the byte limit, and guarantee only that the first batch is complete
+    (LogSegment.java).
     """
     position, end = 0, len(data)
     while end - position >= HEADER_SIZE:
@@ -281,7 +285,7 @@ def whole_batches(data: bytes) -> bytes:
 
 
 def first_bad_batch(data: bytes) -> int | None:
-    """Position of the first batch in `data`, a run of whole batches, whose CRC is wrong; None when all are right."""
+    """Return the position of the first batch in `data` with a wrong CRC or length, or None if all are intact."""
     view = memoryview(data)
     position, end = 0, len(data)
     while position < end:

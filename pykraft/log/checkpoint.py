@@ -132,9 +132,9 @@ def read_checkpoint(path: Path) -> list[bytes]:
 
 
 def last_contained_timestamp_ms(path: Path) -> int:
-    """Time of the last record that the snapshot covers, from its header.
+    """Read the timestamp of the last record that a snapshot covers from the snapshot's header.
 
-    Raises `CorruptLogError` when the file does not begin with a header, OSError.
+    Raises OSError, or `CorruptLogError` if the file does not begin with a header.
     """
     batch = next(iter_checkpoint(path))
     try:

@@ -57,10 +57,10 @@ def read_epochs(directory: Path) -> list[tuple[int, int]]:
 
 
 class EpochCache:
-    """Start offsets of the leader epochs in the log, ascending in both.
+    """The leader epochs in the log with their start offsets, in ascending order.
 
-    The batches are the source; the file is written for Kafka's controller, which reads it when it takes the
-    directory over. Kafka: `storage/internals/epoch/LeaderEpochFileCache.java`.
+    The entries are derived from the batches. `leader-epoch-checkpoint` is written for Kafka's controller, which reads
+    it when it takes the directory over. Kafka: `storage/internals/epoch/LeaderEpochFileCache.java`.
     """
 
     def __init__(self) -> None:
@@ -97,7 +97,8 @@ class EpochCache:
     def end_offset_for(self, epoch: int, end_offset: int) -> OffsetAndEpoch | None:
         """Return (end offset, epoch) of the largest known epoch <= `epoch`. `end_offset` is the log end offset.
 
-        None when `epoch` is newer than all; (first start, `epoch`) when it is older than all.
+        Returns None if `epoch` is newer than all known epochs, and (the first epoch's start offset, `epoch`) if it is
+        older.
         """
         i = bisect_right(self._epochs, epoch)
         if not self._epochs or epoch > self._epochs[-1]:

@@ -89,7 +89,10 @@ class LogWriteError(LogError):
 
 
 class UnusableDirectoryError(LogWriteError):
-    """A data directory that cannot be created, read or written; only a torn tail may have been cut from it."""
+    """The data directory cannot be created, read or written.
+
+    Its records are unchanged, except that an incomplete last write may have been truncated.
+    """
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(path, reason, usable=False)

@@ -26,7 +26,7 @@ _unsynced: Final[list[Path]] = []
 
 @contextlib.contextmanager
 def without_sync(directory: Path) -> Iterator[Path]:
-    """During the block, skip each fsync below a temporary directory, whose files need not survive a power failure."""
+    """Disable fsync for everything under `directory` during the block. Meant for temporary directories."""
     spellings = [directory, directory.resolve()]
     _unsynced.extend(spellings)
     try:
@@ -54,7 +54,10 @@ def open_private(path: str | Path, flags: int) -> int:
 
 
 def read_state_file(path: Path) -> str | None:
-    """Return the text of a file beside the log, decoded as Kafka does; None without the file. Raises LogStateError."""
+    """Read a state file such as `quorum-state` as text, or return None if it is missing.
+
+    Invalid UTF-8 is replaced, as in Kafka. Raises LogStateError.
+    """
     try:
         return read_bytes(path).decode(errors="replace").replace("\r\n", "\n")
     except UserFileError as error:
@@ -64,7 +67,7 @@ def read_state_file(path: Path) -> str | None:
 
 
 def sync_directory(directory: Path) -> None:
-    """Makes names created, renamed or removed in `directory` durable; OSError."""
+    """Fsync a directory, so that the creation, renaming and removal of its files is durable. Raises OSError."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         with naming(directory):
@@ -74,7 +77,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def write_all(fd: int, data: bytes, position: int) -> None:
-    """Writes all of `data` at `position`; OSError, after which part of it may be in the file."""
+    """Write all of `data` at `position`. Raises OSError, in which case the write may be partial."""
     view = memoryview(data)
     while view:
         written = os.pwrite(fd, view, position)
@@ -83,7 +86,7 @@ def write_all(fd: int, data: bytes, position: int) -> None:
 
 
 def replace_file(path: Path, content: str, encoding: str = "utf-8") -> None:
-    """Replaces `path` by `content` so that a crash leaves the old or the new text, never a part; OSError."""
+    """Replace a file's content atomically: a crash leaves either the old or the new text. Raises OSError."""
     temporary = path.with_name(path.name + ".tmp")
     try:
         fd = open_private(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
@@ -112,7 +115,7 @@ class DirectoryLock:
     _held_guard = threading.Lock()
 
     def __init__(self, directory: Path) -> None:
-        """Takes the lock; `LogLockedError` when another process or this one has it, OSError."""
+        """Acquire the lock. Raises `LogLockedError` if this or another process holds it, and OSError."""
         self._path = directory / LOCK_NAME
         self._key = os.path.realpath(self._path)
         self._fd: int | None = None

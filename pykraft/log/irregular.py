@@ -18,7 +18,10 @@ _CONTROL_KEY: Final = struct.Struct(">hh")
 
 
 class Irregularity(Enum):
-    """A difference from Kafka's logs: the field, its regular value, and whether Kafka's reader rejects it."""
+    """A way in which another implementation's log can differ from what Kafka writes.
+
+    Each member has the affected field, the value that Kafka writes, and whether Kafka's reader rejects other values.
+    """
 
     TIMESTAMP_DELTA = "timestamp delta of a record", "0", True
     KEY = "key of a metadata record", "none", True

@@ -38,7 +38,10 @@ _LENGTH_AT: Final = LENGTH_OVERHEAD - 1
 _PRODUCER_AT: Final = 43
 _NO_ATTRIBUTES_OR_DELTA: Final = bytes(6)
 _NO_OP_LENGTHS: Final = bytes([NO_OP_BATCH_BYTES - LENGTH_OVERHEAD]) * 24
-"""The length bytes of 24 consecutive NoOp batches. From that many on, `no_ops.run_length` checks them faster."""
+"""The low batchLength bytes of 24 consecutive NoOp batches, used to detect a long series of such batches.
+
+`no_ops.run_length` validates a series of 24 or more faster than this module does.
+"""
 
 
 class Joined(BatchHeader):
@@ -66,9 +69,7 @@ class Joined(BatchHeader):
 
 
 def batch_of(data: bytes, at: int, header: BatchHeader, position: int) -> Batch:
-    """Return the batch for a header: the already extracted values of a `Joined`, or else the result
-    of `decode_body`.
-    """
+    """Decode a batch like `decode_body`, but reuse the record values that a `Joined` header already holds."""
     return Batch(header, header.values, []) if isinstance(header, Joined) else decode_body(data, at, header, position)
 
 

@@ -104,14 +104,15 @@ class MetadataLog:
         truncate_damaged: bool = False,
         progress: Progress | None = None,
     ) -> Self:
-        """Locks `data_directory` (Kafka's `metadata.log.dir`) and creates or recovers the log in it.
+        """Lock `data_directory` (Kafka's `metadata.log.dir`), and create or recover the log in it.
 
-        Reads every byte once and checks every CRC, of checkpoints too; `progress` is called on the way. A torn tail
-        is cut. A log that ends before the latest checkpoint is replaced by it, as in Kafka. A damaged checkpoint that
-        is not needed is renamed. With `truncate_damaged`, segments end before any other damage, and what follows is
-        set aside. `recovery` reports all of this. Raises `LogLockedError`, `CorruptLogError` for any other damage,
-        `LogStateError` for files that do not belong together, `UnusableDirectoryError` where the directory cannot be
-        written.
+        Every CRC in the segments and checkpoints is checked, with calls to `progress`. An incomplete last write is
+        truncated. A log that ends before the latest checkpoint restarts at that checkpoint, as in Kafka. A corrupt
+        checkpoint that is not needed is renamed. With `truncate_damaged`, the log is also truncated at any other
+        corruption, and the removed bytes are kept in separate files. The attribute `recovery` reports these repairs.
+
+        Raises `LogLockedError`, `CorruptLogError` for unrepaired corruption, `LogStateError` for inconsistent files,
+        and `UnusableDirectoryError` if the directory cannot be written.
         """
         directory = data_directory / METADATA_DIRECTORY
         try:
@@ -229,10 +230,10 @@ class MetadataLog:
             return self._end_offset
 
     def truncate(self, end_offset: int) -> int:
-        """Removes the batches from the one that holds `end_offset` on; returns the new end offset.
+        """Truncate the log before the batch that contains `end_offset`, and return the new end offset.
 
-        For a voter whose leader has other records there. Blocks. Raises `OffsetOutOfRangeError`, `LogWriteError`,
-        `LogClosedError`.
+        A follower does this where its log diverges from the leader's. Blocks. Raises `OffsetOutOfRangeError`,
+        `LogWriteError`, `LogClosedError`.
         """
         with self._append_guard, self._state_guard:
             if end_offset == self._end_offset and not self._closed:
@@ -404,11 +405,12 @@ class MetadataLog:
             (self.directory / checkpoint_name(each)).unlink(missing_ok=True)
 
     def clean(self, *, retention_bytes: int, retention_ms: int, now_ms: int) -> list[OffsetAndEpoch]:
-        """Removes the oldest snapshots and the segments that the next one covers; returns the removed snapshots.
+        """Enforce retention by deleting old snapshots and segments, and return the deleted snapshots.
 
-        Continues while there are two snapshots and either the log and all snapshots exceed `retention_bytes` or the
-        oldest is older than `retention_ms`; negative means no limit. Kafka: `KafkaMetadataLog.maybeClean`. Raises
-        `CorruptLogError`, `LogWriteError`, `LogClosedError`.
+        The oldest snapshot is deleted, with the segments before the next snapshot, as long as it is older than
+        `retention_ms` or the log and all snapshots exceed `retention_bytes`. The latest snapshot is kept. A negative
+        limit means no limit. Kafka: `KafkaMetadataLog.maybeClean`. Raises `CorruptLogError`, `LogWriteError`,
+        `LogClosedError`.
         """
         removed: list[OffsetAndEpoch] = []
         with self._append_guard:

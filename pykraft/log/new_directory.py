@@ -21,9 +21,9 @@ def require_new(target: Path) -> None:
 
 @contextmanager
 def new_log_directory(target: Path) -> Iterator[Path]:
-    """Yield a directory for the files of a log, which becomes `target`/__cluster_metadata-0 on disk after the block.
+    """Yield a staging directory for a new log, and durably rename it to `target`/__cluster_metadata-0 afterwards.
 
-    An error removes what was created. Raises LogError, OSError.
+    On an error, the staging directory is removed, and so is `target` if it is new. Raises LogError, OSError.
     """
     require_new(target)
     is_new, part = not target.exists(), target / f"{METADATA_DIRECTORY}.part"

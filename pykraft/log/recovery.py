@@ -1,8 +1,8 @@
-"""Distinguishes an append that was not finished from damage to acknowledged records, and sets the latter aside.
+"""Tells an interrupted append from corruption of acknowledged records, and moves corrupt data aside.
 
-A crash during an append leaves a torn tail: the file ends within the batch, or its last sectors are zero (a file
-grows before its pages reach the disk). It may be cut, because it was never acknowledged. Any other damage stops the
-start, unless the user asks to go on without everything from there on.
+A crash during an append leaves a torn tail: the file ends within the batch, or its last sectors are zero (a file grows
+before its pages reach the disk). It may be truncated, because it was never acknowledged. Any other damage prevents
+startup, unless the user chooses to truncate the log at that point.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ class TornTail(NamedTuple):
 class RecoveryReport(NamedTuple):
     """The findings of the recovery that runs when a log is opened.
 
-    `torn_tail` is what it cut off, None after a clean shutdown. `started_over_at` is set when the log ended before
-    its latest checkpoint and was replaced by it. `damaged` are checkpoints that were renamed; none was needed.
-    `left_out` is the damage from which on the log was set aside, as the caller had asked.
+    `torn_tail` is the incomplete write that was truncated, if any. `started_over_at` is the latest checkpoint, if the
+    log ended before it and was restarted there. `damaged` has the errors of corrupt but unneeded checkpoints, which
+    were renamed. `left_out` is the corruption at which the log was truncated because of `truncate_damaged`.
     """
 
     segments: int
