@@ -17,13 +17,13 @@ RECOVER_QUORUM = "stop all controllers and brokers, and run `pykraft log recover
 class QuorumConfig(msgspec.Struct, frozen=True):
     """The identity and the timeouts of this node: Kafka's `controller.quorum.*` with Kafka's defaults.
 
-    `endpoints` maps each controller listener to its host and port, `other_endpoints` those of other voters as far as
-    they are configured; `bootstrap` are further addresses for finding the leader. `recorded` are the voters in the log
-    at kraft.version 1, where they are identified by their directory ids too; they replace the configured ones.
+    `endpoints` maps each controller listener to its host and port, and `other_endpoints` has the configured endpoints
+    of other voters. `bootstrap` are further addresses for finding the leader. `recorded` are the voter sets in the log
+    at kraft.version 1, which include directory ids and override the configured voters.
 
     With `rejects_non_voters`, Vote, BeginQuorumEpoch and EndQuorumEpoch from non-voters get INCONSISTENT_VOTER_SET, as
-    in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before
-    it starts an epoch (KIP-996).
+    in Kafka 3.4 to 3.8; 3.9 accepts them. With `pre_votes`, as in Kafka since 4.0, a node holds a pre-vote before it
+    starts an epoch (KIP-996).
     """
 
     node_id: int

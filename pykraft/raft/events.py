@@ -86,8 +86,10 @@ class ResponseReceived(msgspec.Struct, frozen=True):
 
 
 class RequestFailed(msgspec.Struct, frozen=True):
-    """A request of `SendRequest` got no response: the connection was lost or, with `is_unsupported`, the release of
-    the other node does not support the request."""
+    """A request that this node sent with `SendRequest` got no response.
+
+    Either the connection was lost, or `is_unsupported` is set because the peer's Kafka release lacks the request.
+    """
 
     request_id: int
     is_unsupported: bool = False
@@ -153,9 +155,9 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 class ReplyFetch(msgspec.Struct, frozen=True):
-    """Respond to a Fetch with whole batches from `offset`, at most `max_bytes` beyond the first.
+    """An effect: respond to a Fetch with whole batches from `offset`, up to `max_bytes` but at least one batch.
 
-    The caller reads them while the node goes on, and sends the result of `with_records`.
+    The caller reads the batches while the node handles further events, and sends the result of `with_records`.
     """
 
     token: Token
@@ -164,9 +166,10 @@ class ReplyFetch(msgspec.Struct, frozen=True):
     max_bytes: int
 
     def with_records(self, records: bytes, epoch: int) -> FetchResponseData:
-        """Return the response with the records that were read. `epoch` is the node's epoch after the read.
+        """Return the Fetch response with the records that were read. `epoch` is the node's epoch after the read.
 
-        In a later epoch the log may hold another leader's records, which must not go out under this one (KAFKA-18723).
+        If the epoch changed during the read, the records are omitted, because they may be another leader's
+        (KAFKA-18723).
         """
         partition = self.response.responses[0].partitions[0]
         if partition.current_leader.leader_epoch == epoch:
@@ -195,9 +198,10 @@ class AppendFetched(msgspec.Struct, frozen=True):
     epoch: int
 
     def accepted_count(self, base_offset: int, epochs: Iterable[int], log_end_offset: int) -> int:
-        """Return how many of the batches to append, which begin at `base_offset` and have these leader epochs.
+        """Return how many fetched batches to append, given their first offset and each batch's leader epoch.
 
-        They must continue the log. Those of an epoch after the follower's are left out (KAFKA-18723).
+        The result is 0 unless they start at the log end offset. Batches with a later epoch than the follower's are left
+        out (KAFKA-18723).
         """
         if base_offset != log_end_offset:
             return 0

@@ -76,8 +76,10 @@ from pykraft.raft.voter_set import RECORDED, Endpoint, RecordedVoters, ReplicaKe
 
 PARKED_FETCHES_MAX: Final = 10_000
 FOREIGN_EPOCH_MAX: Final = 2**30
-"""The highest epoch accepted from another node. No quorum gets there by elections, and the epochs above it are left
-for this node: without a free epoch it could never lead again."""
+"""The highest leader epoch accepted from another node, far above what real elections reach.
+
+The limit keeps a peer from exhausting the epoch range, after which this node could never be elected again.
+"""
 FIRST_BOOTSTRAP_ID: Final = -2
 """The first pseudo node id for bootstrap servers, whose real ids are unknown. Further ids count down from it."""
 REMOVED_LEADER_GRACE_MS: Final = 20
@@ -144,7 +146,9 @@ class RaftNode:
 
     @property
     def voted_id(self) -> int | None:
-        """The candidate that this node has voted for in `epoch`, as far as it remembers; a leader has its own vote."""
+        """The id of the candidate that this node voted for in the current epoch, if known. A leader voted for
+        itself.
+        """
         if self.role in (Role.LEADER, Role.RESIGNED):
             return self._me.id
         return None if self._state.voted_key is None else self._state.voted_key.id
@@ -186,7 +190,10 @@ class RaftNode:
 
     @property
     def high_watermark(self) -> int | None:
-        """The offset before which everything is committed; None after a start, and while a new leader waits for it."""
+        """The offset before which all records are committed.
+
+        It is None while unknown: after startup, and until a new leader has committed a record in its epoch.
+        """
         return self._state.high_watermark if isinstance(self._state, LeaderState) else self._committed
 
     @property
@@ -241,7 +248,7 @@ class RaftNode:
         return min((each for each in due if each is not None), default=None)
 
     def step(self, event: Event, now_ms: int) -> list[Effect]:
-        """Handle one event and return its effects, with only the last `PersistQuorumState`."""
+        """Handle one event and return its effects. Multiple `PersistQuorumState` effects are reduced to the last."""
         self._now_ms = now_ms
         self._effects = []
         if is_tick := isinstance(event, events.Tick):
@@ -336,7 +343,10 @@ class RaftNode:
         self._effects.append(events.LeaderChanged(state.leader_id if state.role is Role.FOLLOWER else None, epoch))
 
     def _restored_state(self, epoch: int) -> EpochState:
-        """Return the initial state. A leader starts as resigned: it may have lost records that it had replicated."""
+        """Return the node's state at startup, restored from the quorum-state file.
+
+        A former leader starts as Resigned, because it may have lost records that it had replicated.
+        """
         stored = self._stored
         if stored is None or stored.leader_epoch < epoch or max(stored.leader_id, stored.voted_id) < 0:
             return UnattachedState(epoch, self._election_deadline())
@@ -702,7 +712,10 @@ class RaftNode:
     def _on_snapshot_response(
         self, follower: FollowerState, snapshot: tuple[int, int], chunk: PartitionSnapshot
     ) -> None:
-        """Store a chunk. After the last chunk the log starts at the snapshot's end, unless it has arrived damaged."""
+        """Handle a FetchSnapshot response by storing its chunk. An unexpected chunk aborts the download.
+
+        After the last chunk, the log restarts at the snapshot's end offset, unless the snapshot is corrupt.
+        """
         follower.deadline_ms = self._fetch_deadline()
         end_offset, epoch = snapshot
         data, position = chunk.unaligned_records or b"", self._snapshot_position

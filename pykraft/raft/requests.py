@@ -31,7 +31,7 @@ FETCH_BYTES_MAX: Final = 8 * 1024 * 1024
 def vote(
     cluster_id: str, voter: ReplicaKey, candidate: ReplicaKey, epoch: int, log: LogFacts, *, pre_vote: bool
 ) -> vote_request.VoteRequestData:
-    """Build a Vote request for a candidate with this log; a pre-vote names the current epoch, a vote the new one."""
+    """Build a candidate's Vote request. `epoch` is the current epoch for a pre-vote, and the new epoch otherwise."""
     m = vote_request
     partition = m.PartitionData(
         partition_index=METADATA_PARTITION,
@@ -101,9 +101,9 @@ def fetch(
 ) -> FetchRequestData:
     """Build a Fetch from the log end offset, which acknowledges that everything before it is flushed.
 
-    A leader of 4.1 or later responds at once if `high_watermark` is behind its own (KIP-1166). Without that response,
-    the fetch timeout of this node would expire just before those of Kafka's followers. They would still reject its
-    pre-vote, and then win with its help.
+    A leader of 4.1 or later responds at once if `high_watermark` is behind its own (KIP-1166). Sending it keeps this
+    node's fetch timer in step with Kafka's followers. Otherwise this node would time out just before them when the
+    leader fails, have its pre-vote rejected, and lose the election.
     """
     partition = FetchPartition(
         partition=METADATA_PARTITION,

@@ -51,7 +51,7 @@ def node_endpoints(leader: Leader, node_endpoint: Callable[..., T]) -> list[T]:
 
 
 def leader_epoch_error(requested: int, own: int) -> ErrorCode:
-    """Return the error for a request that names another leader epoch than that of this node, or NONE."""
+    """Return FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH if a request's epoch is not this node's, else NONE."""
     if requested == own:
         return ErrorCode.NONE
     return ErrorCode.FENCED_LEADER_EPOCH if requested < own else ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -80,7 +80,7 @@ def names_metadata_partition(topics: Sequence[_Topic]) -> bool:
 
 
 def fetches_metadata_partition(request: FetchRequestData) -> bool:
-    """Whether a Fetch is for the metadata partition and nothing else, by topic id in every version."""
+    """Return whether a Fetch is for the metadata partition alone. The topic is matched by id in all versions."""
     topics = request.topics
     return (
         len(topics) == 1

@@ -28,7 +28,7 @@ _NO_ENDPOINTS: Final[Endpoints] = MappingProxyType({})
 
 
 class UnattachedState(msgspec.Struct):
-    """The node knows no leader and has not voted. The timer is the election timeout, and None before the start."""
+    """The node knows no leader and has not voted. `deadline_ms` is the election timeout, or None before startup."""
 
     role: ClassVar = Role.UNATTACHED
     leader_id: ClassVar[None] = None
@@ -131,8 +131,9 @@ class ParkedFetch(msgspec.Struct, frozen=True):
 class ReplicaProgress(msgspec.Struct):
     """The offsets and fetch times (ms since 1970) of one replica, -1 for unknown.
 
-    `latest_fetch` is the token of its latest Fetch, and `sent_high_watermark` the one in its last response, None before
-    the first. `last_snapshot_fetch_ms` counts only for check-quorum: as in Kafka, DescribeQuorum does not show it.
+    `latest_fetch` is the request id (`Token`) of its latest Fetch. `sent_high_watermark` is the last high watermark
+    sent to it, or None. `last_snapshot_fetch_ms` counts only for check-quorum: as in Kafka, DescribeQuorum does not
+    show it.
     """
 
     key: ReplicaKey
@@ -161,7 +162,8 @@ class ReplicaProgress(msgspec.Struct):
 class LeaderState:
     """The node leads, writes from `epoch_start_offset` on, and tracks the replicas and the high watermark.
 
-    The timer is check-quorum, counted from `check_quorum_start_ms` at the earliest. The only voter has no timer.
+    `deadline_ms` is the check-quorum timeout, counted from `check_quorum_start_ms` at the earliest. It is None in a
+    single-voter quorum.
     """
 
     role: ClassVar = Role.LEADER
