@@ -77,7 +77,7 @@ def _copied(value: Any, done: dict[int, tuple[object, object]]) -> Any:
 
 
 def _copy_container(value: Any, done: dict[int, tuple[object, object]]) -> Any:
-    """Copy a container that can contain itself."""
+    """Copy a list, dict or object recursively, registering the copy in `done` first so that cycles terminate."""
     result = copy.copy(value)
     done[id(value)] = value, result
     if isinstance(value, list | dict):

@@ -34,7 +34,10 @@ CHANGE_FRAMES: Final = frozenset(
     for version in range(PartitionChangeRecord.MAX_VERSION + 1)
 )
 CHANGE_HEAD: Final = struct.Struct(">3si16s")
-"""The frame, partition and topic id of a PartitionChangeRecord. All its other fields are tagged, and follow these."""
+"""The fixed start of an encoded PartitionChangeRecord: record header, partition id and topic id.
+
+All its other fields are tagged, and come after these bytes.
+"""
 CACHED_VALUE_BYTES_MAX: Final = 256
 
 WITHOUT_PARTITIONS: Final = frozenset(

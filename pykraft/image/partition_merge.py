@@ -22,7 +22,10 @@ _lists: Final[dict[tuple[Any, ...], tuple[Any, ...]]] = {}
 
 
 def shared(items: Iterable[T]) -> tuple[T, ...]:
-    """Return one shared object for equal lists. Copies would take more memory than the rest of a partition."""
+    """Return the items as an interned tuple, so that partitions with equal lists share one object.
+
+    Separate copies would take more memory than the rest of a partition.
+    """
     if len(_lists) >= SHARED_MAX:
         _lists.clear()
     new = tuple(items)

@@ -55,7 +55,7 @@ class PartitionTallies:
             self._update_sets(key, after)
 
     def _count_change(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
-        """Update only the counts that differ: most changes add one replica to the ISR or remove one."""
+        """Update the per-broker leader and ISR counts for a changed partition, touching only the affected brokers."""
         if before.leader != after.leader:
             if before.leader != NO_LEADER:
                 self.leader_counts[before.leader] -= 1
