@@ -90,10 +90,10 @@ def _pattern_type(path: str, pattern_type: int, api_version: int) -> int:
 
 
 def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> ControllerResult[CreateAclsResponseData]:
-    """Create ACLs (v0 to v3). One that exists already is a success without a record.
+    """Handle CreateAcls (v0 to v3). Creating an existing ACL succeeds without writing a record.
 
-    Raises ApiError SECURITY_DISABLED without an authorizer, UNKNOWN_SERVER_ERROR (as Kafka has it) when an ACL holds
-    a code that only filters may have, POLICY_VIOLATION for too many records.
+    Raises ApiError: SECURITY_DISABLED without an authorizer, UNKNOWN_SERVER_ERROR (as in Kafka) if an ACL uses ANY or
+    MATCH, POLICY_VIOLATION for too many records.
     """
     _check_authorizer(ctx.config)
 

@@ -242,9 +242,10 @@ def _check_allowed(resource: ConfigResource, authorize: Authorize) -> None:
 def incremental_changes(
     image: MetadataImage, release: Release, resource: ConfigResource, configs: Iterable[AlterableConfig]
 ) -> dict[str, str | None]:
-    """The new value of each config that is to be written (None: deleted). Raises ApiError.
+    """Compute the new config values for a resource's IncrementalAlterConfigs operations. None means deletion.
 
-    An unknown operation, and appending null, crash Kafka's controller; here they are refused as its brokers do.
+    Configs that need no record are omitted. Raises ApiError. An unknown operation or appending null crashes Kafka's
+    controller; pykraft rejects both, as Kafka's brokers do.
     """
     current = image.configs.get(resource, {})
     changes: dict[str, str | None] = {}

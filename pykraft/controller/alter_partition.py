@@ -34,9 +34,9 @@ UNKNOWN_BROKER_EPOCH: Final = -1
 def alter_partition(
     ctx: OperationContext, request: AlterPartitionRequestData, api_version: int
 ) -> ControllerResult[answers.AlterPartitionResponseData]:
-    """Change ISRs as their leader asks, partition by partition; complete a reassignment that this allows.
+    """Handle AlterPartition: apply a leader's ISR changes, each of which succeeds or fails independently.
 
-    Raises ApiError STALE_BROKER_EPOCH.
+    A new ISR can complete a reassignment. Raises ApiError STALE_BROKER_EPOCH.
     """
 
     def work(turn: TimeSlice) -> Parts[answers.AlterPartitionResponseData]:

@@ -21,10 +21,10 @@ from pykraft.protocol.uuids import Uuid
 def assign_replicas_to_dirs(
     ctx: OperationContext, request: AssignReplicasToDirsRequestData
 ) -> ControllerResult[answers.AssignReplicasToDirsResponseData]:
-    """Record the directories; replicas in one that the broker is not registered with leave their ISRs.
+    """Handle AssignReplicasToDirs: record which log directory holds each of a broker's replicas.
 
-    Different from Kafka 4.1, which removes the partition's eligible leader replicas here: they are kept, since they
-    hold all committed records in whatever directory they are.
+    A replica is removed from the ISR if its directory is not in the broker's registration. Unlike Kafka 4.1, this keeps
+    the partition's eligible leader replicas, which have all committed records regardless of their directory.
 
     Raises ApiError UNSUPPORTED_VERSION, STALE_BROKER_EPOCH.
     """

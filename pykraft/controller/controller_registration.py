@@ -63,9 +63,10 @@ def register_controller(
 def unregister_controller(
     ctx: OperationContext, request: UnregisterControllerRequestData
 ) -> ControllerResult[UnregisterControllerResponseData]:
-    """Forget a controller that will not come back; one that runs registers again (KIP-1312).
+    """Handle UnregisterController (KIP-1312): remove the registration of a decommissioned controller.
 
-    Raises ApiError INVALID_REQUEST, UNSUPPORTED_VERSION, CONTROLLER_ID_NOT_REGISTERED.
+    A controller that is still running will register again. Raises ApiError INVALID_REQUEST, UNSUPPORTED_VERSION,
+    CONTROLLER_ID_NOT_REGISTERED.
     """
     controller_id, version = request.controller_id, ctx.image.metadata_version
     if controller_id == ctx.config.node_id:
@@ -88,7 +89,7 @@ def unregister_controller(
 def own_registration(
     ctx: OperationContext, incarnation_id: Uuid, listeners: Sequence[Endpoint]
 ) -> ControllerResult[None]:
-    """Return this controller's RegisterControllerRecord, unless the log has it or the metadata.version lacks it."""
+    """Register this controller in the log, unless its registration is current or the metadata.version is too old."""
     registration = missing_registration(ctx.image, ctx.config, incarnation_id, listeners)
     if registration is None:
         return ControllerResult(None)
@@ -105,8 +106,8 @@ def missing_registration(
 ) -> ControllerRegistration | None:
     """Return the registration that this controller still needs, or None if it is in the log or unsupported.
 
-    An observer never leads, and supports every level: Kafka checks each registered controller before an upgrade,
-    even if it is long gone, and removes none before 4.4.
+    An observer, which never leads, advertises every feature level so that its registration cannot block an upgrade.
+    Kafka checks all registered controllers, even stopped ones, and cannot unregister them before 4.4.
     """
     features = config.release.features if is_voter else EVERY_FEATURE
     registration = ControllerRegistration(

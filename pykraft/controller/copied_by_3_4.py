@@ -1,9 +1,11 @@
-"""Repairs what the controllers of 3.4 and 3.5 copied wrongly from ZooKeeper.
+"""Repairs the metadata that the controllers of Kafka 3.4 and 3.5 copied wrongly from ZooKeeper.
 
-Quotas: 3.4 wrote the names of znodes, the types `users`, `clients` and `ips` and names still escaped. Brokers apply no
-such quota, and a dual write from such a log would delete it in ZooKeeper, where it is right. Producer ids: before 3.5.2
-the next block was the one that a broker holds (KAFKA-15552). Source: core/.../kafka/zk/ZkMigrationClient.scala and
-core/.../kafka/zk/migration/ (Kafka 3.4, 3.5).
+Quotas: 3.4 used the znode names `users`, `clients` and `ips` as entity types, and left entity names escaped. Brokers
+ignore such quotas, and dual write would delete the correct ones in ZooKeeper.
+
+Producer ids: before 3.5.2, the last allocated block was recorded as the next free block (KAFKA-15552).
+
+Source: core/.../kafka/zk/ZkMigrationClient.scala and core/.../kafka/zk/migration/ (Kafka 3.4, 3.5).
 """
 
 from __future__ import annotations

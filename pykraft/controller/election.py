@@ -1,4 +1,4 @@
-"""Leader elections: on request, and the controller's own for preferred leaders and unclean topics.
+"""Partition leader elections: ElectLeaders, and the periodic preferred and unclean elections.
 
 Source: ReplicationControlManager.electLeaders, maybeBalancePartitionLeaders, maybeElectUncleanLeaders (Kafka 3.9).
 """
@@ -40,9 +40,9 @@ class ElectionType(IntEnum):
 def elect_leaders(
     ctx: OperationContext, request: ElectLeadersRequestData
 ) -> ControllerResult[ElectLeadersResponseData]:
-    """Elect leaders of the named partitions. If all are requested, the response omits those that need no election.
+    """Handle ElectLeaders. In a request for all partitions, the response omits those that need no election.
 
-    Raises ApiError INVALID_REQUEST for an unknown election type, TooManyRecordsError.
+    Raises ApiError INVALID_REQUEST for an unknown election type, and TooManyRecordsError.
     """
     if request.topic_partitions is not None and not request.topic_partitions:
         return ControllerResult(ElectLeadersResponseData())

@@ -1,6 +1,6 @@
-"""Errors that refuse a request or one part of it: Kafka's error code, and a message that says what to do.
+"""Errors that reject a request or one of its entries, with Kafka's error code and a message.
 
-A message begins with Kafka's own: people search for it, and tests match it. What follows it is ours.
+Each message starts with Kafka's text, which people search for and tests match. pykraft's advice follows.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from pykraft.protocol.errors import ErrorCode
 RECORDS_PER_USER_OPERATION_MAX = 10_000
 """QuorumController.MAX_RECORDS_PER_USER_OP: one request may not write more; it is refused with POLICY_VIOLATION."""
 PARTITIONS_NAMED_MAX: Final = 200_000
-"""How many partitions a request may name, as each takes 300 bytes until it is answered. Kafka has no such limit."""
+"""The maximum number of partitions in a request. Kafka has no such limit.
+
+Each partition takes 300 bytes of memory until the response is sent.
+"""
 
 DEFAULT_MESSAGES: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "This server does not host this topic-partition.",

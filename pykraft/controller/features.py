@@ -55,11 +55,11 @@ RESULTS_UNTIL_VERSION: Final = 1
 def update_features(
     ctx: OperationContext, request: UpdateFeaturesRequestData, api_version: int = RESULTS_UNTIL_VERSION
 ) -> ControllerResult[UpdateFeaturesResponseData]:
-    """Set finalized feature levels (v0 to v2). Up to 3.9 each feature is accepted or refused by itself; from 4.0 on all
-    or none.
+    """Handle UpdateFeatures (v0 to v2): set finalized feature levels.
 
-    AllowDowngrade of v0 is ignored, as in Kafka; of a feature that is listed twice the last entry counts.
-    Raises ApiError INVALID_UPDATE_VERSION, from 4.0 on.
+    Up to Kafka 3.9, each feature succeeds or fails independently. From 4.0 on, one invalid update raises ApiError
+    INVALID_UPDATE_VERSION for the whole request. AllowDowngrade of v0 is ignored, as in Kafka. If a feature is listed
+    twice, the last entry wins.
     """
     release = ctx.config.release
     updates = {update.feature: update for update in request.feature_updates}

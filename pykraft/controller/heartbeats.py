@@ -1,9 +1,9 @@
-"""Which brokers are alive: their sessions, how far they have read, and the broker lifecycle as a table.
+"""Tracks the brokers' heartbeat sessions and metadata offsets, and defines the broker state machine.
 
 Source: metadata/.../controller/BrokerHeartbeatManager.java (Kafka 3.9).
 
-This is the one state of the controller that is not in the log and so not in the image. Operations return how they
-change it, the single writer applies that, and a new active controller starts it afresh.
+Sessions are kept in memory, not in the log or the image. An operation returns its session change, and the single writer
+applies it. A newly active controller starts with fresh sessions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The table of differences between pykraft and the controller of Kafka 3.9 during a migration.
 
-Code that differs from Kafka's names its entry and asks `DifferencePolicy` which way to take. The manual's list is
-generated from this table, and `tests/migration/stories` and `tests/migration/procedures` compare both ways with Kafka.
+Wherever the code deviates from Kafka, it passes the table entry to `DifferencePolicy`, which selects the behaviour. The
+manual's list is generated from this table, and `tests/migration/stories` and `tests/migration/procedures` compare both
+behaviours with Kafka.
 """
 
 from __future__ import annotations

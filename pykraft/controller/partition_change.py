@@ -79,11 +79,10 @@ def zk_registration_allowed(ctx: OperationContext) -> bool:
 
 
 def has_brokers_that_ignore_equal_epochs(ctx: OperationContext) -> bool:
-    """Whether there may be a broker that ignores a LeaderAndIsr request with a leader epoch that it has already.
+    """Return whether a registered broker may ignore LeaderAndIsr requests that do not bump the leader epoch.
 
-    Those before 3.6.2 do (KAFKA-16121). A broker in ZooKeeper mode does not report its release, only its
-    inter.broker.protocol.version, as the range of its metadata.version. 3.7 and later do not have the fault, so that a
-    broker below 3.7-IV0 may have it.
+    Brokers before 3.6.2 have that bug (KAFKA-16121). A ZooKeeper-mode broker reports only its
+    inter.broker.protocol.version, not its release, so any broker below 3.7-IV0 is assumed to have it.
     """
     return zk_registration_allowed(ctx) and any(
         feature.max_version < MetadataVersion.IBP_3_7_IV0

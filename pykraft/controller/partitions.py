@@ -187,11 +187,11 @@ _FIBONACCI_HASH = 0x9E3779B97F4A7C15
 
 
 def _replication_factor(topic: TopicImage) -> int:
-    """Return the replication factor for a topic's new partitions, from the same partition that Kafka would look at.
+    """Return the replication factor for a topic's new partitions, taken from the same partition as in Kafka.
 
-    The choice matters during a reassignment. Kafka takes the first partition that its hash table yields, which is the
-    last one in the first slot. The table grows before every put, even a replacing one, so the size computed here is its
-    size once any partition has changed. Source: BaseHashTable.java.
+    The choice matters during a reassignment, when replica counts differ. Kafka takes the first partition in its hash
+    table's iteration order, which is the last entry of the first slot. This function assumes the table size after a
+    partition has changed, because even a replacing put can grow the table. Source: BaseHashTable.java.
     """
     slots = 2
     while (len(topic.partitions) + 1) * _LOAD_FACTOR > slots:

@@ -200,7 +200,8 @@ class Release(NamedTuple):
     def requires_metadata_version(self) -> bool:
         """Whether a broker must list metadata.version among its features.
 
-        In earlier releases one that does not supports the first level only. Source: ClusterControlManager.java.
+        Earlier releases assume that a broker that omits it supports only the first level. Source:
+        ClusterControlManager.java.
         """
         return self >= (4, 0)
 
@@ -240,8 +241,8 @@ class Release(NamedTuple):
     def detects_unclean_shutdowns(self) -> bool:
         """Whether the registration of a restarted broker shows if its shutdown was clean (KIP-966).
 
-        Either way it leaves every ISR; after an unclean shutdown it is no eligible leader replica any more. Earlier
-        releases fence the incarnation before, unless it is fenced. Source: ReplicationControlManager.java,
+        The broker is then removed from every ISR and, after an unclean shutdown, from the eligible leader replicas.
+        Earlier releases fence the previous incarnation instead. Source: ReplicationControlManager.java,
         handleBrokerShutdown.
         """
         return self >= (4, 0)
@@ -378,7 +379,7 @@ class Release(NamedTuple):
 
     @property
     def configures_registered_controllers(self) -> bool:
-        """Whether a controller that is registered, and no voter, can have dynamic configs.
+        """Whether dynamic configs can be set for a registered controller that is not a voter.
 
         Source: QuorumController.ConfigResourceExistenceChecker.
         """
@@ -425,11 +426,10 @@ class Release(NamedTuple):
 
     @property
     def removes_expired_tokens_on_request(self) -> bool:
-        """Whether ExpireDelegationToken with a negative period also removes a token that has expired, and answers with
-        the time of the removal.
+        """Whether ExpireDelegationToken with a negative period can remove a token that has already expired.
 
-        Earlier releases refuse it for such a token, and answer with the period. Source:
-        DelegationTokenControlManager.expireDelegationToken.
+        In these releases the response has the time of the removal. Earlier releases reject the request for an expired
+        token, and otherwise respond with the period. Source: DelegationTokenControlManager.expireDelegationToken.
         """
         return self >= (3, 7)
 
@@ -461,7 +461,7 @@ class Release(NamedTuple):
 
     @property
     def verifies_each_producer_epoch(self) -> bool:
-        """Whether a leader has a new producer epoch verified even within an open transaction.
+        """Whether a partition leader verifies an open transaction again when the producer epoch changes.
 
         Source: UnifiedLog.hasOngoingTransaction.
         """
@@ -537,7 +537,9 @@ class Release(NamedTuple):
 
     @property
     def revokes_topics_at_once(self) -> bool:
-        """Whether a member loses the topics that it unsubscribes from before the next target assignment."""
+        """Whether unsubscribing revokes a consumer's partitions at once, without waiting for a new target
+        assignment.
+        """
         return self >= (4, 2)
 
     @property
@@ -547,7 +549,10 @@ class Release(NamedTuple):
 
     @property
     def batches_assignments(self) -> bool:
-        """Whether the target assignment may lag behind the group epoch, and an empty one has epoch 1 (KIP-1263)."""
+        """Whether a consumer group's target assignment may lag behind its group epoch (KIP-1263).
+
+        In these releases, a new group and its empty assignment start at epoch 1.
+        """
         return self >= (4, 3)
 
     @property
@@ -581,10 +586,10 @@ class Release(NamedTuple):
 
     @property
     def records_absence_of_migration(self) -> bool:
-        """Whether a new log gets a ZkMigrationStateRecord also when no migration is to begin, from
-        `migration_version_min` on.
+        """Whether a new log gets a ZkMigrationStateRecord even if migration is disabled.
 
-        Source: ActivationRecordsGenerator.java; in 3.5 QuorumController.generateActivationRecords.
+        This applies if the metadata.version is at least `migration_version_min`. Source:
+        ActivationRecordsGenerator.java; in 3.5 QuorumController.generateActivationRecords.
         """
         return (3, 5) <= self < (4, 0)
 
@@ -635,7 +640,7 @@ class Release(NamedTuple):
 
     @property
     def drops_markers_of_offline_partitions(self) -> bool:
-        """Whether a transaction coordinator takes a partition without a leader for deleted, and sends it no marker.
+        """Whether a transaction coordinator treats a leaderless partition as deleted, and sends it no marker.
 
         Source: KRaftMetadataCache.getPartitionLeaderEndpoint (KAFKA-20734).
         """

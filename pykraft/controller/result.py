@@ -69,10 +69,10 @@ class OperationContext(msgspec.Struct, dict=True):
 
 
 class Requester(msgspec.Struct, frozen=True):
-    """Who sent a request: the principal of an Envelope or of the connection.
+    """The sender of a request, as identified by an Envelope or by the connection.
 
-    `principal` is `Type:name`; `forwarded` tells that it came in an Envelope; `token_authenticated` that a delegation
-    token proved it; `listener` is the listener of the controller it arrived on.
+    `principal` is `Type:name`. `forwarded` is true if the request came in an Envelope, and `token_authenticated` if the
+    sender logged in with a delegation token. `listener` is the controller listener that received the request.
     """
 
     principal: str = ANONYMOUS

@@ -54,7 +54,7 @@ _MECHANISMS: Final = frozenset(ScramMechanism)
 def alter_user_scram_credentials(
     ctx: OperationContext, request: AlterUserScramCredentialsRequestData
 ) -> ControllerResult[AlterUserScramCredentialsResponseData]:
-    """Delete and set SCRAM credentials (v0); one change per user and request, deletions first.
+    """Handle AlterUserScramCredentials (v0), deletions first. A request may have only one change per user.
 
     Raises ApiError POLICY_VIOLATION for too many records.
     """

@@ -45,7 +45,7 @@ def create_delegation_token(
     api_version: int,
     authorize: Authorize = allow_all,
 ) -> ControllerResult[CreateDelegationTokenResponseData]:
-    """Create a token for the requester, or (needs CREATE_TOKENS on that user) for another owner (v0 to v3)."""
+    """Handle CreateDelegationToken (v0 to v3). A token for another owner needs CREATE_TOKENS on that user."""
     requester_type, requester_name = _principal_parts(requester.principal)
     owner_type, owner_name = requester_type, requester_name
     if request.owner_principal_name:
@@ -92,7 +92,7 @@ def create_delegation_token(
 def renew_delegation_token(
     ctx: OperationContext, request: RenewDelegationTokenRequestData, requester: Requester
 ) -> ControllerResult[RenewDelegationTokenResponseData]:
-    """Give a token a new expiry (v0 to v2), at most the end of its life."""
+    """Handle RenewDelegationToken (v0 to v2): set a new expiry time, capped at the token's maximum lifetime."""
     response = RenewDelegationTokenResponseData()
     try:
         _check_requester(requester)

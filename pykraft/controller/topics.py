@@ -292,13 +292,14 @@ def delete_topics(
     authorize: Authorize = allow_all,
     quota: MutationQuota = UNBOUNDED,
 ) -> ControllerResult[DeleteTopicsResponseData]:
-    """Delete topics given by name or, from version 6, by id; their configs go with them at replay.
+    """Handle DeleteTopics, by name or (from v6) by id. Replaying a deletion also removes the topic's configs.
 
-    Needs DELETE on the cluster or the topic. Those who may not even DESCRIBE a topic learn neither whether one of
-    that name exists nor the name that belongs to an id. The responses come in no particular order, as Kafka's do.
-    Each partition is charged to `quota`. If the quota is exceeded, the topic gets THROTTLING_QUOTA_EXCEEDED.
-    Raises ApiError INVALID_REQUEST (before version 3) or TOPIC_DELETION_DISABLED under delete.topic.enable=false;
-    TooManyRecordsError.
+    Needs DELETE on the cluster or the topic. Without DESCRIBE either, the response does not reveal whether a name
+    exists or which name an id has. Results are in no particular order, as in Kafka. Each partition is charged to
+    `quota`. If the quota is exceeded, the topic gets THROTTLING_QUOTA_EXCEEDED.
+
+    Raises TooManyRecordsError. With delete.topic.enable=false, raises ApiError TOPIC_DELETION_DISABLED (INVALID_REQUEST
+    before v3).
     """
     if not ctx.config.delete_topic_enable:
         code = ErrorCode.INVALID_REQUEST if api_version < 3 else ErrorCode.TOPIC_DELETION_DISABLED
@@ -375,10 +376,10 @@ def _to_delete(
     ids: Mapping[Uuid, int],
     may: Callable[[AclOperation, str], bool],
 ) -> TopicImage | DeletableTopicResult | None:
-    """Look up a topic to delete by name or id.
+    """Look up a topic to delete by name or id, and return it, or an error result if it is unknown or forbidden.
 
-    Return an error result if it is unknown or not authorized. If the request has both its name and its id, the name
-    gets an error result and the id gets None.
+    If the request lists a topic both by name and by id, the lookup by name returns an error result and the lookup by id
+    returns None.
     """
     if isinstance(key, str):
         topic = image.topics_by_name.get(key)

@@ -10,12 +10,11 @@ from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRe
 
 
 def abort_transaction(ctx: OperationContext, reason: str) -> list[ApiMessageAndVersion]:
-    """The records that abort the open transaction and repeat the registrations and heartbeats within it.
+    """Return records that abort the open metadata transaction but preserve the registrations made within it.
 
-    A metadata transaction holds all records between its begin and its end, also those of heartbeats and registrations
-    that were served while ZooKeeper was copied. An abort alone would take these back, and a broker whose registration
-    is gone is refused with STALE_BROKER_EPOCH for good: it registers once per start. Raises ValueError when no
-    transaction is open.
+    The transaction also contains the records of heartbeats and registrations that were served while ZooKeeper was
+    copied, so these changes are written again after the abort. A broker registers only once per start, and would
+    otherwise get STALE_BROKER_EPOCH until it restarts. Raises ValueError if no transaction is open.
     """
     image = ctx.image
     changes = image.transaction_changes

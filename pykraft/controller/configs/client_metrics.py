@@ -37,10 +37,10 @@ _MATCH_PARAMETERS: Final = frozenset(
 
 
 def check_client_metrics_configs(release: Release, subscription: str, configs: Mapping[str, str]) -> None:
-    """Check the configs that a subscription would have.
+    """Validate the new configs of a client metrics subscription.
 
-    Raises ApiError: INVALID_REQUEST for the name, a key or an interval out of range, INVALID_CONFIG for another value;
-    for an interval that is no number UNKNOWN_SERVER_ERROR before 4.0, as in Kafka.
+    Raises ApiError: INVALID_REQUEST for an empty name, an unknown key or an interval out of range, and INVALID_CONFIG
+    for other invalid values. As in Kafka, a non-numeric interval gives UNKNOWN_SERVER_ERROR before 4.0.
     """
     if not subscription:
         raise ApiError(ErrorCode.INVALID_REQUEST, "Subscription name can't be empty")

@@ -135,9 +135,9 @@ def _key(key: str, default: Any = None) -> Any:
 class ControllerConfig(msgspec.Struct, frozen=True):
     """The configuration of a controller. `SETTINGS` has the Kafka key of each field; times are in ms.
 
-    `release` is the release of Kafka whose controller this one replaces: it decides what is offered and refused, as
-    `metadata_version` decides how a new cluster begins. `properties` is all that was read, by Kafka's key, including
-    keys that only brokers use: topics take their defaults from it, and DescribeConfigs shows it.
+    `release` is the emulated Kafka release, which determines the supported APIs and the validation rules.
+    `metadata_version` is the initial level of a new cluster. `properties` has all given settings by Kafka's key,
+    including broker-only keys: topics take their defaults from it, and DescribeConfigs shows it.
     """
 
     # Kafka has no default (-1) and requires one.
@@ -235,7 +235,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
 
     @property
     def joins_quorum(self) -> bool:
-        """Whether a new node joins the quorum of its bootstrap servers, rather than begin one."""
+        """Whether a new node joins the existing quorum at its bootstrap servers instead of starting a new quorum."""
         return self.has_dynamic_quorum and self.controller_quorum_auto_join_enable
 
     @property
@@ -245,7 +245,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
 
     @property
     def leaves_quorum_open(self) -> bool:
-        """Whether the configuration allows either kraft.version for a new log.
+        """Whether no quorum is configured and pykraft is free to choose kraft.version 0 or 1 for a new log.
 
         With version 1, brokers of 3.9 and later find the voters in the log, even if they have only
         controller.quorum.bootstrap.servers.
@@ -261,14 +261,13 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     def from_properties(
         cls, properties: Mapping[str, str], release: str | None = None, *, strict: bool = False, warn: bool = True
     ) -> ControllerConfig:
-        """Read Kafka's keys; unknown keys are ignored, as in Kafka.
+        """Build a configuration from Kafka properties. Unknown keys are ignored, as in Kafka.
 
-        `release` is any name of a metadata.version, such as `3.6`; the default is 3.9, or the release of a
-        metadata.version that 3.9 does not have. With `warn`, a value outside Kafka's range gets a warning. If
-        `strict`, the ranges that the controller depends on are enforced.
+        `release` is the Kafka release to emulate, such as `3.6` or `3.6-IV2`. It defaults to 3.9, or to a later release
+        if the metadata.version needs one. With `warn`, a value outside Kafka's range gets a warning. If `strict`, the
+        ranges that the controller depends on are enforced.
 
-        Raises ConfigError for an invalid value, for values that contradict each other, and for what it cannot
-        obey.
+        Raises ConfigError for invalid, contradictory or unsupported settings.
         """
         given = KafkaConfig.of(properties)
         _check_unsupported(given)

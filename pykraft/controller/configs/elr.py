@@ -54,7 +54,7 @@ def check_min_insync_replicas(
 
 
 def clear_elr_records(image: MetadataImage, records: Iterable[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
-    """Make a ClearElrRecord for each change of min.insync.replicas, because the ELRs rest on the old value."""
+    """Return a ClearElrRecord for each min.insync.replicas change in `records`, since it invalidates the ELRs."""
     if not image.is_elr_enabled:
         return []
     cleared = []

@@ -1,6 +1,6 @@
 """Reads the values of topic configs by their definitions, as a broker's LogConfig does.
 
-Kafka's controller reads a boolean otherwise: see `pykraft.common.java.text.is_true`.
+Kafka's controller parses booleans differently: see `pykraft.common.java.text.is_true`.
 """
 
 from __future__ import annotations

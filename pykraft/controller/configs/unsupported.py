@@ -20,7 +20,8 @@ log = logging.getLogger(__name__)
 def drop_unsupported_configs(image: MetadataImage, release: Release) -> None:
     """Remove configs that the release does not know from a newly loaded image, and so from the next snapshot.
 
-    They would be in the way of every later change of their resource. Configs of brokers may have any name.
+    Otherwise they would make every later config change of their resource fail validation. Broker configs are kept,
+    because any name is valid there.
     """
     if not release.drops_unsupported_configs or not image.configs:
         return
