@@ -87,10 +87,10 @@ async def dump_tree(
     refused: dict[str, ZkCode] | None = None,
     stats: dict[str, Stat] | None = None,
 ) -> TreeDump:
-    """Read the znodes at and below `roots`. A znode that is deleted meanwhile is left out, with those below it.
+    """Read the znodes at and below `roots`, skipping subtrees that are deleted during the read.
 
-    Raises RequestFailedError with the path of a znode that may not be read; with `refused`, the path and its code are
-    put there instead and the znode is left out. `stats` gets the stat of each znode.
+    An unreadable znode raises RequestFailedError. If the dict `refused` is given, the znode is skipped instead, and its
+    path and error code are stored there. If `stats` is given, it receives each znode's stat.
     """
     tree: TreeDump = {}
     level = await _children(port, ["/"], refused) if "/" in roots else list(roots)
@@ -140,7 +140,7 @@ def _znode(result: DataResult, acls: ZkAcls | ReadError | None) -> ZnodeDump:
 
 
 def tree_to_json(tree: Mapping[str, ZnodeDump]) -> bytes:
-    """Return the raw dump: one line, paths sorted."""
+    """Serialize a ZooKeeper tree, without decoding its data, as one line of JSON sorted by path."""
     return msgspec.json.encode(
         {
             path: msgspec.to_builtins(tree[path]) | {"text": _text(tree[path].data), "format": FORMAT}
@@ -150,7 +150,7 @@ def tree_to_json(tree: Mapping[str, ZnodeDump]) -> bytes:
 
 
 def typed_line(path: str, node: ZnodeDump) -> dict[str, object]:
-    """Return the line of a typed dump: the decoded value of a znode, or its text and the reason why it has no value."""
+    """Build a znode's entry for a decoded ("typed") dump. If decoding fails, the entry has the error and raw text."""
     line: dict[str, object] = {"path": path, "version": node.version, "ephemeral": node.ephemeral}
     try:
         line["kind"], line["value"] = typed(path, node.data)

@@ -62,14 +62,14 @@ class ConnectionLossError(ZooKeeperError):
 
 
 class NotConnectedError(ZooKeeperError):
-    """There is no connection, or a request before this one was lost: nothing was sent or applied."""
+    """The request was not sent, because there is no connection or an earlier pipelined request was lost."""
 
 
 class SessionExpiredError(ZooKeeperError):
     """ZooKeeper ended the session; its ephemeral znodes are gone.
 
-    The outcome of requests in flight is unknown. The port opens a new session by itself;
-    `Session.wait_connected` returns when it is open.
+    The outcome of requests in flight is unknown. The client opens a new session automatically, which
+    `Session.wait_connected` waits for.
     """
 
 

@@ -58,9 +58,9 @@ class BreakablePort(ZooKeeperPort, Protocol):
     """A ZooKeeper client whose connection a test can break."""
 
     async def break_connection(self, *, expires: bool) -> None:
-        """Break the connection, as a network would, or end the session, as the server would.
+        """Inject a connection loss or, with `expires`, a session expiry, and wait until `session` reflects it.
 
-        Returns when `session` shows it. What is in flight is lost; the port connects again.
+        Requests in flight are lost, and the client reconnects.
         """
 
 

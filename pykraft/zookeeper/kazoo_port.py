@@ -91,11 +91,11 @@ _T = TypeVar("_T")
 
 
 class ZooKeeperConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """How to reach ZooKeeper; the names are those of Kafka's `zookeeper.*` configs.
+    """The settings for connecting to ZooKeeper, named after Kafka's `zookeeper.*` configs.
 
     `connect` is `host:port,host:port/chroot`; a missing chroot is created unless `create_chroot` is False.
-    `credentials` are (scheme, credential) pairs, as ("digest", "user:password"). The servers must have what
-    `security` has.
+    `credentials` are (scheme, credential) pairs, such as ("digest", "user:password"). The servers must support the TLS
+    and SASL settings in `security`.
     """
 
     connect: str
@@ -221,7 +221,10 @@ class KazooPort:
         self._chroot = jute.Chroot(self.session.chroot)
 
     async def granted_session_ms(self, requested_ms: int) -> int:
-        """Return the timeout that ZooKeeper grants to a new session that requests this one. Raises ZooKeeperError."""
+        """Open a second session with the timeout `requested_ms`, and return the timeout that ZooKeeper grants.
+
+        Raises ZooKeeperError.
+        """
         # A silent server would get its share of the requested timeout, which may be more than the time to connect.
         server = self._outage.server
         config = msgspec.structs.replace(
@@ -243,9 +246,9 @@ class KazooPort:
         connection._invoke = noting
 
     async def break_connection(self, *, expires: bool) -> None:
-        """Break the connection or, with `expires`, act as if ZooKeeper had ended the session: a fault for a test.
+        """Inject a connection loss or, with `expires`, a session expiry, and wait until `session` reflects it.
 
-        Returns when `session` shows it. What is in flight is lost; the port connects again.
+        This is for tests. Requests in flight are lost, and the client reconnects.
         """
         before = await self.session.wait_connected()
         with self._lock:
@@ -343,7 +346,7 @@ class KazooPort:
         return results
 
     async def _probe_multi_read(self, connections: int) -> None:
-        """Detect whether the server has multiRead; without it, it answers UNIMPLEMENTED and closes the connection."""
+        """Detect whether the server supports multiRead. An older server returns UNIMPLEMENTED and disconnects."""
         probe: list[ReadRequest] = [GetData("/")]
         body = jute.encode_multi_read(probe, self._chroot)
         decode = partial(jute.decode_multi_read, count=1)
@@ -399,7 +402,7 @@ class KazooPort:
         request.done.set()
 
     def _connection_is_down(self) -> None:
-        """Suspend the session before kazoo does, so that `wait_connected` waits for the next connection."""
+        """Mark the session SUSPENDED before kazoo reports the disconnect, so that `wait_connected` blocks."""
         if self.session.connected:
             self.session.update(SessionState.SUSPENDED)
 
@@ -524,7 +527,7 @@ def _handler(context: ssl.SSLContext | None, servers: int) -> Any:
 
 
 def _stop(client: Any, abandons_session: bool = False) -> None:
-    """End a kazoo client's session, unless it is abandoned, and its threads; blocks until it is done."""
+    """Stop a kazoo client and wait for its threads. With `abandons_session`, its session is left to expire."""
     try:
         if abandons_session:
             client._stopped.set()

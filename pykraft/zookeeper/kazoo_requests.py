@@ -26,7 +26,8 @@ _T = TypeVar("_T")
 class Request(Generic[_T]):
     """A request to ZooKeeper and its response.
 
-    `connection` is the number of the connection it was sent on; the port sets `settled` once it has a response.
+    `connection` is the sequence number of the connection it was sent on. `KazooPort` sets `settled` once the request
+    has a response or an error.
     """
 
     __slots__ = ("_body", "_decode", "_deliver", "connection", "done", "error", "settled", "type", "value")

@@ -84,9 +84,9 @@ def sanitize(name: str) -> str:
 
 
 def desanitize(name: str) -> str:
-    """The inverse of `sanitize`; like Kafka it also reads a `+` as a space.
+    """Unescape a name from a znode path; the inverse of `sanitize`. As in Kafka, `+` is read as a space.
 
-    A name with a `%` that begins no escape, on which Kafka fails, was not escaped at all and is returned as it is.
+    A name with an invalid `%` escape, on which Kafka fails, is returned unchanged.
     """
     try:
         return url_decode(name)

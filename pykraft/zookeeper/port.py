@@ -212,9 +212,9 @@ class Session:
         self._loop = threading.get_ident(), trio.lowlevel.current_trio_token()
 
     async def wait_connected(self, *, after_connection: int = 0) -> SessionStatus:
-        """Wait until the session is connected, by a connection later than number `after_connection`.
+        """Wait until the session is connected and its connection count exceeds `after_connection`.
 
-        It has no timeout of its own. Raises ZooKeeperError when the port was closed.
+        There is no timeout. Raises ZooKeeperError if the client was closed.
         """
         self._note_loop()
         while not self.connected or self._status.connections <= after_connection:
@@ -290,12 +290,11 @@ class ZooKeeperPort(Protocol):
         """
 
     async def multi_pipelined(self, multis: Sequence[Sequence[Op]]) -> list[list[OpResult] | ZooKeeperError]:
-        """Run transactions one after the other, a bounded number of them in flight.
+        """Run transactions in order, with a bounded number in flight, and return each one's results or error.
 
-        ZooKeeper executes them in this order. A failed one does not stop those after it. When one gets no
-        answer, those not yet sent are not sent (NotConnectedError in their place), which keeps the order.
-        The errors are those that `multi` would raise; with any but NotConnectedError and RequestFailedError
-        the transaction may have been applied.
+        A rejected transaction does not stop later ones. If a response is lost, the transactions not yet sent get
+        NotConnectedError, which preserves the order. The errors are those that `multi` raises. After any error other
+        than NotConnectedError and RequestFailedError, the transaction may have been applied.
         """
 
 

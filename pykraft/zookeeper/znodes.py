@@ -135,7 +135,10 @@ def encode_controller_epoch(epoch: int) -> bytes:
 
 
 class Migration(msgspec.Struct, frozen=True, kw_only=True):
-    """`/migration`: the progress of a migration by KRaft controllers; all -1 before the first step."""
+    """The content of `/migration`: the KRaft leader, and the metadata offset and epoch that ZooKeeper reflects.
+
+    All fields except `version` are initially -1.
+    """
 
     kraft_controller_id: int
     kraft_controller_epoch: int
@@ -304,9 +307,9 @@ _entity_config = msgspec.json.Decoder(_EntityConfig)
 
 
 def decode_config(path: str, data: bytes | None) -> dict[str, str]:
-    """Config of the entity at `path` (under /config); empty for a znode without data, or with `"config": null`.
+    """Decode a config znode under /config. The result is empty if it has no data or `"config": null`.
 
-    Kafka reads broken JSON as no config at all, and would write that back; here it raises ZnodeError.
+    Raises ZnodeError for invalid JSON, which Kafka would treat as an empty config and then overwrite.
     """
     return (decode_json(_entity_config, path, data).config if data else None) or {}
 

@@ -74,8 +74,8 @@ class On(enum.Enum):
 class Fault:
     """A fault that the fake ZooKeeper injects into a request.
 
-    It hits requests of kind `on` for paths that start with `path`: `skip` of them pass, then it hits `times`
-    requests. `delay_s`, in seconds, is for SLOW.
+    It matches requests of kind `on` for paths that start with `path`. The first `skip` matches pass, and the next
+    `times` get the fault. `delay_s` is the delay of a SLOW fault, in seconds.
     """
 
     kind: FaultKind
@@ -222,7 +222,7 @@ class FakeZooKeeper:
             port.session.update(SessionState.SUSPENDED)
 
     def start(self, *, expire_sessions: bool = False) -> None:
-        """Restart the server; the ports reconnect, with new sessions if the old ones expired meanwhile."""
+        """Restart the server and reconnect its clients. With `expire_sessions`, they get new sessions."""
         self.running = True
         for port in self._ports.copy():
             if expire_sessions:
@@ -344,7 +344,10 @@ class FakeZooKeeperPort:
         results: list[list[OpResult] | ZooKeeperError],
         lost: "_Lost",
     ) -> None:
-        """Fail the transactions pipelined behind a lost one. They are applied only if the lost one was."""
+        """Fail the transactions that were in flight behind the request `lost` when the connection broke.
+
+        If the server applied that request, it applies these transactions too.
+        """
         in_flight = multis[len(results) : len(results) + self._in_flight_max - 1]
         for ops in in_flight:
             if lost.applied:
