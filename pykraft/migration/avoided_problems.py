@@ -20,7 +20,7 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.zookeeper import paths
 
 STRAYS_MAX: Final = 10_000
-"""Stray replicas that are remembered for one broker."""
+"""The maximum number of stray replicas (whose deletion a broker has missed) tracked per broker."""
 TOPICS_NAMED_MAX: Final = 5
 
 Problem: TypeAlias = tuple[Difference, str]
@@ -30,9 +30,10 @@ Replica: TypeAlias = tuple[str, int, Uuid]
 
 
 class AvoidedProblems:
-    """Follows the changes of dual write, and remembers the replicas that brokers would keep under Kafka.
+    """Detects the problems that Kafka's controller would have caused during dual write, and that pykraft avoids.
 
-    `undeleted` returns the replicas whose deletion a broker has not acknowledged.
+    It tracks the stray replicas that brokers would keep under Kafka. `undeleted` returns the replicas whose deletion a
+    broker has not acknowledged.
     """
 
     def __init__(self, undeleted: Callable[[MetadataImage, int], Iterable[Replica]]) -> None:
@@ -104,7 +105,10 @@ class AvoidedProblems:
 
 
 def _take_assigned_again(image: MetadataImage, broker_id: int, strays: dict[tuple[str, int], Uuid]) -> set[str]:
-    """Remove from `strays` the partitions assigned to the broker again, and return the recreated topics among them."""
+    """Remove the replicas that are assigned to the broker again from its stray replicas, `strays`.
+
+    Returns the names of the affected topics that were recreated with a new topic id.
+    """
     recreated = set()
     for name, number in list(strays):
         topic = image.topics_by_name.get(name)
@@ -122,10 +126,10 @@ def recreated_at_once(delta: MetadataDelta) -> set[str]:
 
 
 def wrongly_replayed(image: MetadataImage, since_snapshot: MetadataDelta) -> Iterator[str]:
-    """Yield what Kafka can get wrong if it applies all records since a snapshot as one change.
+    """Describe the metadata that Kafka can corrupt by replaying all records since a snapshot as a single delta.
 
-    ScramDelta.apply drops a whole mechanism when a removal leaves it empty for a moment, which a user of the snapshot
-    who still exists prevents. ConfigurationsDelta deletes a topic's config only if the snapshot has it.
+    ScramDelta.apply drops a whole mechanism if a removal leaves it temporarily empty, which can happen once none of the
+    snapshot's users remains. ConfigurationsDelta deletes a topic's config only if the snapshot has it.
     """
     changed = since_snapshot.scram
     for mechanism in sorted({key.mechanism for key in changed if key not in image.scram}):

@@ -41,7 +41,7 @@ class AlreadyClaimed(msgspec.Struct, frozen=True):
 
 
 class ClaimRecordUpdate(msgspec.Struct, frozen=True):
-    """The update of `/pykraft-claiming-log` that accompanies a claim of `/controller`.
+    """The write to `/pykraft-claiming-log` that records which metadata log's leader takes over `/controller`.
 
     `stored` is the znode's current content, and `previous` is the leader that `/migration` still names.
     """
@@ -128,10 +128,11 @@ def plan_renewal(
     now_ms: int,
     recording: ClaimRecordUpdate | None = None,
 ) -> list[Op]:
-    """Return the transaction that rewrites a `/controller` that has this node's id and epoch from an earlier process.
+    """Return the transaction that refreshes `/controller` if an earlier process wrote it with the same id and epoch.
 
-    That process ran on a metadata log that is now lost. Its timestamp and its entry in `/pykraft-claiming-log` would
-    make the next leader mistake the current log for a backup. The result is empty if this process made the claim.
+    That process used a metadata log that has since been lost. Its timestamp and its entry in `/pykraft-claiming-log`
+    would make the next leader mistake the current log for a backup. The result is empty if this process wrote
+    `/controller`.
     """
     holder = znodes.decode_controller(controller.data)
     if recording is None:
@@ -174,8 +175,9 @@ def plan_recording(
 def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: DifferencePolicy) -> int:
     """Return the value to write to `/controller_epoch` when the KRaft controller takes over ZooKeeper.
 
-    Kafka's claim and the election after a rollback each add one, so a quorum that is up to two epochs ahead does no
-    harm. If the previous claim may have raised ZooKeeper's epoch further, it may have used up that margin.
+    Kafka writes `zk_epoch + 1`, while pykraft also exceeds `kraft_epoch`. That is reported as an avoided problem if
+    `kraft_epoch` is more than two ahead, since the takeover and the election after a rollback each add one. There is no
+    such margin if the previous takeover may already have raised the epoch in this way.
     """
     margin = 0 if zk_epoch == holders_kraft_epoch + 1 else 2
     subject = f"the quorum's epoch {kraft_epoch}" if kraft_epoch > zk_epoch + margin else None

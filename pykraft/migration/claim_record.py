@@ -1,4 +1,4 @@
-"""The znode that says which metadata log has claimed ZooKeeper. Pure.
+"""`/pykraft-claiming-log`, the znode that identifies the log whose leader took over (claimed) `/controller`. Pure.
 
 Offsets and epochs do not identify a log: every attempt to migrate begins with epoch 1, and a restored log writes epochs
 of its own. So a claim stores the first record of its leader's epoch. That record is committed: every later leader of
@@ -36,11 +36,11 @@ from pykraft.zookeeper import znodes
 PATH: Final = "/pykraft-claiming-log"
 FORMAT_VERSION: Final = 1
 CLOCK_DIFFERENCE_MS_MAX: Final = 24 * 3_600_000
-"""How far the clock of a later leader may be behind that of the leader that has claimed ZooKeeper."""
+"""The tolerated clock skew between the KRaft leader that took over `/controller` and a later leader."""
 
 
 class Claimant(msgspec.Struct, frozen=True):
-    """A leader that has claimed ZooKeeper, and the first record of its epoch."""
+    """A KRaft leader that has taken over `/controller` in ZooKeeper, and the first log record of its epoch."""
 
     controller_id: int
     first_record: EpochStart

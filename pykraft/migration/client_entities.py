@@ -110,7 +110,7 @@ def with_escaped_address(path: str) -> str:
 
 
 def has_lost_last_quota(image: MetadataImage, entity: QuotaEntity) -> bool:
-    """Return whether the entity has no quotas left in the image. Always false for a plain user entity."""
+    """Return whether a quota entity has no quotas left in the image. False for a user without a client id."""
     return [kind for kind, _ in entity] != [USER] and not image.client_quotas.get(entity)
 
 

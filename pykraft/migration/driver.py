@@ -1,4 +1,4 @@
-"""The migration driver: when to claim, to copy, to reconcile, to write, to inform the brokers. Pure.
+"""The migration driver: decides when to claim `/controller`, copy metadata, and update ZooKeeper and brokers. Pure.
 
 Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes an event and the
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
@@ -83,7 +83,9 @@ class MigrationDriver:
         self._polls = 0
         self._poll_now = False
         self._registered_at_check: set[int] = set()
-        """The brokers that had registered when /brokers/ids was last compared with them."""
+        """The ids of the brokers that were registered with this controller at the last successful check of
+        /brokers/ids.
+        """
         self._read_again = False
         self._job: int | None = None
         self._jobs = 0
@@ -96,7 +98,7 @@ class MigrationDriver:
         self.held_changes = HeldChanges()
         self._paused_from_offset: int | None = None
         self._job_offset = -1
-        """The offset up to which the latest Reconcile or WriteZk brings ZooKeeper."""
+        """The metadata offset that ZooKeeper reflects once the latest Reconcile or WriteZk job succeeds."""
         self._spellings: Spellings = {}
         """The user and client znodes with non-standard escaping that the last reconciliation found.
 
@@ -359,9 +361,9 @@ class MigrationDriver:
             self._follow(Trigger.CONTROLLERS_READY)
 
     def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
-        """Resume a migration whose copy is already in the log, unless the log and ZooKeeper do not belong together.
+        """Resume a migration whose initial copy is already in the log, unless the log does not match ZooKeeper.
 
-        `other_attempt` is the message for a `/migration` of another attempt, or None.
+        `other_attempt` is the error message if `/migration` does not belong to this migration attempt, or else None.
         """
         behind = self._log_guard.objection() or preconditions.log_behind_zookeeper(image, self.leadership)
         if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
@@ -419,8 +421,10 @@ class MigrationDriver:
         self._follow(Trigger.BROKERS_INFORMED)
 
     def _poll_dual_write(self, image: MetadataImage) -> None:
-        """Start the next ZooKeeper job: a reconciliation, the merged changes, or else a queued
-        change, which is newer.
+        """Start the next ZooKeeper write in DUAL_WRITE.
+
+        A pending full reconciliation goes first, then the merged delta, then the newer changes in the `like_kafka`
+        queue.
         """
         if self._merged.needs_reconcile:
             self._start_reconcile(image)

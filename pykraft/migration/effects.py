@@ -40,9 +40,9 @@ class StoreRefusal:
 
 @dataclass(frozen=True, slots=True)
 class ReviseRefusal:
-    """A job that rewrites `/pykraft-refused-logs` after `/controller` was claimed, or deletes it for None.
+    """A job that updates the list of rejected metadata logs, `/pykraft-refused-logs`, after taking over ZooKeeper.
 
-    Its result is RefusalStored.
+    If `refused_logs` is None, the znode is deleted. The job's result is RefusalStored.
     """
 
     job: int
@@ -58,9 +58,9 @@ class ReadBrokerIds:
 
 @dataclass(frozen=True, slots=True)
 class ReadAssignedBrokers:
-    """A job that reads all topic assignments. Its result is AssignedBrokersRead.
+    """A job that reads all topic assignments from ZooKeeper. Its result is AssignedBrokersRead.
 
-    With `checks_copy`, also check that all of ZooKeeper can be copied, unless the driver has to wait anyway.
+    With `checks_copy`, it also verifies that all znodes can be migrated, unless another precondition already fails.
     """
 
     job: int
@@ -163,7 +163,10 @@ class PauseRpcs:
 
 @dataclass(frozen=True, slots=True)
 class HoldDeltaRpcs:
-    """With `like_kafka`, keep a change's requests until its ReleaseRpcs. SendFullRpcs and StopRpcs drop them."""
+    """Build the broker requests for a delta, but hold them until ReleaseRpcs. Used with `like_kafka`.
+
+    SendFullRpcs and StopRpcs discard held requests.
+    """
 
     delta: MetadataDelta
     zk_controller_epoch: int
@@ -198,7 +201,7 @@ class ReportWaiting:
 
 @dataclass(frozen=True, slots=True)
 class ReportUnwrittenRelease:
-    """Report that brokers get new replicas up to `offset` although the ZooKeeper write failed with `reason`."""
+    """Report that replica assignments up to `offset` are sent to brokers although their ZooKeeper write failed."""
 
     offset: int
     reason: str

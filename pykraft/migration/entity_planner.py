@@ -1,7 +1,9 @@
-"""Plans the writes of quotas and SCRAM credentials, so that they are right for a broker that starts meanwhile.
+"""Plans ZooKeeper writes of quotas and SCRAM credentials that are safe while a broker is starting.
 
-Such a broker lists the znodes and reads them later. It takes one that is gone for an empty config, which erases what
-another spelling of that entity has set. So an entity keeps its znodes while it exists, and they all get each change.
+One entity can have several znodes whose names are escaped differently. A starting broker lists the znodes and reads
+them later. It treats a znode that was deleted in between as an empty config, which erases what the entity's other
+znodes have set. So an entity keeps all its znodes while it exists, and each change is written to all of them.
+
 Sources: core kafka.server.ZkConfigManager.startup, kafka.zk.migration.ZkConfigMigrationClient (Kafka 3.9).
 """
 
@@ -96,9 +98,10 @@ class EntityPlanner:
         return client_entities.same_properties(entity.path, entity.configs.get(entity.path, {}), config)
 
     def _users_above(self, written: Collection[str], spellings: Spellings) -> dict[str, dict[str, str]]:
-        """Return the configs of the users that must be written before their clients, by path.
+        """Return the user configs, by path, that must be written before the user/client-id znodes in `written`.
 
-        A client's znode would otherwise get an empty parent, from which a broker can take the user's config.
+        This concerns users that have a znode with non-standard escaping. Their standard znode would otherwise be
+        created as an empty parent, which a broker may read as the user's config.
         """
         if self._writes_one_znode or not spellings:
             return {}

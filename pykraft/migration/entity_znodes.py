@@ -50,7 +50,7 @@ class EntityZnodes:
         return applied == self._in_force(self.path, wanted).keys()
 
     def conflict(self) -> AmbiguousEntityError | None:
-        """Return the error for two znodes from which a broker takes different values for one key."""
+        """Return an error if two of the entity's znodes give a broker different values for one key, or else None."""
         seen: dict[str, tuple[str, str]] = {}
         for path, config in sorted(self.configs.items()):
             for key, text in self._in_force(path, config).items():
@@ -79,7 +79,7 @@ class EntityZnodes:
 
 
 def _user_znode(path: str) -> str | None:
-    """Return the name of the user's znode in a path."""
+    """Return the user name element of a path under /config/users, without unescaping it. None for other paths."""
     return path.split("/")[3] if path.startswith(paths.CONFIG_USERS) else None
 
 

@@ -46,7 +46,7 @@ class LeaderChanged:
 
 @dataclass(frozen=True, slots=True)
 class MetadataChanged:
-    """Committed records changed the image. `delta` None: the image was loaded as a whole."""
+    """Committed records have changed the image. `delta` is None if the whole image was loaded."""
 
     delta: MetadataDelta | None
     is_latest: bool = True
@@ -62,17 +62,18 @@ class ZooKeeperResponded:
 
 @dataclass(frozen=True, slots=True)
 class HeldBefore:
-    """A test pauses the driver whenever it reaches one of `states`. The next HeldBefore replaces the set."""
+    """An event for tests that makes the migration driver pause at each of `states`. It replaces any earlier set."""
 
     states: frozenset[MigrationDriverState]
 
 
 @dataclass(frozen=True, slots=True)
 class MigrationStateRead:
-    """`/migration` was read, or created. `last_claim` is the content of `/controller`.
+    """The result of reading or creating `/migration`, with the content of the related znodes.
 
-    `claim_record` is None if a later claim has made it void. `written_after_claim_ms` is the time from the last write
-    of `/controller` to that of `/migration`, by ZooKeeper's clock.
+    `last_claim` is the content of `/controller`. `claim_record` is that of `/pykraft-claiming-log`, or None if a later
+    takeover has made it stale. `written_after_claim_ms` is the time from the last write of `/controller` to that of
+    `/migration`, by ZooKeeper's clock.
     """
 
     job: int

@@ -1,4 +1,4 @@
-"""Decides how long a change that creates a log is kept from the ZooKeeper-mode brokers. Pure.
+"""Decides how long a change that creates a replica's log is withheld from the ZooKeeper-mode brokers. Pure.
 
 A ZooKeeper-mode broker reads a topic's config from ZooKeeper when it creates a log. If the config is not there yet, the
 log gets the wrong one. If ZooKeeper does not respond, the broker blocks, and applies no further request. So a change
@@ -23,7 +23,10 @@ from pykraft.image.model import ResourceType, TopicImage
 HELD_CHANGES_MAX: Final = 10_000
 """The maximum number of separately tracked changes that wait for ZooKeeper. Further ones merge with the last."""
 UNWRITTEN_NAMES_MAX: Final = 100_000
-"""The maximum number of topics tracked as having a config not yet in ZooKeeper. Beyond it, all topics count so."""
+"""The maximum number of topics whose pending config writes to ZooKeeper are tracked by name.
+
+Above this limit, every topic is assumed to have a pending write.
+"""
 
 
 class _HeldChange(NamedTuple):
@@ -117,7 +120,7 @@ class HeldChanges:
 
 
 def _adds_replica(change: TopicDelta, topic: TopicImage) -> bool:
-    """Return whether the change that has led to `topic` assigns a partition to a broker that did not have it."""
+    """Return whether `change` assigns a new replica to any broker. `topic` is the state after the change."""
     for number, before in change.partitions.items():
         replicas = topic.partitions[number].replicas
         if before is None or (replicas != before.replicas and not set(replicas) <= set(before.replicas)):

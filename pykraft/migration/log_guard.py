@@ -1,4 +1,4 @@
-"""The guard `older-log`: decides whether a leader's metadata log may go on writing ZooKeeper. Pure.
+"""The safety check `older-log`: stops a leader with an outdated metadata log from overwriting ZooKeeper. Pure.
 
 A new leader in dual write makes ZooKeeper equal to its log, which deletes topics if ZooKeeper was written from another
 log. So before its claim, the leader reads `/migration`, `/controller` and the znodes of `refused_logs` and
@@ -70,7 +70,7 @@ class LogGuard:
 
     @property
     def holds_claim(self) -> bool:
-        """Whether an earlier leader of this very log holds `/controller`."""
+        """Whether `/controller` is held by an earlier KRaft leader that used the same metadata log as this node."""
         record, holder = self._read.claim_record, self._read.last_claim
         if holder is None or not isinstance(record, claim_record.ClaimRecord):
             return False

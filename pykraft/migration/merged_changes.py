@@ -1,6 +1,7 @@
-"""pykraft's way to write to ZooKeeper: all changes since the last write are one delta, and no failure loses one.
+"""Merges all metadata changes since the last ZooKeeper write into one delta, so that a failed write loses none.
 
-With `like_kafka`, this holds only the changes that precede DUAL_WRITE; later ones go to the `write_queue`.
+This is pykraft's default. With `like_kafka`, only the changes that precede DUAL_WRITE are merged, and later ones go to
+the `write_queue`.
 """
 
 from __future__ import annotations
@@ -67,9 +68,9 @@ class MergedChanges:
         self._follows_reconcile = True
 
     def on_job_failed(self, *, in_dual_write: bool) -> None:
-        """Drop the pending changes after a failed job, because a full reconciliation follows.
+        """Drop the pending changes after a failed ZooKeeper job, because a full reconciliation will cover them.
 
-        It must be requested only in dual write; in earlier states it runs anyway.
+        In dual write, this requests the reconciliation. In earlier states the driver runs one anyway.
         """
         self.delta = None
         self.needs_reconcile |= in_dual_write
@@ -100,9 +101,9 @@ class MergedChanges:
 
 
 def _keep_removed_topics(pending: MetadataDelta, change: MetadataDelta) -> None:
-    """Keep in `pending` the deletion of a topic that was also created within it, which merging would drop.
+    """Restore the topic deletions of `change` that cancelled out against a creation when merged into `pending`.
 
-    The concurrent reconciliation may have created that topic's znodes.
+    They must still be written, because a concurrent reconciliation may have created the topics' znodes.
     """
     for topic_id, topic in change.topics.items():
         if topic.removed is not None and topic_id not in pending.topics:

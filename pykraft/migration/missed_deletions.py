@@ -1,10 +1,11 @@
-"""The deletions that each ZooKeeper-mode broker has not confirmed: its lost replicas, and deleted topics. Pure.
+"""Tracks the replica and topic deletions that each ZooKeeper-mode broker has not confirmed. Pure.
 
-FULL requests do not replace them: brokers before 3.6.1 conclude nothing from those, and later ones reject a FULL
-LeaderAndIsr while one of their logs has no topic id. The old log would then keep a new topic from using its name.
+These must be resent, because FULL requests are not enough. Brokers before 3.6.1 infer no deletions from them, and later
+brokers reject a FULL LeaderAndIsr while one of their logs has no topic id. A leftover log would then keep a new topic
+from using its name.
 
-A `position` is the place of a change in the order in which brokers get the changes. StopReplica names no topic id, so
-only positions tell whether a request settles a loss, or belongs to an earlier topic of that name.
+A `position` is the sequence number of a change in the order in which brokers get the changes. StopReplica has no topic
+id, so only positions show whether a request covers a pending deletion or an earlier topic of the same name.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class MissedDeletions:
         self._deleted: deque[tuple[int, TopicDelta]] = deque(maxlen=topics_max)
 
     def set_brokers(self, registrations: Iterable[BrokerRegistration], position: int) -> None:
-        """Set the brokers that are registered in ZooKeeper mode. In KRaft mode, a broker reads deletions in the log."""
+        """Set the ZooKeeper-mode brokers to track. KRaft brokers need no tracking: they read deletions from the log."""
         known, self._brokers = self._brokers, {}
         for registration in registrations:
             broker = known.get(registration.id) or _Broker(registration.incarnation_id, position)
@@ -150,7 +151,7 @@ class MissedDeletions:
         return list(found.values())
 
     def of_broker(self, image: Image, broker_id: int) -> Missed:
-        """Return the deletions that a broker has to get with the full metadata of `image`."""
+        """Return the unconfirmed replica and topic deletions to send to a broker along with a full metadata update."""
         broker = self._brokers[broker_id]
         topics = [change for position, change in self._deleted if position > broker.informed_position]
         return Missed(self.replicas_to_stop(image, broker_id), topics, may_lack_metadata=not broker.has_metadata)

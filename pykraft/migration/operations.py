@@ -77,10 +77,10 @@ class ZkOperationType(StrEnum):
 
 
 class ZkOperation(msgspec.Struct, frozen=True, gc=False):
-    """One change: `subject` names what changes, `ops` are the operations on ZooKeeper, parents before children.
+    """One logical change to ZooKeeper: its `subject`, such as a topic, and its znode `ops`, parents first.
 
-    The ops assume which znodes exist; when ZooKeeper rejects them, `repair` adapts them. `problem` tells an
-    operator what the ops do not show.
+    The ops are planned on assumptions about which znodes exist. If ZooKeeper rejects them, `repair` adapts them.
+    `problem` is an optional explanation for the operator.
     """
 
     type: ZkOperationType
@@ -98,11 +98,11 @@ def count_by_type(operations: Iterable[ZkOperation]) -> Counter[str]:
 
 
 def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterator[list[Op]]:
-    """Split ops, in order, into lists that each fit one transaction with its fence.
+    """Split ops, in order, into lists that each fit one ZooKeeper transaction along with the fencing operations.
 
-    The writes of one entity and their notification stay together where they fit, so that an interruption leaves neither
-    two znodes that contradict each other, nor a change of which the brokers are never told. So do a new topic's znode
-    and its config. An op that is too large by itself gets a list of its own; the port refuses it with its size.
+    Where they fit, an entity's writes stay with their change notification, and a new topic's znode with its config. An
+    interruption then leaves no contradictory znodes and no unannounced change. An op that is too large gets its own
+    list, which the ZooKeeper client later rejects.
     """
     batch: list[Op] = []
     size = fence_bytes = FENCE_BYTES_MAX + FENCE_OPERATIONS * len(chroot.encode())

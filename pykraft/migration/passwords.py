@@ -83,8 +83,9 @@ class SecretForm(NamedTuple):
 
     @property
     def written(self) -> SecretForm:
-        """The parameters that pykraft encrypts with: these if supported, else defaults that the
-        same brokers can read.
+        """The encryption parameters that pykraft actually writes with.
+
+        This is `self` if it is supported, or else the defaults for GCM or CBC, which the same brokers can decrypt.
         """
         return self if self.unsupported is None else SecretForm(GCM_ALGORITHM if self.is_gcm else CBC_ALGORITHM)
 

@@ -72,9 +72,9 @@ def no_migration_possible(image: MetadataImage) -> str | None:
 def left_from_another_attempt(image: MetadataImage, stored: ZkMigrationLeadershipState) -> str | None:
     """Return a message if the log and `/migration` (`stored`) disagree on whether the metadata was copied.
 
-    Continuing from a log before its copy would empty ZooKeeper. Continuing from a log after its copy, when
-    `/migration` was deleted since, would undo what changed in ZooKeeper after the rollback. If a controller only
-    crashed after it committed the copy, its claim is still in `/migration`.
+    If only `/migration` records a copy, continuing would empty ZooKeeper. If only the log does, a rollback has deleted
+    `/migration`, and continuing would undo the later changes in ZooKeeper. A crash just after the copy was committed
+    passes this check, because `/migration` then already has the controller's epoch.
     """
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and stored.initial_migration_complete:
         return (
@@ -191,7 +191,8 @@ def topics_without_id(topics: Sequence[str]) -> str | None:
 def contents_without_record(version: MetadataVersion, scram_users: Sequence[str], tokens: Sequence[str]) -> str | None:
     """Return a message if ZooKeeper has SCRAM credentials or tokens for which `version` has no record type.
 
-    Brokers of that level have another, never used layout for the same record number, and cannot read the later one.
+    Brokers at that metadata.version could not read the records: they have an older, unused schema for the same record
+    type id.
     """
     kinds = (
         (version.is_scram_supported, scram_users, "SCRAM credentials of user", MetadataVersion.IBP_3_5_IV2),
@@ -222,8 +223,8 @@ def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState
 def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: ZkMigrationLeadershipState) -> str | None:
     """Return a message if the log lacks the committed record that `/migration` names, as a restored backup may.
 
-    `log_epochs` has each epoch of the log with its first offset. The leader has not written ZooKeeper in its own
-    epoch yet. Nothing is known about a record before the log's start.
+    `log_epochs` has each epoch of the log with its first offset. Call this before the leader writes to ZooKeeper in its
+    own epoch. A record before the log start offset is assumed to match.
     """
     offset = state.kraft_metadata_offset
     epoch = state.kraft_metadata_epoch

@@ -43,10 +43,10 @@ from pykraft.protocol.uuids import ZERO_UUID, Uuid
 LEADER_AND_ISR_VERSION = 7
 UPDATE_METADATA_VERSION = 8
 STOP_REPLICA_VERSION = 4
-"""The StopReplica version sent to brokers.
+"""The StopReplica version sent to brokers, which has the isKRaftController field.
 
-Like those of the other two requests, it has isKRaftController, and is the newest at metadata.version 3.4-IV0, which a
-migration requires.
+As for LeaderAndIsr and UpdateMetadata, it is the newest version at 3.4-IV0, the minimum metadata.version for a
+migration.
 """
 
 LEADER_DURING_DELETE = -2
@@ -81,7 +81,10 @@ class LostReplica(NamedTuple):
 
 
 class Missed(NamedTuple):
-    """The deletions that one broker has missed. `topics` are the latest of all deleted topics, oldest first."""
+    """The replica and topic deletions that one broker has missed.
+
+    `topics` is a suffix of the cluster's list of deleted topics, oldest first.
+    """
 
     replicas: Sequence[LostReplica]
     topics: Sequence[TopicDelta]
@@ -160,10 +163,11 @@ class Propagator:
     def missed(
         self, image: Image, missed: Mapping[int, Missed], zk_controller_epoch: int
     ) -> tuple[ControlRequests, ControlRequests]:
-        """Return the requests for the deletions that brokers have missed: before the full metadata, and after it.
+        """Build the requests that resend missed deletions: those to send before a full update, and those after it.
 
-        StopReplica comes before, and so do the deleted topics unless the broker may lack metadata. After the full
-        metadata, only a name that no topic has now can be deleted. Brokers before 3.6.1 would keep listing it.
+        StopReplica goes before. Topic deletions in UpdateMetadata go before too, unless the broker may have no metadata
+        yet. In that case they go after, and skip names that are in use again. Without them, brokers before 3.6.1 would
+        keep listing the deleted topics.
         """
         before, after = _Batch(self, image, zk_controller_epoch), _Batch(self, image, zk_controller_epoch)
         shared_states: dict[tuple[int, bool], list[UpdateMetadataTopicState]] = {}
@@ -202,10 +206,10 @@ class Propagator:
 
 
 def incremental(full: ControlRequest) -> ControlRequest:
-    """Return a FULL request as an INCREMENTAL one, from which a broker concludes no deletion.
+    """Return a copy of a FULL request with type INCREMENTAL, from which a broker infers no deletions.
 
-    This follows each FULL UpdateMetadata. If that has replaced a topic with a newer one of the same name,
-    ZkMetadataCache loses the topic's id, and in Kafka 3.6.1 also its partitions.
+    The copy is sent after each FULL UpdateMetadata to repair the broker's ZkMetadataCache. When a FULL request replaces
+    a topic with a newer one of the same name, the cache loses the topic's id, and in Kafka 3.6.1 also its partitions.
     """
     return replace(full, type=RequestType.INCREMENTAL)
 
@@ -226,9 +230,9 @@ def repeatable(request: ControlRequest) -> ControlRequest:
 def _for_any_cache(deleted: UpdateMetadataTopicState) -> UpdateMetadataTopicState:
     """Make an UpdateMetadata topic deletion safe for a broker that may not know the topic.
 
-    The result adds one partition and deletes it again, because ZkMetadataCache stores the id of a deleted topic too,
-    and removes it only together with a last partition. Without an id, the request would hide the partitions of an older
-    topic of that name from the next FULL request.
+    The broker's ZkMetadataCache stores even a deleted topic's id, and drops it only when it removes the topic's last
+    partition. So the result adds one partition and deletes it again. Omitting the id instead would hide the partitions
+    of an older topic of that name from the next FULL request.
     """
     first = deleted.partition_states[0]
     return replace(deleted, partition_states=[*deleted.partition_states, replace(first, leader=NO_LEADER), first])
@@ -293,8 +297,9 @@ class _Batch:
                 self.add(broker_id, self.stop_replica(broker_id, stops[broker_id]))
 
     def add_changed(self, hosted: _Hosted, stops: _Stops, delta: MetadataDelta) -> dict[bytes, list[int]]:
-        """Add a delta's partitions to the LeaderAndIsr and StopReplica contents, and return their
-        numbers by topic id.
+        """Add a delta's partitions to the LeaderAndIsr entries `hosted` and the StopReplica entries `stops`.
+
+        Returns the changed partition numbers by topic id.
         """
         changed = {}
         for topic_id, change in delta.topics.items():
@@ -309,7 +314,10 @@ class _Batch:
         return changed
 
     def add_unchanged(self, hosted: _Hosted, changed: dict[bytes, list[int]]) -> None:
-        """Add the unchanged partitions of the brokers in `hosted` to their LeaderAndIsr contents, and to `changed`."""
+        """Add the unchanged partitions of each broker in `hosted` to that broker's LeaderAndIsr entries.
+
+        The added partitions are also recorded in `changed`, which has partition numbers by topic id.
+        """
         for topic in self._image.topics_by_id.values():
             for number in sorted(topic.partitions.keys() - changed.get(topic.id, ())):
                 if not hosted.keys().isdisjoint((state := topic.partitions[number]).replicas):

@@ -42,11 +42,12 @@ def epoch_starts(epochs: Sequence[tuple[int, int]], timestamps_ms: Mapping[int, 
 
 
 class RefusedLogs(msgspec.Struct, frozen=True):
-    """The content of `/pykraft-refused-logs`. `logs` identifies each outdated metadata log by one of its records.
+    """The content of `/pykraft-refused-logs`: the outdated metadata logs that must not overwrite ZooKeeper.
 
-    `migration` has the four numbers of `/migration` at the refusal. Other numbers end the refusal: the operator, or a
-    controller that does not know this znode, has written them. None means that the leader of a newer log has claimed
-    ZooKeeper since. The refusal then holds whatever that leader writes, because a refused voter may still return.
+    `logs` identifies each log by one of its records. `migration` is the content of `/migration` when they were
+    rejected. The ban ends if the operator, or a controller unaware of this znode, changes that content. `migration` is
+    None once the leader of a newer log has taken over ZooKeeper. The ban then holds regardless of `/migration`, because
+    a rejected voter may still return.
     """
 
     logs: tuple[EpochStart, ...]
@@ -123,8 +124,8 @@ def _in_force(stored: Stored, migration: ZkMigrationLeadershipState) -> tuple[Ep
 def _begins_after(log: Sequence[EpochStart], record: EpochStart) -> bool:
     """Return whether the log starts after `record` in offset, epoch and time, and so may once have contained it.
 
-    The time matters: the newest log may begin at a later offset and epoch too, but with a record from before the
-    refusal.
+    `record` identifies a rejected log. The up-to-date log can also start at a later offset and epoch, but is told apart
+    by a first record that predates the rejection.
     """
     if not log:
         return False

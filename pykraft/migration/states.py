@@ -21,9 +21,9 @@ class MigrationDriverState(Enum):
     UNINITIALIZED = "UNINITIALIZED"
     """The node has started, and has not read `/migration` yet."""
     INACTIVE = "INACTIVE"
-    """The node writes nothing: it is a standby, has lost its claim, or has a log that rules a migration out."""
+    """The node writes nothing: it is a standby, has lost `/controller`, or has a log that cannot be migrated."""
     WAIT_FOR_CONTROLLER_QUORUM = "WAIT_FOR_CONTROLLER_QUORUM"
-    """The node leads. It waits until its log fits `/migration`, and before the copy until all voters are ready."""
+    """The leader waits until its log matches `/migration` and, before the initial copy, until all voters are ready."""
     WAIT_FOR_BROKERS = "WAIT_FOR_BROKERS"
     """The leader waits until all brokers that ZooKeeper knows have registered, and the znodes can be copied."""
     BECOME_CONTROLLER = "BECOME_CONTROLLER"
@@ -114,10 +114,10 @@ def next_state(current: MigrationDriverState, trigger: Trigger) -> MigrationDriv
 
 
 class ZkMigrationLeadershipState(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known about the migration in ZooKeeper: four numbers stored in `/migration`, the rest in memory.
+    """The migration's leadership and progress. The `kraft_*` fields are stored in `/migration`, the rest in memory.
 
-    `migration_zk_version` and `controller_epoch_zk_version` are znode versions, −2 when not known: writing with
-    them fails instead of matching any version.
+    `migration_zk_version` and `controller_epoch_zk_version` are znode versions. They are −2 while unknown, so that a
+    conditional write fails instead of matching any version.
     """
 
     kraft_controller_id: int = -1

@@ -59,9 +59,11 @@ class WriteQueue:
         return ReleaseRpcs(self._writes.popleft().is_lost)
 
     def on_rejected(self) -> ReleaseRpcs | None:
-        """Drop the oldest change after ZooKeeper rejected it, and return the effect that drops its broker requests.
+        """Give up the oldest queued change after ZooKeeper has rejected its write.
 
-        If it still has operations, return None instead: one more attempt stores only its offset in `/migration`.
+        If the change has operations, they are discarded and None is returned, so that one more attempt stores only its
+        offset in `/migration`. Otherwise the change is removed, and the result is the effect that drops its broker
+        requests.
         """
         write = self._writes[0]
         write.is_lost = True

@@ -102,9 +102,9 @@ Configs: TypeAlias = Mapping[str, dict[str, str]]
 
 
 class ZkContents(msgspec.Struct):
-    """Everything that is migrated. Configs and quotas are keyed by the path of their znode; quotas include SCRAM.
+    """All ZooKeeper metadata that is migrated. Configs and quotas (including SCRAM) are keyed by znode path.
 
-    Content that a reconcile cannot read is missing here, so the reconcile writes it again. `unreadable` has its
+    In a reconciliation, znodes that cannot be decoded are left out, so that they get rewritten. `unreadable` has their
     errors by path.
     """
 

@@ -55,7 +55,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData
 from pykraft.zookeeper.znodes import PartitionState, ProducerIdBlock, TopicAssignment
 
 DUAL_WRITE_PRODUCER_BROKER: Final = -1
-"""The owner of a producer id block that a KRaft controller writes."""
+"""The broker id that a KRaft controller writes into `/latest_producer_id_block`."""
 STATE_WRITES_MAX: Final = 1_000
 """The maximum number of consecutive writes that raise a state znode's version towards the partition epoch.
 
@@ -104,7 +104,8 @@ class ZkPlanner:
         """Whether a new topic's config is written with the topic and gets a change notification, even if it is empty.
 
         After a rejected write, a broker may already have created the topic's logs without a config, or with that of a
-        deleted topic of the same name. A diff instead reports the missing config separately.
+        deleted topic of the same name. This is false for a plan that only serves as a diff, which lists the config
+        separately.
         """
         return self.tidies and not self.differences.as_kafka(Difference.ZOOKEEPER_FIRST)
 
@@ -255,10 +256,11 @@ class ZkPlanner:
         return operations
 
     def _delete_topic(self, name: str, partitions: Iterable[int], *, is_replaced: bool) -> ZkOperation:
-        """Delete a topic's znodes. If a new topic replaces it, only its partitions: the rest is for `_create_topic`.
+        """Plan the deletion of a topic's znodes.
 
-        A broker must not find the config missing between the two: it may have the new topic's logs already. And a sync
-        must not find the config without its topic, which it would report as a leftover.
+        If a new topic replaces it and `_announces_new_topics` holds, the topic and config znodes are left for
+        `_create_topic` to overwrite. Deleting the config could hide it from a broker that already has the new topic's
+        logs. Deleting only the topic would make a reconciliation report the config as a leftover.
         """
         ops: list[Op] = [op for number in sorted(partitions) for op in _delete_partition(name, number)]
         ops.append(Delete(paths.topic_partitions(name), ANY_VERSION))
@@ -474,7 +476,7 @@ def _directories(partition: PartitionRegistration) -> tuple[Uuid, ...]:
 
 
 def _is_as_assumed(partition: PartitionRegistration) -> bool:
-    """Whether a partition has the state that Kafka assumes where the state's znode is missing."""
+    """Return whether a partition is in the initial state that Kafka assumes if it has no state znode."""
     return not partition.partition_epoch and partition.isr == partition.replicas and not _directories(partition)
 
 
