@@ -94,7 +94,7 @@ def log_with(*records: Message, byte: int = 0, value: int | None = None) -> Muta
 
 
 async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
-    """Check that the metadata log has none of these kinds of encoding irregularities.
+    """Check that the metadata log shows none of these deviations from what Kafka writes.
 
     Otherwise raises a FailedError that lists the result for each kind.
     """

@@ -141,8 +141,9 @@ class _Group:
         return revoked()
 
     def settle(self) -> None:
-        """Send heartbeats until each partition has an owner, and no member is idle among those with equal
-        subscriptions.
+        """Send heartbeats until each subscribed partition has an owner that has acknowledged it.
+
+        If all members have the same subscription and there are enough partitions, each member must get at least one.
         """
 
         def is_settled() -> bool:
