@@ -90,12 +90,12 @@ class KnownFailures:
 
         A listed case that failed because the target exited or became unreachable also keeps its entry.
         """
-        tested = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR, Verdict.FAIL)}
+        tested = {result.id for result in results if result.verdict not in (Verdict.SKIP, Verdict.ERROR, Verdict.FAIL)}
         notes = {id_: note for id_, note in self.listed.items() if id_ not in tested}
-        for each in results:
-            if each.verdict is Verdict.KNOWN:
-                note = each.reason or outcome(each)
-                notes[each.id] = " ".join(note.splitlines())
+        for result in results:
+            if result.verdict is Verdict.KNOWN:
+                note = result.reason or outcome(result)
+                notes[result.id] = " ".join(note.splitlines())
         lines = [f"{id_}  # {note}" if note else id_ for id_, note in sorted(notes.items())]
         path.write_text("\n".join([f"{HEADER} {FORMAT}", *lines, ""]), "utf-8")
 

@@ -272,20 +272,20 @@ def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchang
     """
     found, size = [], 0
     requests: dict[tuple[int, bytes], bytes] = {}
-    for each in sorted(frames(list(sent)), key=lambda each: each.time_s):
-        size += len(each.data)
+    for frame in sorted(frames(list(sent)), key=lambda frame: frame.time_s):
+        size += len(frame.data)
         if size > bytes_max:
             break
-        data, api, version = each.data, "", -1
-        if each.is_request and data:
-            requests[each.connection, data[8:12]] = data[4:]
+        data, api, version = frame.data, "", -1
+        if frame.is_request and data:
+            requests[frame.connection, data[8:12]] = data[4:]
             request = Request(KafkaRequest(data[4:], "", is_incoming=True), 0)
             with suppress(ProtocolError):  # Some cases send malformed requests on purpose.
                 api, version = request.api, request.version
-        elif data and not each.to_target:
-            data = _without_secrets(requests.get((each.connection, data[4:8])), data)
-        to = "target" if each.to_target else "suite"
-        found.append(Exchange(round(each.time_s, 4), each.connection, to, data.hex(), api, version))
+        elif data and not frame.to_target:
+            data = _without_secrets(requests.get((frame.connection, data[4:8])), data)
+        to = "target" if frame.to_target else "suite"
+        found.append(Exchange(round(frame.time_s, 4), frame.connection, to, data.hex(), api, version))
     return found
 
 

@@ -67,8 +67,8 @@ async def are_assigned(broker: Broker, partitions: Sequence[Topic], ids: list[Uu
             if names := sorted(held & assigned.keys()):
                 path = Path(result.log_dir)
                 directory = (path in broker.log_dirs and stored_directory_id(path)) or assigned[names[0]]
-                told = sorted(name for name, found in assigned.items() if found == directory)
-                require(told == names, f"replicas that are assigned to {path}", names, told)
+                at_controller = sorted(name for name, found in assigned.items() if found == directory)
+                require(at_controller == names, f"replicas that are assigned to {path}", names, at_controller)
 
     await broker.eventually(check)
 

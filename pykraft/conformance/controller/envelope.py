@@ -83,9 +83,9 @@ async def _expect_inner_responses(controller: Controller, *, of_newest_versions:
 
     `of_newest_versions` selects either the newest version of each API or all of its older versions.
     """
-    answered = await answered_samples(controller, [key for key in FORWARDED if key in controller.versions])
+    samples = await answered_samples(controller, [key for key in FORWARDED if key in controller.versions])
     correlation_ids = cycle(CORRELATION_IDS if of_newest_versions else [CORRELATION_ID])
-    for request, version, _ in answered:
+    for request, version, _ in samples:
         if (version == controller.version(request.API_KEY)) == of_newest_versions:
             correlation_id = next(correlation_ids)
             envelope = await forward(controller, sent(request, version, correlation_id))

@@ -52,8 +52,8 @@ async def closes(controller: Controller, data: bytes) -> None:
 async def _mixed_requests(controller: Controller) -> list[tuple[Message, int]]:
     """Return (request, version) pairs that exercise a controller's network, Raft and metadata layers."""
     keys = ApiKey.CREATE_TOPICS, ApiKey.DESCRIBE_QUORUM, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH_SNAPSHOT
-    answered = await answered_samples(controller, [key for key in keys if key in controller.versions])
-    newest = {request.API_KEY: (request, version) for request, version, _ in answered}
+    samples = await answered_samples(controller, [key for key in keys if key in controller.versions])
+    newest = {request.API_KEY: (request, version) for request, version, _ in samples}
     return [(ApiVersionsRequestData(), 0), *newest.values()]
 
 

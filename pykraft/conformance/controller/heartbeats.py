@@ -70,8 +70,8 @@ NOT_FENCED: Final = on("BrokerHeartbeat", wantFence=True, change_request={"want_
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )
 async def not_registered(controller: Controller) -> None:
-    for (broker_id, epoch), wish in product((await unregistered_senders(controller)).values(), WISHES):
-        request = BrokerHeartbeatRequestData(broker_id, epoch, CAUGHT_UP_OFFSET, **wish)
+    for (broker_id, epoch), flags in product((await unregistered_senders(controller)).values(), WISHES):
+        request = BrokerHeartbeatRequestData(broker_id, epoch, CAUGHT_UP_OFFSET, **flags)
         await rejects(controller, request, ErrorCode.STALE_BROKER_EPOCH, is_fenced=True)
 
 
@@ -86,9 +86,9 @@ async def not_registered(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )
 async def another_epoch(controller: Controller) -> None:
-    for broker, wish in product(await registered_brokers(controller), WISHES):
+    for broker, flags in product(await registered_brokers(controller), WISHES):
         requests = {
-            label: broker.heartbeat_request(broker_epoch=epoch, **wish)
+            label: broker.heartbeat_request(broker_epoch=epoch, **flags)
             for label, epoch in broker.wrong_epochs().items()
         }
         expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)

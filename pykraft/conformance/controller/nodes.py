@@ -175,8 +175,8 @@ async def unknown_controller(controller: Controller) -> None:
 async def unregistered_alive(controller: Controller) -> None:
     for broker in await registered_brokers(controller):
         await unregister(controller, broker)
-        for wish in WISHES:
-            await rejects(controller, broker.heartbeat_request(**wish), ErrorCode.STALE_BROKER_EPOCH)
+        for flags in WISHES:
+            await rejects(controller, broker.heartbeat_request(**flags), ErrorCode.STALE_BROKER_EPOCH)
         if controller.is_varied:
             broker.restart()
         await broker.serve()

@@ -315,9 +315,9 @@ async def replaced(controller: Controller) -> None:
     epochs = broker.epoch, broker.previous_epoch
     await broker.reincarnate()
     for _ in "before the new incarnation's first heartbeat", "after it":
-        for epoch, wish in product(epochs, WISHES):
+        for epoch, flags in product(epochs, WISHES):
             await rejects(
-                controller, broker.heartbeat_request(broker_epoch=epoch, **wish), ErrorCode.STALE_BROKER_EPOCH
+                controller, broker.heartbeat_request(broker_epoch=epoch, **flags), ErrorCode.STALE_BROKER_EPOCH
             )
         await broker.heartbeat()
 
@@ -511,8 +511,8 @@ async def at_the_same_time(controller: Controller) -> None:
         expect_rejection(response, ErrorCode.DUPLICATE_BROKER_REGISTRATION)
     loser, winner = sorted(each.broker_epoch for each in responses)
     broker.epoch = winner
-    for wish in WISHES:
-        await rejects(controller, broker.heartbeat_request(broker_epoch=loser, **wish), ErrorCode.STALE_BROKER_EPOCH)
+    for flags in WISHES:
+        await rejects(controller, broker.heartbeat_request(broker_epoch=loser, **flags), ErrorCode.STALE_BROKER_EPOCH)
         await broker.unfence()
 
 

@@ -171,19 +171,21 @@ class _Group:
         """Require ConsumerGroupDescribe to eventually show a Stable group with the heartbeats'
         assignments and epochs.
         """
-        told: list[str] = []
+        expected: list[str] = []
         described: list[str] = []
 
         def agrees() -> bool:
             self.settle()
-            told[:] = ["Stable", *sorted(f"{self.text(one.assigned)} in epoch {one.epoch}" for one in self.members)]
+            expected[:] = ["Stable", *sorted(f"{self.text(one.assigned)} in epoch {one.epoch}" for one in self.members)]
             groups = self._t.prepare(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self._t.group]).groups
             members = (member for group in groups for member in group.members)
             described[:] = [*(group.group_state for group in groups), *sorted(map(self._described, members))]
-            return told == described
+            return expected == described
 
         if K.CONSUMER_GROUP_DESCRIBE in self._t.client.versions and not self._t.repeat_until(agrees):
-            raise FailedError("the group in ConsumerGroupDescribe", "; ".join(told), "; ".join(described), Level.SHOULD)
+            raise FailedError(
+                "the group in ConsumerGroupDescribe", "; ".join(expected), "; ".join(described), Level.SHOULD
+            )
 
     def _described(self, member: ApiStruct) -> str:
         topics = member.assignment.topic_partitions

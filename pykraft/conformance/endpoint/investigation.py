@@ -70,15 +70,17 @@ class Investigation:
         whole, deadline_s = self._episode.steps, real_time.monotonic() + SHRINKING_S_MAX
         if self._evidence(whole) is None:
             return None
-        steps = shrunk(whole, lambda each: real_time.monotonic() < deadline_s and self._evidence(each) is not None)
-        for each in [steps] if steps is whole else [steps, whole]:
-            if evidence := self._evidence(each, is_patient=True):
-                if unusual := self._unusual_behind(each):
+        steps = shrunk(
+            whole, lambda candidate: real_time.monotonic() < deadline_s and self._evidence(candidate) is not None
+        )
+        for candidate in [steps] if steps is whole else [steps, whole]:
+            if evidence := self._evidence(candidate, is_patient=True):
+                if unusual := self._unusual_behind(candidate):
                     evidence = evidence._replace(symptom=evidence.symptom.only_with(unusual), unusual=unusual)
                 if evidence.difference.actual is NO_RESPONSE or rejecting_client(evidence.difference):
                     return evidence  # No Kafka release omits a response or sends such a null.
                 others = (other for other in OTHER_RELEASES if other != self._clusters.release)
-                return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
+                return evidence._replace(like=next((other for other in others if self._agrees(candidate, other)), None))
         return None
 
     def _unusual_behind(self, steps: Sequence[Step]) -> Unusual | None:

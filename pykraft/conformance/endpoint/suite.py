@@ -202,12 +202,12 @@ class _Run:
 
     def report(self, known: KnownFailures) -> report.Report:
         plan, target, tally = self._plan, self._clusters.target, self._search.tally
-        cases = [each for each in self._results.cases() if each.id in tally.causes or plan.includes(each.id)]
-        for each in (each for each in cases if each.rows):
-            each.rerun = self._command("--seed", str(tally.seeds.get(each.id, plan.seed)), "--case", each.id)
-            known.apply(each, tally.causes[each.id].symptom.wider_ids if each.id in tally.causes else ())
-            if each.verdict is report.Verdict.KNOWN and each.title.startswith(each.reason or ""):
-                each.reason = each.title  # Keep a user's note, but replace a general title with the specific one.
+        cases = [case for case in self._results.cases() if case.id in tally.causes or plan.includes(case.id)]
+        for case in (case for case in cases if case.rows):
+            case.rerun = self._command("--seed", str(tally.seeds.get(case.id, plan.seed)), "--case", case.id)
+            known.apply(case, tally.causes[case.id].symptom.wider_ids if case.id in tally.causes else ())
+            if case.verdict is report.Verdict.KNOWN and case.title.startswith(case.reason or ""):
+                case.reason = case.title  # Keep a user's note, but replace a general title with the specific one.
         if self.outage is not None:
             cases.insert(0, self._results.outage(self.outage))
         arguments = [
@@ -215,7 +215,7 @@ class _Run:
             str(plan.seed),
             *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"]),
         ]
-        arguments += (word for each in plan.cases for word in ("--case", each))
+        arguments += (word for case in plan.cases for word in ("--case", case))
         facts = report.Target(
             "endpoint",
             None,

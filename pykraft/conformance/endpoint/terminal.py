@@ -111,13 +111,18 @@ def _evidence(result: Result, *, verbose: bool) -> Iterator[Line]:
 def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
     rows = [("API", "requests", "versions compared", "advertised, not compared")]
     left_out: dict[str, list[str]] = {}
-    for each in report.coverage:
-        if each.reason is None:
+    for coverage in report.coverage:
+        if coverage.reason is None:
             rows.append(
-                (each.api, str(each.requests), version_ranges(each.compared), version_ranges(each.not_compared))
+                (
+                    coverage.api,
+                    str(coverage.requests),
+                    version_ranges(coverage.compared),
+                    version_ranges(coverage.not_compared),
+                )
             )
         else:
-            left_out.setdefault(each.reason, []).append(each.api)
+            left_out.setdefault(coverage.reason, []).append(coverage.api)
     width = max(len(row[2]) for row in rows)
     for number, (api, requests, compared, others) in enumerate(rows):
         yield [(f"{api:<24}{requests:>8}  {compared:<{width}}  {others}".rstrip(), "" if number else "title")]

@@ -105,9 +105,9 @@ class Wording:
 
         The last has all fields; the others show the errors or ids in their response.
         """
-        for each in self._evidence.sequence:
-            step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
-            is_last = each is self._evidence.sequence[-1]
+        for compared in self._evidence.sequence:
+            step, outcome = compared.step, "waits" if compared.actual is WAITS else compared.actual
+            is_last = compared is self._evidence.sequence[-1]
             request = (
                 "that has waited" if step.sending is end_join else self._struct(step.request, step.version, is_last)
             )
@@ -118,8 +118,10 @@ class Wording:
                 granted = {name: values(outcome, step.version, [name])[:1] for name in _GRANTED if not errors}
                 shown = (f"{camel_case(name)}={found[0]}" for name, found in granted.items() if found)
                 outcome = " ".join([*errors, *shown])
-            is_told = outcome and not is_last
-            yield self._short(f"{api_name(each.key)} v{step.version} {request}{f' → {outcome}' if is_told else ''}")
+            shows_outcome = outcome and not is_last
+            yield self._short(
+                f"{api_name(compared.key)} v{step.version} {request}{f' → {outcome}' if shows_outcome else ''}"
+            )
 
     def _short(self, words: str) -> str:
         for name, short in self._names.items():

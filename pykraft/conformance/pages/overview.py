@@ -68,12 +68,12 @@ def _findings(column: int, name: str, report: Report) -> Element:
         if more := items[NEXT_MAX[heading] :]:
             summary = e("summary", f"{len(more)} more")
             parts.append(e("details", summary, e("ul", *more, class_="causes"), class_="more"))
-    judged = without_combined(abilities(report.cases) or report.abilities)
+    shown_abilities = without_combined(abilities(report.cases) or report.abilities)
     parts += (e("p", sentence, class_="fail") for sentence in lockouts(report))
     for title, symbol, class_ in _ABILITIES:
         items = [
             e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
-            for each in judged
+            for each in shown_abilities
             if heading_of(each) == title
         ]
         listed = e("ul", *items, class_="abilities works" if title == "Can" else "abilities")
@@ -81,7 +81,9 @@ def _findings(column: int, name: str, report: Report) -> Element:
             parts.append(e("details", e("summary", f"{len(items)} {title.lower()}"), listed, class_="more"))
         elif items:
             parts += e("h2", title), listed
-    about = [f"{sum(each.works is True for each in judged)} of {len(judged)} abilities"] * bool(judged)
+    about = [f"{sum(each.works is True for each in shown_abilities)} of {len(shown_abilities)} abilities"] * bool(
+        shown_abilities
+    )
     about += [counted(len(found), "cause")] * bool(found)
     return e("details", e("summary", e("b", name), " ", e("small", ", ".join(about))), *parts, open=not column)
 

@@ -244,15 +244,15 @@ class Recorder:
         builder = self.builder
         names = {topic_id: name for name, topic_id in builder.topic_ids.items()}
         sent = {
-            (topic.name or names.get(topic.topic_id, ""), each.index): each.records
+            (topic.name or names.get(topic.topic_id, ""), entry.index): entry.records
             for topic in request.topic_data
-            for each in topic.partition_data
+            for entry in topic.partition_data
         }
         for topic in response.responses:
-            for each in (each for each in topic.partition_responses if not each.error_code):
-                partition = topic.name or names.get(topic.topic_id, ""), each.index
+            for entry in (entry for entry in topic.partition_responses if not entry.error_code):
+                partition = topic.name or names.get(topic.topic_id, ""), entry.index
                 batch = read_header(sent[partition])
-                builder.ends[partition] = max(builder.ends.get(partition, 0), each.base_offset + batch.record_count)
+                builder.ends[partition] = max(builder.ends.get(partition, 0), entry.base_offset + batch.record_count)
                 following = batch.base_sequence + batch.record_count
                 builder.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
 
