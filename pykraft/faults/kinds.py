@@ -115,10 +115,10 @@ def options_from_text(words: RuleOptions, texts: Mapping[str, str]) -> dict[str,
     for name, text in texts.items():
         *outer, last = name.split(".")
         table = options
-        for each in outer:
-            table = table.setdefault(each, {})
+        for key in outer:
+            table = table.setdefault(key, {})
             if not isinstance(table, dict):
-                raise FaultError(f"{name}: {each} has a value already")
+                raise FaultError(f"{name}: {key} has a value already")
         value = text if name in words and words[name].form is Form.TEXT else value_from_text(text)
         table[last] = None if value == math.inf else value  # JSON has no infinity.
     return options
