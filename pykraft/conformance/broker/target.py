@@ -279,12 +279,12 @@ class Broker:
 
         ShouldShutDown is set in just one heartbeat response.
         """
-        is_told = False
+        was_sent = False
 
         def only_once(_: Request, response: Any) -> None:
-            nonlocal is_told
-            response.should_shut_down &= not is_told
-            is_told |= response.should_shut_down
+            nonlocal was_sent
+            response.should_shut_down &= not was_sent
+            was_sent |= response.should_shut_down
 
         if self.stage is not BrokerStage.STOPPING:
             await self.serving()
