@@ -137,7 +137,7 @@ class Crashes:
         self._check()
         point = _point(message)
         if point is CrashPoint.REPLY:
-            return await self._answer(message, deliver)
+            return await self._respond(message, deliver)
         if self._fires(point, message, before=True):
             self._die()
         result = await deliver(message)
@@ -146,7 +146,7 @@ class Crashes:
             self._die()
         return result
 
-    async def _answer(self, request: KafkaRequest, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
+    async def _respond(self, request: KafkaRequest, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         is_inner = _is_inner.get()
         token = _is_inner.set(True)
         try:
