@@ -113,12 +113,16 @@ class AclMatches:
         if acl_filter in self._found:
             return
         found = self._found[acl_filter] = []
-        for each in acl_filter.spelled_out(self._prefix_lengths):
-            named = tuple(field for field, value in zip(each._fields, each, strict=True) if value not in (None, ANY))
+        for exact_filter in acl_filter.spelled_out(self._prefix_lengths):
+            named = tuple(
+                field
+                for field, value in zip(exact_filter._fields, exact_filter, strict=True)
+                if value not in (None, ANY)
+            )
             if named not in self._kinds:
                 self._kinds[named] = attrgetter(*named) if named else lambda _: None, {}
             key_of, by_key = self._kinds[named]
-            found.append(by_key.setdefault(key_of(each), []))
+            found.append(by_key.setdefault(key_of(exact_filter), []))
 
     def compare(self, keyed: KeyedAcl) -> None:
         """Add an ACL to the results of each filter that it matches. Raises TooManyRecordsError above MATCHES_MAX."""

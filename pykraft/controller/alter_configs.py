@@ -145,7 +145,7 @@ def _alter_all(
     turn: TimeSlice,
     entries: Iterable[_ResourceT],
     alter: Callable[[OperationContext, ConfigResource, _ResourceT], Records],
-    answer: _ResponseFactory[_AnswerT],
+    make_response: _ResponseFactory[_AnswerT],
     *,
     validate_only: bool,
 ) -> Parts[list[_AnswerT]]:
@@ -154,7 +154,7 @@ def _alter_all(
     A duplicate resource gets an error. Raises TooManyRecordsError.
     """
     responses: list[_AnswerT] = []
-    accepted = yield from _accepted(turn, entries, answer, responses)
+    accepted = yield from _accepted(turn, entries, make_response, responses)
     refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
     records += clear_elr_records(turn.ctx.image, records)
     check_record_limit(records)
@@ -164,7 +164,7 @@ def _alter_all(
         if turn.is_over(ANSWERED_US):
             yield
         code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
-        responses.append(answer(code, message, *resource))
+        responses.append(make_response(code, message, *resource))
     return responses
 
 
@@ -196,9 +196,9 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 
 
 def _accepted(
-    turn: TimeSlice, entries: Iterable[_ResourceT], answer: _ResponseFactory[_AnswerT], answers: list[_AnswerT]
+    turn: TimeSlice, entries: Iterable[_ResourceT], make_response: _ResponseFactory[_AnswerT], responses: list[_AnswerT]
 ) -> Parts[dict[ConfigResource, _ResourceT]]:
-    """Return the resources that have a known type and occur once. Append errors for the others to `answers`."""
+    """Return the resources that have a known type and occur once. Append errors for the others to `responses`."""
     accepted: dict[ConfigResource, _ResourceT] = {}
     seen: set[ConfigResource] = set()
     repeated: set[ConfigResource] = set()
@@ -213,14 +213,16 @@ def _accepted(
             yield
         resource = ConfigResource(entry.resource_type, entry.resource_name)
         if resource.type not in known_types:
-            answers.append(answer(ErrorCode.UNSUPPORTED_VERSION, f"Unknown resource type {resource.type}.", *resource))
+            responses.append(
+                make_response(ErrorCode.UNSUPPORTED_VERSION, f"Unknown resource type {resource.type}.", *resource)
+            )
         elif resource not in seen:
             seen.add(resource)
             accepted[resource] = entry
         elif resource not in repeated:
             repeated.add(resource)
             del accepted[resource]
-            answers.append(answer(ErrorCode.INVALID_REQUEST, "Duplicate resource.", *resource))
+            responses.append(make_response(ErrorCode.INVALID_REQUEST, "Duplicate resource.", *resource))
     return accepted
 
 

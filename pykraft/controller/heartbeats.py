@@ -184,17 +184,17 @@ class BrokerHeartbeatManager:
             case SessionRemoved(broker_id):
                 self._remove(broker_id)
 
-    def _renew(self, heard: SessionRenewed, monotonic_ms: int) -> None:
-        session = self._sessions.setdefault(heard.broker_id, BrokerSession(monotonic_ms))
+    def _renew(self, renewal: SessionRenewed, monotonic_ms: int) -> None:
+        session = self._sessions.setdefault(renewal.broker_id, BrokerSession(monotonic_ms))
         session.last_contact_ms = monotonic_ms
-        session.metadata_offset = heard.metadata_offset
-        if heard.fenced:
-            self._fence(heard.broker_id)
+        session.metadata_offset = renewal.metadata_offset
+        if renewal.fenced:
+            self._fence(renewal.broker_id)
             return
-        self._tracked[heard.broker_id] = session
-        self._tracked.move_to_end(heard.broker_id)
+        self._tracked[renewal.broker_id] = session
+        self._tracked.move_to_end(renewal.broker_id)
         if session.controlled_shutdown_offset is None:  # The first offset counts.
-            session.controlled_shutdown_offset = heard.shutdown_offset
+            session.controlled_shutdown_offset = renewal.shutdown_offset
 
     def _fence(self, broker_id: int) -> None:
         """Stop tracking the session expiry of a fenced broker, and end its controlled shutdown, if any."""

@@ -325,10 +325,10 @@ class PartitionChangeBuilder:
         in_sync = record.isr if self._keeps_epoch_when_last_isr_member_stays else isr
         left_replicas = replicas is not partition.replicas and not set(partition.replicas) <= set(replicas)
         left_isr = self._bumps_epoch_on_isr_shrink and in_sync is not None and not set(partition.isr) <= set(in_sync)
-        unheard = self._bumps_epoch_on_all and any(
+        would_be_ignored = self._bumps_epoch_on_all and any(
             each is not None for each in (record.isr, record.replicas, record.removing_replicas, record.adding_replicas)
         )
-        if left_replicas or left_isr or unheard:
+        if left_replicas or left_isr or would_be_ignored:
             record.leader = partition.leader
 
     def _assign_directories(

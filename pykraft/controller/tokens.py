@@ -211,9 +211,9 @@ def _is_expired(ctx: OperationContext, token: DelegationToken) -> bool:
     return min(token.max_timestamp_ms, token.expiration_timestamp_ms) < ctx.now_ms
 
 
-def _shorter(limit_ms: int, asked_ms: int) -> int:
+def _shorter(limit_ms: int, requested_ms: int) -> int:
     """Return the requested period, capped at `limit_ms`. A period of zero or less selects the limit."""
-    return min(limit_ms, asked_ms) if asked_ms > 0 else limit_ms
+    return min(limit_ms, requested_ms) if requested_ms > 0 else limit_ms
 
 
 def _principal_parts(principal: str) -> tuple[str, str]:
