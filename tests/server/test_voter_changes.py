@@ -24,14 +24,23 @@ from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.voter_connections import VoterConnections, VoterUnreachableError
 from tests.server.client import connected, create, register, registration
 from tests.server.voters import CLUSTER, DEADLINE_S, DIRECTORIES, is_voter, join, start, until
+from tests.support.timeouts import LONG_MS, STEADY
 
 
-async def voters(node: Node) -> dict[int, bytes]:
-    """The directories of the voters, as the leader has them."""
+async def describe_quorum(node):
     topic = TopicData(topic_name="__cluster_metadata", partitions=[PartitionData()])
     async with connected(node) as client:
         quorum = await client.ask(DescribeQuorumRequestData(topics=[topic]), 2)
-    return {each.replica_id: each.replica_directory_id for each in quorum.topics[0].partitions[0].current_voters}
+    return quorum.topics[0].partitions[0]
+
+
+async def voters(node: Node) -> dict[int, bytes]:
+    """Return the directory id of each voter that the leader reports in DescribeQuorum."""
+    return {each.replica_id: each.replica_directory_id for each in (await describe_quorum(node)).current_voters}
+
+
+async def has_caught_up_observer(leader):
+    return any(each.log_end_offset == leader.log.end_offset for each in (await describe_quorum(leader)).observers)
 
 
 async def features(node: Node, node_id: int):
@@ -194,10 +203,13 @@ async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_i
 ) -> None:
     """Kafka's auto-joining controllers need this, because they do not fetch while they wait for the response."""
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
-    first = await start(nursery, tmp_path, 1, release="4.2")
+    first = await start(nursery, tmp_path, 1, release="4.2", metadata_max_idle_interval_ms=0, **STEADY)
     options = {"controller_quorum_bootstrap_servers": first.address, "controller_quorum_auto_join_enable": True}
     second = await start(nursery, tmp_path, 2, release="4.2", **options)
-    await until(lambda: second.log.end_offset == first.log.end_offset)
+    # Without NoOpRecords, the registrations of the controllers are the last records before the voter change.
+    with trio.fail_after(DEADLINE_S):
+        while not (await features(first, 1) and await features(first, 2) and await has_caught_up_observer(first)):  # noqa: ASYNC110
+            await trio.sleep(0.01)
     usual, may_fetch = VoterConnections.ask, trio.Event()
 
     async def ask(self: Any, endpoint: Any, request: Any) -> Any:
@@ -208,7 +220,7 @@ async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_i
     end_offset = first.log.end_offset
     monkeypatch.setattr(VoterConnections, "ask", ask)
     listener = Listener("CONTROLLER", "127.0.0.1", second.services.endpoint.port)
-    request = AddRaftVoterRequestData(CLUSTER, 1000, 2, DIRECTORIES[2], [listener], ack_when_committed=False)
+    request = AddRaftVoterRequestData(CLUSTER, LONG_MS, 2, DIRECTORIES[2], [listener], ack_when_committed=False)
     async with connected(first) as client:
         assert (await client.ask(request)).error_code == 0
         assert (await voters(first)).keys() == {1, 2}
