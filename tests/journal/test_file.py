@@ -64,10 +64,12 @@ def test_a_truncated_journal_can_be_read_and_appended_to(tmp_path: Path) -> None
     path = tmp_path / "journal"
     write(path, [request(1), request(2)])
     whole = path.read_bytes()
-    for end in range(whole.index(b"\n") + 1, len(whole), 7):
+    for end in range(whole.index(b"\n") + 1, len(whole)):
         path.write_bytes(whole[:end])
         requests, gaps = read(path)
-        assert [each.number for each in requests] == [1, 2][: whole[:end].count(b'"request"') - len(gaps)] or gaps
+        complete_lines = [line for line in whole.splitlines() if line in whole[:end]]
+        complete_requests = sum(json.loads(line)["type"] == "request" for line in complete_lines)
+        assert [each.number for each in requests] == [1, 2][:complete_requests]
         write(path, [request(9)])
         requests, gaps = read(path)
         assert requests[-1].number == 9
