@@ -54,7 +54,6 @@ _APPEND = """
 import json, os, sys, time
 from pathlib import Path
 from pykraft.log import batch, metadata_log
-from tools.benchmarks.log_recovery import measure_recovery
 from tools.benchmarks.log_sample import Cluster, values
 spent = {"crc": 0.0, "encode": 0.0, "fsync": 0.0}
 def timed(module, name, what):

@@ -23,13 +23,6 @@ API_VERSIONS: Final = (0, 1, 2, 3, 4, 4, 4, 4)
 REGISTRATIONS: Final = 600
 
 
-VERSIONS_OF_ITS_OWN: Final[tuple[list[Feature], ...]] = (
-    [],
-    [Feature(FEATURE_NAME, 1, 7)],
-    [Feature(FEATURE_NAME, 30, 40)],
-)
-
-
 def _registration(rng: Random, sides: BothSides) -> BrokerRegistrationRequestData:
     """Return a random BrokerRegistration request whose fields are mostly valid, so that every check is reached."""
 
