@@ -196,9 +196,16 @@ class Editor:
             config: Any = message
             if config.resource_type in BROKER_RESOURCES and config.resource_name.isdecimal():
                 config.resource_name = str(self._node(int(config.resource_name)))
+        hosts = self._edits.hosts
+        real_hosts = [(endpoint, endpoint.host) for endpoint in _endpoints(message)] if hosts else []
         if self._edits.anonymise:
             self.names.rewrite(message)
         self._rewrite_fields(message)
+        for endpoint, real_host in real_hosts:
+            # In an anonymised copy, a mapping may name either the real host or its pseudonym.
+            port = endpoint.port
+            if address := mapped_address(hosts, real_host, port) or mapped_address(hosts, endpoint.host, port):
+                endpoint.host, endpoint.port = address
 
     def _rewrite_fields(self, struct: AnyStruct) -> None:
         if self._edits.anonymise:
@@ -214,15 +221,20 @@ class Editor:
             elif isinstance(value, list) and value and isinstance(value[0], AnyStruct):
                 for one in value:
                     self._rewrite_fields(one)
-        if self._edits.hosts and hasattr(struct, "host") and hasattr(struct, "port"):
-            self._rewrite_host(struct)
-
-    def _rewrite_host(self, endpoint: Any) -> None:
-        if (found := mapped_address(self._edits.hosts, endpoint.host, endpoint.port)) is not None:
-            endpoint.host, endpoint.port = found
 
     def _node(self, number: int) -> int:
         return self._edits.node_ids.get(number, number)
+
+
+def _endpoints(struct: AnyStruct) -> Iterator[Any]:
+    """Yield each struct in a record, at any depth, that has a host and a port."""
+    if hasattr(struct, "host") and hasattr(struct, "port"):
+        yield struct
+    for name in struct.__struct_fields__:
+        value = getattr(struct, name)
+        if isinstance(value, list) and value and isinstance(value[0], AnyStruct):
+            for nested in value:
+                yield from _endpoints(nested)
 
 
 def mapped_address(hosts: Mapping[str, str], host: str, port: int) -> tuple[str, int] | None:

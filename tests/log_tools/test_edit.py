@@ -91,6 +91,13 @@ def test_node_ids_and_hosts_are_mapped_in_records_and_state_files(tmp_path: Path
     assert '"leaderId":1,' in (tmp_path / "copy/__cluster_metadata-0/quorum-state").read_text()
 
 
+@pytest.mark.parametrize("host", ["127.0.0.1", "host-1"], ids=["real name", "pseudonym"])
+def test_anonymising_keeps_a_mapped_address_and_gives_other_hosts_a_pseudonym(tmp_path: Path, host: str) -> None:
+    image = edited(tmp_path / "copy", Edits(hosts={f"{host}:45303": "kafka-1:9092"}, anonymise=True)).image()
+    assert (image.brokers[1].listeners[0].host, image.brokers[1].listeners[0].port) == ("kafka-1", 9092)
+    assert image.brokers[2].listeners[0].host == "host-1"
+
+
 def test_anonymising_removes_names_and_secrets_and_keeps_partition_counts(tmp_path: Path) -> None:
     edited(tmp_path / "copy", Edits(anonymise=True))
     content = (tmp_path / "copy/__cluster_metadata-0/00000000000000000000.log").read_bytes()
