@@ -36,6 +36,8 @@ class Limit(NamedTuple):
     is_handled: Callable[[Release], bool]
     users: Callable[[SurveyedCluster, Mapping[str, KafkaConfig]], Sequence[str]]
     effect: str
+    patch: int = 0
+    """The first patch release of `since` whose brokers handle the feature."""
 
     @property
     def since(self) -> Release:
@@ -120,6 +122,7 @@ OF_BROKERS: Final = (
         lambda _, brokers: list(brokers),
         "keep the metadata log of a migration that was rolled back: before another attempt, delete"
         " __cluster_metadata-0 in each broker's log directory, while that broker is stopped",
+        patch=1,
     ),
     Limit(
         "log.dirs",
@@ -150,11 +153,12 @@ def check_releases(
         report = blocker if seen is not None and limit in IGNORED else warning
         yield report(Code.CONTROLLER_RELEASE, limit.name, problem, remedy)
     for limit in OF_BROKERS:
-        if oldest is not None and not limit.is_handled(oldest) and limit.users(facts, brokers):
-            problem = f"matters if the brokers are older than {limit.since}, which {limit.effect}"
-            yield warning(
-                Code.BROKER_RELEASE, limit.name, problem, f"upgrade the brokers to {limit.since} or later first"
-            )
+        # The inter.broker.protocol.version does not show the patch release, which may therefore be 0.
+        may_be_too_old = oldest is not None and (oldest, 0) < (limit.since, limit.patch)
+        if may_be_too_old and limit.users(facts, brokers):
+            needed = f"{limit.since}.{limit.patch}" if limit.patch else str(limit.since)
+            problem = f"matters if the brokers are older than {needed}, which {limit.effect}"
+            yield warning(Code.BROKER_RELEASE, limit.name, problem, f"upgrade the brokers to {needed} or later first")
 
 
 def in_image(image: MetadataImage, controllers_release: Release) -> SurveyedCluster:

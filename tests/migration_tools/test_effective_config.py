@@ -193,7 +193,7 @@ def test_brokers_before_3_8_get_findings_for_their_releases_limits():
 
     assert ("broker-release:second-attempt" in ids("3.6"), ids("3.7"), ids("3.8")) == (
         True,
-        ["broker-release:log.dirs"],
+        ["broker-release:second-attempt", "broker-release:log.dirs"],  # The brokers may run 3.7.0.
         [],
     )
 
