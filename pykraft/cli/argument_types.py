@@ -1,4 +1,7 @@
-"""argparse types for seconds and bytes. A value with a unit, such as `10m`, gets an error with the plain number."""
+"""argparse types for numbers of seconds and bytes.
+
+A value with a unit, such as `10m`, is rejected, and the error shows the plain number to use instead.
+"""
 
 from __future__ import annotations
 

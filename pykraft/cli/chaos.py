@@ -138,7 +138,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the application through each schedule, and return the exit code of the verdict."""
+    """Run the user's application against each fault schedule, and return the exit code for the result."""
     if not 1 <= options.runs <= RUNS_MAX:
         raise UsageError(f"--runs {options.runs}: give 1 to {RUNS_MAX}")
     if options.schedule is not None and options.recreate_topics:

@@ -1,4 +1,4 @@
-"""The runs of `pykraft chaos`: a cluster and the application's process for each, their progress, and the verdict."""
+"""Carries out `pykraft chaos`: starts a cluster and the application for each run, and prints the results."""
 
 from __future__ import annotations
 

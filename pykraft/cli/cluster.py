@@ -197,7 +197,7 @@ def _topic(text: str) -> Topic:
 
 
 def prepare(options: argparse.Namespace) -> None:
-    """Check the options of a cluster, read its log if it has one, and set the process up for it."""
+    """Validate the cluster options, prepare this process and its logging, and read --from-log if it is given."""
     if options.control_token is not None and options.control is None:
         raise UsageError("--control-token is for --control: give that, too")
     if options.port is None:
@@ -212,7 +212,7 @@ def prepare(options: argparse.Namespace) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the cluster. Returns 0 after SIGTERM or SIGINT, and raises the error that ends it before."""
+    """Run the cluster until SIGTERM or SIGINT, and return 0. If the cluster fails earlier, raise its error."""
     prepare(options)
     import trio
 

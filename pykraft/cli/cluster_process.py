@@ -38,7 +38,7 @@ async def _keep(cluster: Cluster) -> None:
 
 
 async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cluster], Awaitable[None]]) -> None:
-    """Run the cluster until `use` returns. Features that the options do not name are not imported."""
+    """Run the cluster until `use` returns. Optional features are imported only if the options enable them."""
     token = read_token(options.control_token)
     check_plan(options.faults)
     with ExitStack() as stack:

@@ -24,7 +24,10 @@ class Painter:
             self.line((line, tone))
 
     def line(self, *parts: tuple[str, str]) -> None:
-        """Print a line that consists of (text, tone). A tone is bad, good, warn, quiet, title, or empty."""
+        """Print one line made of (text, tone) pairs.
+
+        The tone selects the colour: `bad`, `good`, `warn`, `quiet`, `title`, or an empty string for no colour.
+        """
         if not self.has_colour:
             sys.stdout.write(one_line("".join([text for text, _ in parts])) + "\n")
             return

@@ -69,7 +69,7 @@ def _run(name: str, command: Callable[[], int], describe: Callable[[BaseExceptio
 
 @contextmanager
 def _log_levels_restored() -> Iterator[None]:
-    """Undo a command's changes of pykraft's log levels, which would silence the program that has called `main`."""
+    """Restore pykraft's log levels after the block, so that a command does not change them for `main`'s caller."""
 
     def loggers() -> list[logging.Logger]:
         known = logging.root.manager.loggerDict.copy().items()
@@ -95,9 +95,9 @@ def _open_closed_streams() -> None:
 
 
 def set_up_logging() -> None:
-    """Log to stderr, from the level of PYKRAFT_LOG on, unless the program that called `main` has set up logging.
+    """Send log output to stderr at the level in PYKRAFT_LOG, unless logging is already configured.
 
-    Raises UsageError.
+    Raises UsageError for an unknown level.
     """
     from pykraft.server.events import LogHandler
 
@@ -156,7 +156,10 @@ class Parser(argparse.ArgumentParser):
         return options, unknown
 
     def error(self, message: str) -> NoReturn:
-        """Exit with the usage, `message` and advice. An unknown flag is named whichever error it caused."""
+        """Print the usage, the error message and advice, and exit.
+
+        If the command line has an unknown flag, report that flag instead of `message`.
+        """
         raised = sys.exception()  # argparse passes on only the text of its ArgumentError.
         error = raised if isinstance(raised, argparse.ArgumentError) else argparse.ArgumentError(None, message)
         given = [action for action, _ in self.values]
@@ -210,9 +213,10 @@ def add_commands(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) 
 
 
 def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, tuple[str, str]]) -> None:
-    """Add subcommands that load at dispatch: name -> (`MODULE:FUNCTION` in pykraft.cli, summary).
+    """Add subcommands whose modules are imported only when they are used.
 
-    The function adds the arguments to the parser that it gets.
+    `subcommands` maps each name to (`MODULE:FUNCTION` in pykraft.cli, summary). The function receives the subcommand's
+    parser and adds its arguments.
     """
     for name, command in add_commands(parser, {name: summary for name, (_, summary) in subcommands.items()}).items():
         command.source = subcommands[name][0]

@@ -311,7 +311,7 @@ async def _run_nodes(
 
 
 def read_token(path: Path | None) -> str | None:
-    """Return the token in a file, or None without a file. Raises UsageError, UserFileError."""
+    """Read the control interface's token from a file; None if `path` is None. Raises UsageError, UserFileError."""
     if path is None:
         return None
     token = read_text(path, TOKEN_BYTES_MAX).strip()

@@ -135,7 +135,7 @@ def _formation(options: argparse.Namespace, image: ImageSettings | None) -> Form
 
 
 def _default_listen(config: ControllerConfig, formation: Formation, root: Path | None) -> HostPort | None:
-    """Return the address of a node without `listeners`, or None to leave it to the configuration."""
+    """Return the address to listen on if `listeners` is not set, or None to let the configuration decide."""
     if config.properties.listeners:
         return None
     own = next((each.address for each in formation.initial_controllers if each.id == config.node_id), None)

@@ -1,4 +1,4 @@
-"""Tells the kinds of files that commands read from each other, so that an error can name a file of the wrong kind."""
+"""Detects the kind of an input file, so that an error can point out that the user passed the wrong kind."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class FileKind(NamedTuple):
 
 _TOML_TABLE: Final = rb"(?m)^\[\[?(%b)[\].]"
 LOG: Final = FileKind("a metadata log", rb"(?s)\A\0.{15}\x02|\ADumping ")
-"""The file kind of a metadata log. It has no `origin`, since the log readers' own errors give that advice."""
+"""The file kind of a metadata log. It has no hint on how to obtain the file, since the log readers give one."""
 JOURNAL: Final = FileKind(
     "a journal", rb'\A\{"type": ?"journal"', "`pykraft record` and the option --journal write a journal"
 )
@@ -95,7 +95,10 @@ def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> Fil
 
 
 def about_mistaken_properties(parser: Parser) -> Iterator[str]:
-    """Yield a warning for each file given as properties that is of another kind. Any text parses as properties."""
+    """Yield a warning for each argument that expects a properties file but was given another kind of file.
+
+    The mistake would otherwise go unnoticed, because any text parses as properties.
+    """
     for text, found, expected in _wrong_files(parser):
         if expected is PROPERTIES:
             yield f"{text} is {found.name}, but is read as {PROPERTIES.name}; {PROPERTIES.origin}"
@@ -121,7 +124,7 @@ def _wrong_files(parser: Parser) -> Iterator[tuple[str, FileKind, FileKind]]:
 def kind_of(path: Path, likeliest: FileKind = LOG) -> FileKind | None:
     """Return the kind of a regular file, or None if it is of no known kind or cannot be read.
 
-    A text with the marks of several kinds is of the kind `likeliest`, if that is among them.
+    If a text file matches several kinds, `likeliest` takes precedence.
     """
     try:
         with path.open("rb") as file:

@@ -299,7 +299,7 @@ def run_down(options: argparse.Namespace) -> int:
 
 
 def run_launcher(options: argparse.Namespace) -> int:
-    """Write the launcher, and print how to use it."""
+    """Write the jar that lets kafka-server-start.sh start pykraft, and print how to use it."""
     write_launcher(options.file, say)
     jar = str(options.file.absolute())
     usage = f"to start a controller: CLASSPATH={shlex.quote(jar)} bin/kafka-server-start.sh controller.properties"

@@ -1,13 +1,14 @@
 """`pykraft controller` as the child of a JVM that runs the jar of `pykraft lab launcher`.
 
-Users keep that jar across upgrades, so this module's name and these rules stay as they are:
+Users keep that jar across upgrades, so this module's name and the following interface must not change:
 
 - The arguments are Kafka's version, and then those of kafka-server-start.sh. The jar may instead pass the latter as
   the system properties `pykraft.argument.0`, `pykraft.argument.1` and so on.
-- stdin has the JVM's system properties, up to an empty line. Another line asks for a shutdown. The end of stdin means
-  that the JVM was killed.
+- stdin carries the JVM's system properties, up to an empty line. Any further line requests a shutdown. The end of
+  stdin means that the JVM was killed.
 - stderr has the log. A message `TYPE NAME VALUE` of the logger `pykraft.gauges` sets a gauge.
-- If the jar sets the system property `pykraft.kafka.loggers`, a comma and Kafka's logger may follow a line's logger.
+- If the jar sets the system property `pykraft.kafka.loggers`, a log line's logger name may be followed by a comma and
+  the name of the matching Kafka logger.
 """
 
 from __future__ import annotations

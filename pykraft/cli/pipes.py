@@ -40,7 +40,10 @@ def only_prints(command: Command) -> Command:
 
 
 def while_read(wait: Callable[..., None], *arguments: object) -> None:
-    """Call `wait`, or raise BrokenPipeError if stdout's pipe is closed, which an idle command would not notice."""
+    """Raise BrokenPipeError if stdout's pipe is closed, and otherwise call `wait`.
+
+    Without this check, a command that has nothing to print would not notice that its reader has exited.
+    """
     poller = select.poll()
     poller.register(_OUTPUT_DESCRIPTORS[0], select.POLLERR)
     if any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0)):

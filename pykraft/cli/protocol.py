@@ -1,4 +1,7 @@
-"""`pykraft protocol decode|encode|frame`: Kafka's messages between bytes and JSON, a JSON line in, a JSON line out."""
+"""`pykraft protocol decode|encode|frame`: converts Kafka messages between bytes and JSON.
+
+Each JSON line on stdin produces one JSON line on stdout.
+"""
 
 from __future__ import annotations
 

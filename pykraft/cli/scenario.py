@@ -58,7 +58,7 @@ def add_run(parser: argparse.ArgumentParser) -> None:
 
 
 def show_list(options: argparse.Namespace) -> int:
-    """Print the names and titles."""
+    """Print the name and title of each scenario."""
     found = scenarios()
     if options.json:
         for name, scenario in found.items():

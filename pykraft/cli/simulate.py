@@ -47,7 +47,7 @@ def _seeds(text: str) -> range:
 
 
 def simulate(options: argparse.Namespace) -> int:
-    """Run the seeds and print the trace of each seed that fails."""
+    """Run the simulation once for each seed, and print the trace of each run that fails."""
     failed, again = 0, f"pykraft simulate --scenario {options.scenario} --seeds"
     with Bar("simulate") as bar:
         for number, outcome in enumerate(play_all(options.scenario, options.seeds), 1):

@@ -1,4 +1,4 @@
-"""The signals that end a command, which can then stop its processes and remove its temporary files."""
+"""Handles termination signals, so that a command can stop its child processes and remove its temporary files."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ class CompleteError(argparse.ArgumentError):
 
 
 def unknown_options(parser: argparse.ArgumentParser, words: Sequence[str]) -> argparse.ArgumentError | None:
-    """Return the error for the options among `words` that the command lacks; None if it has them all."""
+    """Return an error that reports the unknown options in `words`, or None if there are none."""
     is_leaf = parser._subparsers is None
     own = takewhile(lambda word: word != "--" and (is_leaf or word.startswith("-")), words)
     flags = [word.partition("=")[0] for word in own if re.fullmatch(r"--?[A-Za-z][\w.-]*(=.*)?", word)]
@@ -47,7 +47,7 @@ def _abbreviates(word: str, action: argparse.Action) -> bool:
 
 
 def _name(action: argparse.Action) -> str:
-    """Return an argument's name as `ArgumentError.argument_name` has it."""
+    """Return an argument's name in the format of `ArgumentError.argument_name`."""
     return "/".join(action.option_strings) or str(action.metavar or action.dest)
 
 

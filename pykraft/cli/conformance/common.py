@@ -22,7 +22,11 @@ EXIT_CODES: Final = "Exit code: 0 without a failure, 1 with one, 2 when the test
 
 
 def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: float, quiet_s: float) -> None:
-    """Add the shared arguments. `group` is the id of a group for the examples, and the times are the defaults."""
+    """Add the arguments that the conformance suites share.
+
+    `group` is the case group that the help uses as an example. `timeout_s` and `quiet_s` are the defaults of --timeout
+    and --quiet-period.
+    """
     option = parser.add_argument
     option(
         "--case",
@@ -123,7 +127,7 @@ def _paint(lines: Iterable[Line]) -> None:
 
 
 def given(options: argparse.Namespace, *flags: str) -> list[str]:
-    """Return the flags that are set and their values as command-line arguments, for a command that repeats the run."""
+    """Convert the `flags` that are set back into command-line arguments, to build a command that repeats the run."""
     values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
     arguments: list[str] = []
     for flag, value in values.items():

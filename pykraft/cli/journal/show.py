@@ -39,7 +39,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_show(options: argparse.Namespace) -> int:
-    """Print the requests."""
+    """Print the journal's requests that match the filters, one per line."""
     encode, painter = msgspec.json.Encoder().encode, Painter()
     for request in requests(options.file, options, follow=options.follow):
         if options.json:

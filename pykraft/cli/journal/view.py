@@ -26,7 +26,7 @@ def add_view(parser: argparse.ArgumentParser) -> None:
 
 
 async def run_view(options: argparse.Namespace) -> int:
-    """Serve the page until SIGTERM or SIGINT, or export it."""
+    """Serve the journal as a web page until SIGTERM or SIGINT, or export it to an HTML file."""
     found, name = requests(options.file, options), str(options.file)
     if options.anonymise:
         found, name = anonymised(found), "anonymised journal"

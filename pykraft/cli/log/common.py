@@ -37,7 +37,7 @@ def log_path(text: str) -> Path:
 
 
 def log_argument(parser: argparse.ArgumentParser, *, live: bool = False, help_: str = LOG_HELP) -> None:
-    """Add LOG, and with `live` the options that name a running quorum instead."""
+    """Add the LOG argument. With `live`, also add the options for reading the log from a running quorum."""
     parser.add_argument("log", type=log_path, nargs="?" if live else None, metavar="LOG", help=help_)
     if live:
         quorum_options(parser)

@@ -38,7 +38,7 @@ def add_compare(parser: argparse.ArgumentParser) -> None:
 
 
 def run_compare(options: argparse.Namespace) -> int:
-    """Print the state of each copy."""
+    """Compare the copies of a metadata log, and print the state of each. Return 1 if any has diverged."""
     log_paths = [options.log, *(options.others or ())]
     names = [str(path) for path in log_paths]
     if not is_live(options, () if options.bootstrap_controller else log_paths) and len(log_paths) < 2:

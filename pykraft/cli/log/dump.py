@@ -52,7 +52,7 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
 
 
 def run_dump(options: argparse.Namespace) -> int:
-    """Print the files, and stop at the first corrupt file."""
+    """Print the records of the given log files, and stop at the first corrupt file."""
     release = release_named(options.release)
     gaps: dict[Path, list[str]] = {}
     code = None

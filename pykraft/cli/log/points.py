@@ -15,7 +15,7 @@ def points_in(parser: argparse.ArgumentParser) -> None:
 
 
 def window_options(parser: argparse.ArgumentParser, start: str = "begin at") -> None:
-    """Add --from and --until. `start` is the beginning of the help of --from."""
+    """Add --from and --until. `start` supplies the first words of the help text for --from."""
     points_in(parser)
     parser.add_argument(
         "--from",
@@ -30,5 +30,5 @@ def window_options(parser: argparse.ArgumentParser, start: str = "begin at") -> 
 
 
 def window_of(log: StoredLog, options: argparse.Namespace) -> Window:
-    """Return the window of --from and --until. Raises PointError, LogError, OSError."""
+    """Return the range of the log that --from and --until select. Raises PointError, LogError, OSError."""
     return Window.of(log, options.start, options.until)

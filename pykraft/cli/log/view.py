@@ -36,7 +36,7 @@ def add_view(parser: argparse.ArgumentParser) -> None:
 
 
 def run_view(options: argparse.Namespace) -> int:
-    """Serve the page until SIGTERM or SIGINT, or export it."""
+    """Serve the metadata log as a web page until SIGTERM or SIGINT, or export it to an HTML file."""
     live = None
     if is_live(options):
         live = fetched(options)

@@ -145,7 +145,7 @@ def _print_result(options: argparse.Namespace, plan: Plan, result: RunResult) ->
 
 
 def _last_line(options: argparse.Namespace, cluster: PlannedCluster) -> str:
-    """Return the line that ends an unfinished run: the nodes that may be down, and the command that continues."""
+    """Return the final message of an unfinished migration: which nodes may be down, and how to resume."""
     is_rollback, plan = options.until == ROLLBACK_GOAL, str(options.plan)
     arguments = ["rollback", plan] if is_rollback else ["run", plan, "--until", options.until]
     arguments += [] if options.approve == ApprovalScope.EACH else ["--approve", options.approve]

@@ -36,7 +36,10 @@ STAGES: Final = tuple(map(str, StageName))
 IF_UNKNOWN: Final = ": give --zookeeper"
 
 ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
-"""A function that reads the facts for a migration's status. Its argument is passed on as `on_watch`."""
+"""A function that reads a migration's status.
+
+Its argument is a callback for progress messages, or None to skip the slow checks.
+"""
 
 
 def _add_shared(parser: argparse.ArgumentParser) -> None:

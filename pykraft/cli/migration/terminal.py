@@ -26,7 +26,8 @@ def say_with_time(text: str) -> None:
 async def interruptible(nodes: Collection[ManagedNode]) -> AsyncIterator[list[signal.Signals]]:
     """Cancel the block at SIGINT, SIGTERM or SIGHUP, and yield the list of the signals received.
 
-    The commands that are changing one of the `nodes` run to their end, unless a later signal is SIGINT.
+    A command that is changing one of the `nodes` is allowed to finish. A SIGINT after the first signal cancels that
+    command too.
     """
     received: list[signal.Signals] = []
     if threading.current_thread() is not threading.main_thread():  # Only the main thread gets signals.
