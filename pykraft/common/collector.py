@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Final
 
 FROZEN_OBJECTS_MIN: Final = 50_000
-"""The number of surviving objects from which `gc.freeze` is called.
+"""The minimum number of surviving objects for which `gc.freeze` is called.
 
 A frozen object is still freed with its last reference, but frozen cycles leak, so freezing must be rare.
 """
@@ -29,10 +29,10 @@ def own_process() -> None:
 
 
 def freeze_survivors(phase: str, info: dict[str, int]) -> None:
-    """For `gc.callbacks`: exclude the survivors of a full collection from later ones, if they are many.
+    """Call `gc.freeze` after a full garbage collection if many objects survived. A callback for `gc.callbacks`.
 
-    They are counted by their memory blocks. `gc.get_objects` would take a reference to a tuple that another thread is
-    still building, and CPython then raises SystemError in that thread.
+    The number of survivors is estimated from the allocated memory blocks. `gc.get_objects` is unsafe here: it can take
+    a reference to a tuple that another thread is still building, and CPython then raises SystemError in that thread.
     """
     global _frozen_blocks
     if phase == "stop" and info["generation"] == 2 and _owns_process:
@@ -52,7 +52,7 @@ def _freeze() -> None:
 def paused() -> Iterator[None]:
     """Disable garbage collection during a block that creates long-lived objects and no garbage.
 
-    In pykraft's own process, they are frozen afterwards if there are many.
+    In the `pykraft` command's process, call `gc.freeze` afterwards if the block has created many objects.
     """
     if not gc.isenabled():
         yield

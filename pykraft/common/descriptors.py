@@ -30,9 +30,10 @@ def is_reserved(descriptor: int, reserved: int = DESCRIPTORS_RESERVED) -> bool:
 
 
 def require_descriptors(count: int, needed_by: str) -> None:
-    """Raise the soft limit, if necessary, so that `count` more descriptors fit below the reserve.
+    """Raise the soft limit of open files, if necessary, to allow `count` more descriptors plus a reserve.
 
-    Raises DescriptorLimitError if the hard limit is too low. `needed_by` is the plural subject of its message.
+    Raises DescriptorLimitError if the hard limit is too low. `needed_by` is a plural noun that starts the error
+    message.
     """
     in_use = _open_descriptors() + count
     needed = in_use + min(in_use, DESCRIPTORS_RESERVED)

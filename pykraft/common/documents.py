@@ -61,9 +61,10 @@ class DocumentLimitError(DocumentError):
 
 
 def decode_json(data: bytes, decode: Callable[[bytes], T] = msgspec.json.decode) -> T:
-    """Check UTF-8 JSON against the limits and return `decode(data)`.
+    """Check UTF-8 JSON against the limits on depth and number length, and return `decode(data)`.
 
-    Raises DocumentError, also in the place of the errors of msgspec and json. A PykraftError of `decode` passes.
+    Raises DocumentError if a limit is exceeded or if msgspec or json rejects the data. A PykraftError from `decode`
+    propagates unchanged.
     """
     if len(data) > DEPTH_MAX:
         _check_json(data)

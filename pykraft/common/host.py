@@ -1,4 +1,4 @@
-"""Recognizes the systems and the test processes in which pykraft's nodes cannot run, and says what to do there."""
+"""Detects operating systems and patched test processes in which pykraft cannot run, and suggests a workaround."""
 
 from __future__ import annotations
 

@@ -23,8 +23,8 @@ _UNITS: Final = {
 def nearest(word: str, known: Iterable[str], *, completes: bool = True) -> str | None:
     """Return the known word that `word` is probably a misspelling of, or None if no known word is close.
 
-    Case and separators are ignored. A list with commas is no misspelling of one of its items. If it
-    `completes`, the beginning of only one known word counts too.
+    Case and separators are ignored, and a word with a comma matches nothing. With `completes`, an unambiguous prefix of
+    a known word also matches.
     """
     names, given = {bare(name): name for name in known}, bare(word)
     if not given or "," in word:

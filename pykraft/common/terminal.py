@@ -36,16 +36,16 @@ def escaped(data: bytes) -> bytes:
 
 
 def one_line(text: str) -> str:
-    """Escape all that is not printable, line feeds too, so that a name cannot look like further lines of output."""
+    """Escape unprintable characters, including line feeds, so that the text cannot fake further lines of output."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
 
 
 class GuardedBytes(io.BufferedIOBase):
-    """Escapes the UTF-8 text that is written to a stream. Each write must consist of whole characters.
+    """A binary stream wrapper that escapes control characters in UTF-8. Each write must consist of whole characters.
 
-    Once the reader of a pipe has gone or the terminal has closed, the text is discarded, unless it `needs_reader`.
+    Once the pipe or terminal is closed, output is discarded. If `needs_reader` is set, the error is raised instead.
     """
 
     def __init__(self, stream: Any) -> None:
@@ -103,9 +103,10 @@ class _GuardedText(io.TextIOWrapper):
 
 @contextmanager
 def guarded_output() -> Iterator[None]:
-    """Escape all that is written to `sys.stdout`, `sys.stderr` and their `buffer`.
+    """Escape control characters in everything written to `sys.stdout`, `sys.stderr` and their `buffer`.
 
-    The process's own streams stay guarded afterwards, for a traceback. Streams that a caller put there are restored.
+    The process's original streams keep escaping after the block, so that a final traceback is escaped too. Streams that
+    the caller has substituted are restored.
     """
     guards = {
         name: _GuardedText(stream)

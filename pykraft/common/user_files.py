@@ -99,10 +99,10 @@ def _gunzipped(file: io.BufferedIOBase, bytes_max: int) -> bytes | None:
 
 
 def decode(data: bytes, name: object, codec: str = "utf-8") -> tuple[str, Encoding]:
-    """Return the text of a file, with its line ends unchanged, and the encoding that gives the same bytes again.
+    """Decode a file's bytes without changing line ends. Return the text, and the encoding for writing it back.
 
-    `codec` applies unless the file is UTF-16 or UTF-32, also after the byte-order mark of UTF-8. `name` is the file's
-    name for errors. Raises UserFileError.
+    UTF-16 and UTF-32 are detected. Any other file is decoded with `codec`, even if it has a UTF-8 byte-order mark.
+    `name` is the file's name for errors. Raises UserFileError.
     """
     encoding = _encoding(data, codec)
     body = data[len(encoding.mark) :]
@@ -117,7 +117,10 @@ def decode(data: bytes, name: object, codec: str = "utf-8") -> tuple[str, Encodi
 
 
 def as_utf8(data: bytes, name: object) -> bytes:
-    """Return the content of a file as UTF-8 without a mark. UTF-8 is not validated. Raises UserFileError."""
+    """Convert a file's content to UTF-8 without a byte-order mark. Raises UserFileError.
+
+    Content that is already UTF-8 is not validated.
+    """
     encoding = _encoding(data, "utf-8")
     return data.removeprefix(encoding.mark) if encoding.codec == "utf-8" else decode(data, name)[0].encode()
 
@@ -146,8 +149,8 @@ def read_lines(
 ) -> Iterator[bytes | None]:
     """Yield the lines of a stream of any length as UTF-8, with their line ends. Raises OSError.
 
-    A line above the limit is skipped, and None is yielded as soon as the limit is passed. With `wait`, the stream has
-    no end: `wait` is called whenever there is nothing to read.
+    As soon as a line exceeds the size limit, None is yielded in its place. With `wait`, the stream is followed like
+    `tail -f`: `wait` is called whenever there is nothing to read.
     """
     parts: list[bytes] = []
     room = first_bytes_max or bytes_max  # Negative while a line is skipped.
@@ -178,7 +181,7 @@ def _pieces(stream: BinaryIO, wait: Callable[[], None] | None) -> Iterator[bytes
 
 
 def _utf8_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """Convert pieces of lines to UTF-8. A piece of the result has a line end only as its last byte."""
+    """Convert chunks of lines to UTF-8. No yielded chunk spans more than one line."""
     first = next(pieces, b"")
     encoding = _encoding(first, "utf-8")
     content = chain([first.removeprefix(encoding.mark)], pieces)

@@ -10,7 +10,7 @@ NAMED_MAX: Final = 10
 
 
 def inflected(number: int, noun: str, plural: str | None = None) -> str:
-    """Return the noun for this number of things. `plural` is for a noun that does not just add an s."""
+    """Return the singular or plural of `noun` to match `number`. `plural` gives an irregular plural."""
     return noun if number == 1 else plural or f"{noun}s"
 
 
@@ -38,5 +38,5 @@ def some(items: Iterable[object], most: int = NAMED_MAX) -> str:
 
 
 def some_lines(lines: Sequence[str], most: int) -> list[str]:
-    """Return the first lines, and a last one that counts the others."""
+    """Return the first `most` lines, followed by a line such as `and 7 more` if any were left out."""
     return [*lines[:most], and_more(len(lines) - most)] if len(lines) > most else list(lines)

@@ -13,9 +13,9 @@ _NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 @contextmanager
 def naming(path: Path, *, also_reads: bool = False) -> Iterator[None]:
-    """Set `path` as the filename of an OSError from the block that has none, such as one from `write` or `fsync`.
+    """Add `path` as the filename to an OSError that the block raises without one, as `write` and `fsync` do.
 
-    If the block `also_reads` other files, only errors about disk space or file size are attributed to `path`.
+    Set `also_reads` if the block reads other files too. Then only errors about disk space or file size get `path`.
     """
     try:
         yield

@@ -1,4 +1,4 @@
-"""The rules by which a test writes znodes, which are the same for a real ZooKeeper and for the in-memory one."""
+"""Validates the znode paths and data that a test writes, for both a real ZooKeeper and the in-memory one."""
 
 from __future__ import annotations
 

@@ -17,14 +17,17 @@ _LITERAL_STARTS: Final = frozenset("0123456789abcdefABCDEF:")
 
 
 class AddressLiteral(NamedTuple):
-    """An address. With an `interface`, as in `fe80::1%eth0`, Java accepts it only on a host that has that interface."""
+    """An IP address with an optional network interface, as in `fe80::1%eth0`.
+
+    Java accepts an interface only if it exists on the host.
+    """
 
     address: IPv4Address | IPv6Address
     interface: str | None = None
 
 
 def parse_address(text: str) -> AddressLiteral | None:
-    """Return the address that a text spells, or None for a host name. Raises ValueError for any other text."""
+    """Parse an IP address literal as Java does. Return None for a host name, and raise ValueError for invalid text."""
     if "\0" in text:
         raise ValueError(f"{text!r} has a NUL character")
     if text.startswith("["):

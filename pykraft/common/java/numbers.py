@@ -33,7 +33,7 @@ def parse_integer(text: str, bits: int) -> int:
 
 
 def is_integer(text: str, bits: int) -> bool:
-    """Return whether `parse_integer` reads a text."""
+    """Return whether Java would parse the text as a signed integer of `bits` bits."""
     try:
         parse_integer(text, bits)
     except ValueError:
@@ -57,7 +57,7 @@ def parse_double(text: str) -> float:
 
 
 def to_integer(value: float, bits: int) -> int:
-    """Convert a double as a cast to long or int does: NaN becomes 0, and a value out of range the nearest limit."""
+    """Convert a double as Java's cast to long or int does: NaN becomes 0, and out-of-range values are clamped."""
     if math.isnan(value):
         return 0
     limit = 1 << (bits - 1)
@@ -67,8 +67,8 @@ def to_integer(value: float, bits: int) -> int:
 def java_double(value: float) -> str:
     """Format a float as Double.toString does since Java 19: with the fewest digits, at least two, that round-trip.
 
-    Java before 19 shows more digits than needed, or not the nearest, for some numbers from 2^53 to 10^26 and for some
-    below 2^-1022 (JDK-4511638), and the same for all others.
+    Earlier Java versions differ only for some numbers from 2^53 to 10^26 and some below 2^-1022. For these they print
+    extra digits, or not the nearest decimal (JDK-4511638).
     """
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"

@@ -10,7 +10,7 @@ _FORBIDDEN: Final = re.compile("[\x00-\x1f/\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ff
 
 
 def is_znode_name(name: str) -> bool:
-    """Return whether a znode can have this name. `a/b`, for example as a group with ACLs, cannot be one."""
+    """Return whether `name` is a valid znode name. For example, `a/b` is not, although an ACL can name such a group."""
     return name not in ("", ".", "..") and not _FORBIDDEN.search(name)
 
 
