@@ -47,7 +47,7 @@ log = logging.getLogger(__name__)
 
 
 def parse_boolean(text: str) -> bool:
-    """Parse a BOOLEAN. Raises ConfigError."""
+    """Parse a config value of Kafka's type BOOLEAN. Raises ConfigError."""
     try:
         return bool(parse_value("", text, ConfigType.BOOLEAN))
     except ValueError:
@@ -55,7 +55,7 @@ def parse_boolean(text: str) -> bool:
 
 
 def parse_long(text: str) -> int:
-    """Parse a LONG. Raises ConfigError."""
+    """Parse a config value of Kafka's type LONG. Raises ConfigError."""
     try:
         return parse_integer(text, 64)
     except ValueError:
@@ -78,7 +78,7 @@ class KafkaConfig(Mapping[str, str]):
         self.known = {key: trim(value) for key, value in originals.items() if key not in unknown}
         """The resolved and trimmed values, without those that a config provider could not supply."""
         self.unknown = unknown
-        """Maps each key whose value a config provider could not supply to the reason."""
+        """The keys that a config provider could not resolve, each with the reason."""
 
     @classmethod
     def of(cls, properties: Mapping[str, str], environment: Mapping[str, str] = os.environ) -> KafkaConfig:
@@ -159,7 +159,10 @@ class KafkaConfig(Mapping[str, str]):
         return key in self.unknown or bool(self.known.get(key))
 
     def parsed(self, key: str, parse: Callable[[str], T], default: str = "") -> T:
-        """Parse the value of a key, or else `default`. A ValueError of `parse` becomes a ConfigError with the key."""
+        """Apply `parse` to the value of `key`, or to `default` if the key is not set.
+
+        A ValueError from `parse` is raised as a ConfigError that names the key.
+        """
         text = self.get(key, default)
         try:
             return parse(text)
@@ -197,12 +200,15 @@ class KafkaConfig(Mapping[str, str]):
     # -- synonyms and prefixes -------------------------------------------------------------------------------------
 
     def first_key(self, *keys: str) -> str:
-        """Return the first of these synonyms that is in the configuration, else the last."""
+        """Return the first of the synonymous `keys` that is set, or the last key if none is set."""
         return next((key for key in keys if key in self), keys[-1])
 
     def key_for(self, key: str, listener: str, mechanism: str = "") -> str:
-        """Return the key that applies to a listener: `listener.name.LISTENER.MECHANISM.KEY`, else
-        `listener.name.LISTENER.KEY`, else `KEY`. Kafka finds the prefixes only in small letters."""
+        """Return the most specific form of `key` that is set for a listener.
+
+        The order is `listener.name.LISTENER.MECHANISM.KEY`, `listener.name.LISTENER.KEY`, and then `KEY`. As in Kafka,
+        the prefixes must be in lower case.
+        """
         prefix = listener_prefix(listener)
         own = [f"{prefix}{mechanism.lower()}.{key}"] if mechanism else []
         return self.first_key(*own, prefix + key, key)
@@ -254,8 +260,11 @@ class KafkaConfig(Mapping[str, str]):
 
     @property
     def protocol_map(self) -> dict[str, SecurityProtocol]:
-        """The security protocol of each listener. Without a map, a node in KRaft mode takes its controller listeners
-        for PLAINTEXT, unless a listener is named after a secure protocol."""
+        """The security protocol of each listener.
+
+        If listener.security.protocol.map is not set, a KRaft node's controller listeners default to PLAINTEXT, unless
+        any listener is named after a secure protocol.
+        """
         protocols = self.parsed(PROTOCOL_MAP, parse_protocol_map, DEFAULT_PROTOCOL_MAP)
         if PROTOCOL_MAP not in self and self.process_roles:
             names = self.controller_listener_names

@@ -111,7 +111,7 @@ def parse_voters(text: str) -> tuple[ConfiguredVoter, ...]:
 
 
 def is_plain_address(text: str) -> bool:
-    """Return whether Kafka 4 accepts an address of the quorum: only a listener's name may precede the host."""
+    """Return whether Kafka 4 accepts this controller address: HOST:PORT, optionally preceded by `LISTENER://`."""
     return _ADDRESS.fullmatch(text.rpartition("://")[2]) is not None
 
 

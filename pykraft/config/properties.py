@@ -26,7 +26,7 @@ _SPECIAL_IN_KEY: Final = re.compile(r"[ =:#!\\]|[^ -~]")
 
 
 class _Entry(NamedTuple):
-    """The lines of one setting. With `key` None, the comments and blank lines between two settings."""
+    """The raw lines of one setting in a properties file, or of comments and blank lines if `key` is None."""
 
     lines: str
     key: str | None = None
@@ -67,7 +67,9 @@ class Properties(MutableMapping[str, str]):
         return self.encoding.encode(str(self))
 
     def as_kafka_reads(self) -> Properties:
-        """Return the settings that Kafka finds in the same bytes: a byte-order mark is part of the first key there."""
+        """Parse the file's bytes again as Kafka would: as Latin-1, with any byte-order mark as part of the
+        first key.
+        """
         return Properties(bytes(self).decode(LATIN_1), self._name)
 
     def encoding_problem(self) -> str | None:
@@ -105,7 +107,9 @@ class Properties(MutableMapping[str, str]):
         self._entries = [entry for entry in self._entries if entry.key != key]
 
     def _end_last_line(self) -> None:
-        """Make sure that the next line begins a setting, also after a last line with a backslash or no line end."""
+        """Add line ends until a new setting can be appended, in case the last line has none or ends with a
+        backslash.
+        """
         while self._entries:
             last = self._entries[-1]
             if list(_entries(f"{last.lines}next=", self._name))[-1].lines == "next=":

@@ -35,7 +35,7 @@ _BRACES: Final = re.compile(r"\$\{([^}]*)(\}?)")
 
 
 class Placeholder(NamedTuple):
-    """`${provider:path:key}` or `${provider:key}`, from `start` to `end` of a value."""
+    """A `${provider:path:key}` or `${provider:key}` placeholder. `start` and `end` are its position in the value."""
 
     provider: str
     path: str
@@ -54,18 +54,18 @@ def placeholders(value: str) -> Iterator[Placeholder]:
 
 
 def is_placeholder(value: str) -> bool:
-    """Return whether a value is one placeholder and nothing else. Such a value names a secret and does not hold one."""
+    """Return whether a value is exactly one config provider placeholder, and so contains no secret itself."""
     value = value.strip()
     return [(found.start, found.end) for found in placeholders(value)] == [(0, len(value))]
 
 
 class Providers:
-    """The providers that a configuration names. Each file is read once."""
+    """Resolves placeholders through the providers listed in config.providers. Each file is read once."""
 
     def __init__(self, written: Mapping[str, str], environment: Mapping[str, str] | None) -> None:
-        """Read config.providers from `written`.
+        """Read config.providers from the raw settings `written`.
 
-        `environment` is None for another machine, where nothing is resolved.
+        `environment` is None if the configuration belongs to another machine. No placeholder can be resolved then.
         """
         self._written, self._environment = written, environment
         self.names = frozenset(split_list(written.get(PROVIDERS, "")))

@@ -10,16 +10,16 @@ from typing import Final
 from pykraft.config.errors import ConfigError
 
 _SEPARATORS: Final = {"super.users": ";"}
-"""List separators other than the comma, which a principal may contain.
+"""The separators of list settings that do not use commas. super.users cannot, since a principal may contain one.
 
 Source: StandardAuthorizer.getConfiguredSuperUsers.
 """
 
 
 def setting_text(key: str, value: object) -> str:
-    """Return a value as in a properties file. The items of a list are joined with the separator of the setting `key`.
+    """Format a Python value for a properties file. List items are joined with the separator of the setting `key`.
 
-    Raises ConfigError for a value that has no text but Python's `repr`, such as a dict.
+    Raises ConfigError for a value without a meaningful string form, such as a dict.
     """
     if isinstance(value, bool):
         return str(value).lower()

@@ -62,7 +62,7 @@ def split_list(text: str) -> tuple[str, ...]:
 
 
 def is_enabled(text: str) -> bool:
-    """Return whether a BOOLEAN is true as ConfigDef, and so a broker, reads it. An invalid value is not true."""
+    """Parse a boolean config value as a broker's ConfigDef does, but return False for an invalid value."""
     return is_true(trim(text))
 
 
