@@ -7,10 +7,11 @@ from typing import Any
 
 
 def claim_problems(tree: dict[str, Any], controller_id: int, epoch_before: int, log_end_offset: int) -> list[str]:
-    """Return a sentence for each defect of the three znodes. `epoch_before` is the last epoch in ZooKeeper mode.
+    """Check the znodes that a KRaft controller writes when it takes over, and return a message for each problem.
 
-    Expected: `/controller` persistent, version 2, with a positive kraftControllerEpoch; `/controller_epoch` a decimal
-    above the old epoch; `/migration` of the same controller and epoch, its offset within the log.
+    `/controller` must be persistent, with version 2 and a positive kraftControllerEpoch. `/controller_epoch` must be a
+    decimal number above `epoch_before`, the last epoch in ZooKeeper mode. `/migration` must have the same controller
+    and KRaft epoch as `/controller`, and an offset within the log.
     """
     for path in ("/controller", "/controller_epoch", "/migration"):
         if path not in tree:

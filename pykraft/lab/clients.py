@@ -19,13 +19,15 @@ DRAIN_TIMEOUT_S = 400.0
 
 @dataclass(frozen=True, slots=True)
 class Accounts:
-    """Counts of messages, and how long they waited.
+    """The message counts and the longest latencies of a producer and consumer workload.
 
-    `lost`: acknowledged but not received after everything was read. `duplicated`: received twice. `out_of_order`:
-    received after a later message of its partition. `failed`: the producer gave up, so it was not acknowledged.
-    `longest_stall_ms`: the longest time a message waited for its acknowledgement; `longest_receive_ms`: from
-    send to receipt. `drained`: everything in the topic was read before the deadline, without which `lost` says little.
-    `may_repeat`: the producer itself writes messages twice now and then.
+    `lost` messages were acknowledged but not received, `duplicated` ones were received twice, and `out_of_order` ones
+    arrived after a later message of their partition. `failed` counts the messages on which the producer gave up without
+    an acknowledgement. `longest_stall_ms` is the longest wait for an acknowledgement, and `longest_receive_ms` is the
+    longest time from send to receipt.
+
+    `drained` is true if the whole topic was read before the deadline. Otherwise `lost` is unreliable. `may_repeat` is
+    true if the producer itself occasionally writes a message twice.
     """
 
     sent: int
@@ -115,7 +117,7 @@ class Workload:
         return self.process.events[-1] if self.process.events else {}
 
     def wait_flowing(self, timeout_s: float = 60.0) -> None:
-        """Wait until 100 more messages than now are acknowledged and received. Raises LabError at the deadline."""
+        """Wait until another 100 messages have been acknowledged and received. Raises LabError on timeout."""
         now, since = self.progress, len(self.process.events)
         self.process.wait_event(
             lambda event: event["acked"] >= now["acked"] + 100 and event["received"] >= now["received"] + 100,

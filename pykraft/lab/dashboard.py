@@ -78,7 +78,7 @@ class Dashboard:
     def __init__(
         self, stream: TextIO, *, svg: Path | None = None, clock: Callable[[], float] = real_time.monotonic
     ) -> None:
-        """Draws on `stream`. With `svg` the last state is saved there as a picture."""
+        """Create a dashboard that draws on `stream`. If `svg` is given, the final screen is saved to that path."""
         self._svg, self._clock = svg, clock
         self._begun = clock()
         self._report: Report
@@ -131,7 +131,9 @@ class Dashboard:
         self._status = status
 
     def finish(self) -> None:
-        """Leave the dashboard on the screen with the checks, print the figures below, save the picture."""
+        """Draw the final dashboard with the checks, print the results below it, and save the SVG if one was
+        requested.
+        """
         self._is_finished = True
         self.close()
         report = self._report

@@ -25,7 +25,7 @@ def version_of_build(name: str) -> str | None:
 def require_build(name: str) -> str:
     """Return the Kafka version of a build such as `3.9.2-SNAPSHOT`.
 
-    Raises LabError unless it is the first download of that version in `$PYKRAFT_KAFKA_HOME`.
+    Raises LabError unless `$PYKRAFT_KAFKA_HOME` lists that build, ahead of any other build of the same version.
     """
     version = version_of_build(name) or name
     if (libs := downloads().get(version)) is None or name not in _builds(libs):
@@ -38,9 +38,9 @@ def _builds(libs: Path) -> list[str]:
 
 
 def downloads() -> dict[str, Path]:
-    """Return the `libs` directory of each download by its Kafka version; of equal versions, the first.
+    """Return the `libs` directory of each Kafka download in `$PYKRAFT_KAFKA_HOME`, by Kafka version.
 
-    Raises LabError for an entry that is not a binary download of Kafka.
+    If two have the same version, the first wins. Raises LabError for an entry that is not a binary download of Kafka.
     """
     found: dict[str, Path] = {}
     for entry in filter(None, os.environ.get(VARIABLE, "").split(os.pathsep)):

@@ -75,7 +75,7 @@ def zookeeper_client(connect: str, login: Mapping[str, str] | None = None) -> Ka
 
 @contextmanager
 def zookeeper_session(connect: str, login: Mapping[str, str] | None = None) -> Iterator[KazooClient]:
-    """Keep a session until the end of the block. Raises LabError if ZooKeeper cannot be reached."""
+    """Yield a connected ZooKeeper client, and close it afterwards. Raises LabError if ZooKeeper cannot be reached."""
     client = zookeeper_client(connect, login)
     try:
         client.start(timeout=READ_TIMEOUT_S)
@@ -198,7 +198,7 @@ class LogImage:
 
     @classmethod
     def from_dump(cls, lines: Iterable[str]) -> LogImage:
-        """Replay the printed log. Raises ValueError when a payload is not JSON."""
+        """Build the metadata by replaying the output of kafka-dump-log. Raises ValueError if a payload is not JSON."""
         image = cls()
         for line in lines:
             head, separator, payload = line.partition(" payload: ")

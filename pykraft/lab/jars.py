@@ -45,10 +45,11 @@ def release(version: str) -> str:
 
 
 def patch_release(text: str) -> str:
-    """Return the version to run for `4.4`, `4.4-IV2` or `4.4.0`: the given patch release, else that of the user's
-    download, else the newest known. The name of a download with a suffix, such as `3.9.2-SNAPSHOT`, gives `3.9.2`.
+    """Resolve a release name such as `4.4`, `4.4-IV2` or `4.4.0` to the full Kafka version to run.
 
-    Raises LabError for an unknown release, and for a download that is not Kafka.
+    A missing patch number comes from the user's Kafka download, or else from the newest known patch release. A
+    download's build name, such as `3.9.2-SNAPSHOT`, resolves to `3.9.2`. Raises LabError for an unknown release, and
+    for a download that is not Kafka.
     """
     if downloads.version_of_build(text) and not _NAMED.fullmatch(text):
         text = downloads.require_build(text)
@@ -91,7 +92,7 @@ def require_programs(versions: Collection[str], *, compiled: Collection[str] = (
 
 
 def is_present(version: str = DEFAULT_VERSION) -> bool:
-    """Return whether the jars of this release are in a download of the user's, or have been fetched."""
+    """Return whether this release's jars are available, either in `$PYKRAFT_KAFKA_HOME` or in the cache."""
     return version in downloads.downloads() or (cache_folder() / version / "complete").exists()
 
 
@@ -106,7 +107,7 @@ def class_path(version: str = DEFAULT_VERSION) -> str:
 
 
 def class_archive(version: str) -> Path:
-    """Return the path of a release's class archive. The file is empty if this JVM cannot create an archive.
+    """Return the path of a release's class data sharing archive. The file is empty if this JVM cannot create one.
 
     The name depends on the JVM and the jars. Raises LabError if either is missing.
     """

@@ -24,8 +24,11 @@ START_TIMEOUT_S = 120.0
 SRVR_TIMEOUT_S = 2.0
 
 LOST_THREAD = "-channel-manager]: Error due to"
-"""Logged by a broker that has lost one of its threads for requests to the controller. Until it is restarted, it expands
-no ISR or gets no producer ids. Seen with 3.9.1 in migration mode, when the controller moved back to ZooKeeper."""
+"""The log text that shows that one of a broker's threads for requests to the controller has died.
+
+Until the broker restarts, it either cannot expand ISRs or cannot get producer ids. This was seen with 3.9.1 in
+migration mode, when the controller moved back to ZooKeeper.
+"""
 
 
 class Mode(StrEnum):
@@ -133,31 +136,40 @@ class ZooKeeperNode(Node):
         self._login = login
 
     def get(self, path: str) -> bytes | None:
-        """Return the data of a znode. Raises KeyError if the znode does not exist, and LabError."""
+        """Return a znode's data. Raises KeyError if the znode does not exist, and LabError if ZooKeeper is down."""
         with self._session(path) as client:
             data: bytes | None = client.get(path)[0]
             return data
 
     def get_children(self, path: str) -> list[str]:
-        """Return the sorted names of a znode's children. Raises KeyError if it does not exist, and LabError."""
+        """Return the sorted names of a znode's children.
+
+        Raises KeyError if the znode does not exist, and LabError if ZooKeeper is down.
+        """
         with self._session(path) as client:
             return sorted(client.get_children(path))
 
     def create(self, path: str, data: bytes | str | None = None) -> None:
-        """Create a znode, and its missing parents. Raises ValueError if the znode exists, and LabError."""
+        """Create a znode and its missing parents.
+
+        Raises ValueError if the znode exists, and LabError if ZooKeeper is down.
+        """
         check_path(path)
         with self._session(path) as client:
             client.create(path, znode_data(data), makepath=True)
 
     def set(self, path: str, data: bytes | str | None) -> None:
-        """Replace the data of a znode. Raises KeyError if the znode does not exist, and LabError."""
+        """Replace a znode's data. Raises KeyError if the znode does not exist, and LabError if ZooKeeper is down."""
         check_path(path)
         with self._session(path) as client:
             client.set(path, znode_data(data))
 
     def delete(self, path: str, *, recursive: bool = False) -> None:
-        """Delete a znode, and with `recursive` its children. Raises KeyError if the znode does not exist, ValueError
-        if children would remain, and LabError."""
+        """Delete a znode, and with `recursive` also its children.
+
+        Raises KeyError if the znode does not exist, ValueError if it has children and `recursive` is false, and
+        LabError if ZooKeeper is down.
+        """
         check_path(path)
         with self._session(path) as client:
             if client.exists(path) is None:

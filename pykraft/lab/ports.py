@@ -21,10 +21,10 @@ _RESERVED_BLOCKS_MAX = 4
 
 
 class _ReservedPorts:
-    """Keeps other processes from handing out this one's latest ports, which a starting node has not bound yet.
+    """Reserves blocks of ports, so that another lab process cannot pick a port before its node has bound it.
 
-    A process reserves a block of ports by binding the first one for UDP, and hands out the others.
-    A `HeldPort` would not do, since it holds nothing on macOS, and the probe of `free_port` would not notice it.
+    A process reserves a block by binding the block's first port for UDP, and hands out the other ports. `HeldPort` is
+    unsuitable: it reserves nothing on macOS, and the probe in `free_port` would not notice it.
     """
 
     def __init__(self) -> None:

@@ -30,9 +30,10 @@ def find(name: str) -> str | None:
 
 
 def require(needed: Mapping[str, int], without_maven: str = "") -> list[str]:
-    """Return the paths of programs. `needed` maps `mvn` or a program of the JDK to its lowest version, 0 for any.
+    """Find the required programs and return their paths.
 
-    Raises LabError that names every problem, and adds the advice `without_maven` if Maven is among them.
+    `needed` maps `mvn` or a JDK program to its minimum version, or to 0 for any version. Raises one LabError that lists
+    all problems, with the hint `without_maven` added if Maven is missing or unusable.
     """
     found = {name: find(name) for name in needed}
     missing = [name for name, path in found.items() if path is None]

@@ -46,7 +46,7 @@ def wait_started(brokers: Collection[Node], timeout_s: float) -> bool:
 def wait_usable(brokers: Mapping[int, Node], timeout_s: float, topics: Collection[str] = ()) -> None:
     """Wait until the Metadata of each started broker lists the started brokers, a controller and these topics.
 
-    A fault may prevent that for good, so the end of `timeout_s` is only a warning.
+    A timeout only logs a warning, because an injected fault can keep the metadata incomplete.
     """
     started = {broker_id: node for broker_id, node in brokers.items() if node.process.has_logged(STARTED)}
 

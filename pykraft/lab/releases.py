@@ -19,7 +19,7 @@ METADATA_VERSIONS: Final = {
     "3.8": "3.8-IV0",
     "3.9": "3.9-IV0",
 }
-"""The newest metadata.version of each release whose brokers can migrate: their inter.broker.protocol.version."""
+"""The newest metadata.version of each release that can migrate. Also used as inter.broker.protocol.version."""
 
 OLDEST_CONTROLLER: Final = "3.6"
 """The oldest Kafka controller that the lab migrates to.
@@ -60,7 +60,10 @@ def require_migratable(versions: Sequence[str], controllers: Sequence[str]) -> N
 
 
 def require_sasl(version: str, purpose: str) -> None:
-    """Raise LabError if this Kafka version cannot log in with SASL on the lab's JDK. `purpose` needs that login."""
+    """Raise LabError if this Kafka version cannot log in with SASL on the lab's JDK.
+
+    `purpose` names the feature that needs SASL, for the error message.
+    """
     if _order(version) >= _order(FIRST_WITHOUT_SECURITY_MANAGER):
         return
     if (jdk := programs.java_version() or 0) >= JDK_WITHOUT_SECURITY_MANAGER:

@@ -14,7 +14,7 @@ DETAILS_SHOWN_MAX = 10
 
 @dataclass(slots=True)
 class RunStage:
-    """A stage of the run. `seconds` is None until the stage has finished."""
+    """A stage of a lab migration. `seconds` is None until the stage has finished."""
 
     name: str
     seconds: float | None = None
@@ -23,7 +23,7 @@ class RunStage:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A check of the result. `problems` is empty if the check passed."""
+    """The outcome of one check of a lab migration. `problems` is empty if the check passed."""
 
     name: str
     problems: tuple[str, ...] = ()

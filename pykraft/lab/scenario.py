@@ -110,7 +110,7 @@ class Scenario:
             self.expected[f"token/{self.tokens[name]['token_id']}/owner"] = "User:alice"
 
     def change_tokens(self, alice: AdminShell) -> None:
-        """Create, renew and expire a delegation token each, during dual write. Raises LabError."""
+        """During dual write, create one delegation token, renew a second, and expire a third. Raises LabError."""
         created = alice.call("create_token", renewers=["User:bob"])
         self.expected[f"token/{created['token_id']}/renewers"] = ["User:bob"]
         kept = self.tokens["kept"]

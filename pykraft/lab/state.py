@@ -1,4 +1,4 @@
-"""Lists the processes of a lab that is left running in its directory, so that `lab down` can stop them."""
+"""Records the processes of a lab that is left running in a state file, so that `lab down` can stop them."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from pykraft.lab.watch import Status
 
 
 class View(Protocol):
-    """Shows a run. The methods may be called from any thread."""
+    """Displays the progress of a lab migration. The methods may be called from any thread."""
 
     def start(self, report: Report) -> None:
         """Show that a run begins. The run keeps filling in `report`."""
@@ -33,7 +33,7 @@ class View(Protocol):
         """Show an event."""
 
     def messages(self, counts: Mapping[str, Any]) -> None:
-        """Show the message counts so far, a progress line of `clients.Workload`."""
+        """Show the message counts so far. `counts` is a progress event from `clients.Workload`."""
 
     def update(self, status: Status) -> None:
         """Show the current migration status."""
@@ -112,10 +112,11 @@ def status_line(status: Status, counts: Mapping[str, Any]) -> str:
 
 
 def make_view(*, json: bool, svg: Path | None) -> View:
-    """Return the dashboard on a terminal, else plain lines. With `json` the view writes to stderr.
+    """Return a migration's progress view: a live dashboard on a terminal, and otherwise plain lines.
 
-    With `svg` the view is always the dashboard, whose last screen is saved there. Without rich, which draws the
-    dashboard, `svg` raises MissingExtraError, and a terminal gets a hint and plain lines.
+    With `json`, the view writes to stderr. With `svg`, the dashboard is always used, and its final screen is saved to
+    that path. The dashboard needs the package rich. If that is missing, `svg` raises MissingExtraError, and a terminal
+    falls back to plain lines with a hint.
     """
     stream = sys.stderr if json else sys.stdout
     if svg is None and not stream.isatty():

@@ -26,7 +26,7 @@ NO_OP_END = b"\x08\x01\x14\x00\x00\x00"
 
 NOT_BEGUN = "-"
 WAITING = "UNINITIALIZED", "INACTIVE"
-"""The states of a controller that does not lead."""
+"""The migration states of a controller that is not the active one."""
 
 _TRANSITION = re.compile(r"KRaftMigrationDriver id=\d+\] \d+ transitioning from (\w+) to (\w+) state")
 _REGISTERED = re.compile(r"RegisterBrokerRecord\w*\W.*?brokerId=(\d+), isMigratingZkBroker=true")
@@ -130,7 +130,7 @@ class Watch:
         self._thread.start()
 
     def stop(self) -> None:
-        """Poll a last time and end."""
+        """Stop the polling thread, and wait for its final poll."""
         self._stopping.set()
         self._thread.join()
 

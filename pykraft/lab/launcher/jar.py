@@ -17,9 +17,10 @@ INTERPRETER_ENTRY: Final = "pykraft/python"
 
 
 def write_launcher(path: Path, progress: jars.Progress) -> None:
-    """Write the launcher for this Python to `path`. Raises LabError, also if another kind of file is there, OSError.
+    """Write a jar to `path` that lets Kafka's start script run pykraft with the current Python interpreter.
 
-    The sources are compiled against the user's download of Kafka, or else the lab's. The jar runs with any release.
+    The sources are compiled against the user's Kafka download, or else the lab's default release. The jar runs with any
+    release. Raises OSError or LabError, for example if `path` exists and is not a launcher jar.
     """
     if path.exists() and not _is_launcher(path):
         raise LabError(f"{path} exists and is not a launcher: give the name of a new file, such as pykraft.jar")
