@@ -1,6 +1,7 @@
-"""Draws admin requests of every kind that a migrating controller has to pass on to ZooKeeper or to the brokers.
+"""Generates random admin requests of each kind that a migrating controller passes on to ZooKeeper or brokers.
 
-The names come from small sets, so that entities are changed, removed and created again. Some need escaping in a path.
+Names come from small sets, so that the same entities are changed, removed and created again. Some of the names need
+escaping in a znode path.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """Simulates migrations whose controllers are started from outdated disks, and then restarted repeatedly.
 
-The disks come from a backup or an earlier migration attempt, or are lost disks that reappear after their loss was
-accepted. ZooKeeper must lose no topic until the operator accepts the loss. The quorum must resume dual writes after
-that, or once the newest disks are back. Each log has its own committed records, so `Invariants` is backed up with the
-disks.
+The outdated disks come from a backup or an earlier migration attempt, or they reappear after the operator gave them up
+as lost. No topic may disappear from ZooKeeper until the operator accepts the loss of the newest log. Dual writes must
+resume once the operator has done so, or has restored the newest disks.
+
+Each log has its own committed records, so the state of `Invariants` is backed up with the disks.
 """
 
 from __future__ import annotations
@@ -30,9 +31,15 @@ COPY_S_MAX: Final = 60.0
 """How long to wait for the copy from ZooKeeper. If faults prevent it, the run takes no backup."""
 CHECK_S: Final = 0.1
 RUN_S_MAX: Final = (0.05, 1.0, 3.0)
-"""Upper bounds for the time between two restarts, drawn at random. Within 0.05 s, no leader has read ZooKeeper yet."""
+"""Upper limits for the time between two restarts, of which one is picked at random.
+
+The shortest stops the controllers before a leader has read ZooKeeper.
+"""
 RUNS_MAX: Final = (1, 4)
-"""The choices for the most quorum starts between two operator actions. With few, diverged logs often share epochs."""
+"""Upper limits for the number of quorum starts between two operator actions. Each simulation picks one.
+
+With few starts, diverged logs often have the same leader epochs.
+"""
 LONG_RUN_S: Final = 4.0
 """Extra running time that makes the lost or rolled-back log longer than the log that replaces it."""
 EARLIER_ATTEMPT_SHARE: Final = 0.3
@@ -48,7 +55,8 @@ class Backup(NamedTuple):
 class BackupSimulation(MigrationSimulation):
     """Simulates one seed of a migration in which an operator restores outdated controller disks.
 
-    `story` collects the operator's actions, and notes a backup that cannot be recognized as outdated.
+    `story` is a set of descriptions of what happened: the operator's actions, and any backup that could not be
+    recognized as outdated.
     """
 
     def __init__(self, seed: int) -> None:
@@ -240,7 +248,8 @@ class BackupSimulation(MigrationSimulation):
     def _has_claimed(self) -> bool:
         """Return whether the restored controllers have changed /controller_epoch or /migration.
 
-        The epoch alone is not enough: a log that reaches the epoch of the lost log's last claim continues that claim.
+        /controller_epoch alone is not enough: a controller leaves it unchanged if /controller already has its id and
+        KRaft epoch, which can happen with a restored log.
         """
         return self._zk_epoch() != self._zk_epoch_at_restore or self._migration() != self._migration_at_restore
 
@@ -277,6 +286,6 @@ class BackupSimulation(MigrationSimulation):
 
 
 def _copied(backup: Backup) -> Backup:
-    """Return an independent copy. Records never change, so the copy shares them."""
+    """Return a deep copy of a backup. The records are immutable, so they are shared."""
     records: list[Record] = [record for disk in backup.disks.values() for record in disk.records]
     return copy.deepcopy(backup, {id(record): record for record in records})

@@ -49,8 +49,9 @@ class Controllers(Protocol):
 async def _write(
     controllers: Controllers, operation: Callable[[OperationContext], ControllerResult[T]], *, early: bool = False
 ) -> T | None:
-    """Run a write operation on the active controller and return the response; None without one, on
-    error or on timeout.
+    """Run a write operation on the active controller and return the response.
+
+    Return None if no controller is active, or if the operation fails or times out.
     """
     controller = controllers.find_active()
     if controller is not None:
@@ -94,7 +95,7 @@ class MigratingBroker:
             await trio.sleep(HEARTBEAT_INTERVAL_S)
 
     async def ask(self, request: Message, version: int, response: type[Any]) -> Any:
-        """Respond to a controller's request, by Kafka's rules."""
+        """Handle LeaderAndIsr, UpdateMetadata or StopReplica as a Kafka broker would, and return the response."""
         assert isinstance(request, ControlRequest)
         await trio.sleep(self._random.random() / 100)
         return self.replicas.apply(request, version)

@@ -1,4 +1,4 @@
-"""The client of a simulated migration that makes every kind of change, also those that brokers request."""
+"""A simulated client that makes random metadata changes during a migration, with admin and broker requests."""
 
 from __future__ import annotations
 

@@ -37,10 +37,10 @@ LEADER_CHANGE: Final = 2
 
 
 class MigrationWorld(World, Protocol):
-    """The environment of a migrating controller."""
+    """The clock, network and ZooKeeper that a simulation provides to a migrating controller."""
 
     batches: dict[int, Batch | None]
-    """Maps a simulated record's value to the batch that it ends, or to None if it is not the batch's last record."""
+    """The record batches, keyed by the value of their last simulated record. Other records' values map to None."""
 
     def wall_ms(self) -> int:
         """The time in ms since 1970."""
@@ -89,7 +89,7 @@ class SimulatedLog:
     def iter_batches(
         self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False, end_offset: int | None = None
     ) -> Iterator[Batch]:
-        """The whole batches from an offset on."""
+        """Yield the complete batches from the offset `position` on."""
         for offset in range(position, self.end_offset if end_offset is None else end_offset):
             batch = self._batches[self._disk.records[offset].value]
             if batch is not None:
@@ -105,7 +105,9 @@ class Controller(Process):
     kraft_version: ClassVar = 0
     is_voter: ClassVar = True
     has_others: ClassVar = True
-    """Always true: even a single voter starts before its election, as one of several voters does."""
+    """Whether the quorum has other voters. Always true here, so that a single voter also starts before it is
+    elected.
+    """
 
     def __init__(
         self,

@@ -77,9 +77,10 @@ class Invariants:
             raise InvariantError(f"node {node_id} removes committed records from offset {end_offset} on")
 
     def commits(self, node_id: int, epoch: int, high_watermark: int, voters: Collection[int]) -> None:
-        """Check a node's new high watermark.
+        """Check that a node's new high watermark covers only committed records.
 
-        A leader needs a majority of `voters`; for a follower, `voters` is empty.
+        For a leader, a majority of `voters` must have the records on disk. For a follower, `voters` is empty, and a
+        leader must have committed the records first.
         """
         log = self._disks[node_id].records
         if high_watermark > len(log):

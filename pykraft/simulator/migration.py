@@ -41,8 +41,9 @@ START_MS: Final = 1_700_000_000_000
 PAUSE_CHECK_S: Final = 0.05
 STUCK_MS_MAX: Final = 5_000
 CALM_MS: Final = 4_000
-"""How long clients continue after the last fault, when no failover triggers a full sync that could
-hide a missed write.
+"""How long the clients keep making changes after the last fault.
+
+No failover happens in this period, so no full sync can hide a missed dual write.
 """
 RECOVERY_S_MAX: Final = 90.0
 """The time allowed to reach dual write after the faults. The migration may back off for up to a minute."""
@@ -304,7 +305,7 @@ class MigrationSimulation(Simulation):
     async def _what_is_missing(self) -> str | None:
         """Describe a change that ZooKeeper or a broker lacks, or return None.
 
-        Raises InvariantError if the log has lost one.
+        Raises InvariantError if an acknowledged topic creation or deletion is missing from the metadata log.
         """
 
         def compare(image: MetadataImage) -> str | None:

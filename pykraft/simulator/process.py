@@ -44,7 +44,10 @@ from pykraft.simulator.invariants import InvariantError, Invariants
 
 CLUSTER_ID: Final = "simulated"
 API_VERSION: Final = 1
-"""The version of the Raft requests. It decides only whether responses name endpoints, which simulated nodes lack."""
+"""The API version of simulated Raft requests.
+
+It only affects whether responses include endpoints, and simulated nodes have none.
+"""
 
 SNAPSHOT_PIECE_BYTES: Final = 200
 

@@ -1,4 +1,4 @@
-"""A quorum on a virtual clock, with the faults of one seed."""
+"""Simulates a Raft quorum on a virtual clock. A random seed determines the faults."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Note(NamedTuple):
 
 
 class SimulationError(PykraftError):
-    """An invariant was broken; `notes` are what happened before."""
+    """A simulation failed, usually by violating an invariant. `notes` is the trace of the preceding events."""
 
     def __init__(self, seed: int, reason: str, notes: list[Note]) -> None:
         super().__init__(f"seed {seed}: {reason}")
@@ -180,7 +180,7 @@ class Simulation:
         self._after(wait_ms, lambda: done() if self._nodes[process.node_id].process is process else None)
 
     def send(self, process: Process, effect: SendRequest) -> None:
-        """Carry a request to another node, and its response back."""
+        """Send a Raft request to another node through the simulated network, and deliver the response."""
 
         def answered(response: RaftResponse) -> None:
             self._deliver_response(effect.voter_id, process, ResponseReceived(effect.request_id, response))

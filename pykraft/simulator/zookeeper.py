@@ -48,14 +48,14 @@ class Network(Protocol):
         """
 
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
-        """Deliver a ZooKeeper request once the node is not paused, and return the response.
+        """Deliver a ZooKeeper request and return the response.
 
-        A crash does not cancel it.
+        The request waits while its node is paused, and arrives even if the node crashes.
         """
 
 
 class Session(FakeZooKeeperPort):
-    """A controller's session. Checks the invariants for each transaction that is applied."""
+    """A controller's simulated ZooKeeper session. It checks the invariants after each successful transaction."""
 
     def __init__(self, server: FakeZooKeeper, node_id: int, network: Network) -> None:
         super().__init__(server, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
@@ -82,7 +82,7 @@ class Session(FakeZooKeeperPort):
         return results
 
     def _topic_ids(self, ops: Sequence[Op]) -> dict[str, str]:
-        """Return the id that ZooKeeper has for each topic whose znode the operations name."""
+        """Return the topic ids stored in the topic znodes that `ops` touch, by topic name."""
         nodes = self._server.tree.nodes
         topics = [op.path for op in ops if op.path.rpartition("/")[0] == paths.BROKER_TOPICS and op.path in nodes]
         return {path.rpartition("/")[2]: json.loads(nodes[path].data or b"")["topic_id"] for path in topics}

@@ -1,4 +1,7 @@
-"""Compares ZooKeeper with an image without the migration's planner, paths or codecs, whose mistakes it has to find."""
+"""Compares ZooKeeper's content with a metadata image.
+
+It does not use the migration's own planner, paths or codecs, because it has to detect their bugs.
+"""
 
 from __future__ import annotations
 

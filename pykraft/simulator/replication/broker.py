@@ -93,7 +93,7 @@ class Broker:
     # -- starting and stopping -----------------------------------------------------------------------------------
 
     def start(self, *, is_clean: bool = False) -> None:
-        """Register a new incarnation, which is unfenced once it has the metadata."""
+        """Start the broker and register it as a new incarnation. It is unfenced once it has fetched the metadata."""
         previous_epoch, self.identity = self.identity.epoch if is_clean else -1, self._new_identity()
         self.controller.register(self.identity, previous_epoch)
         self.is_running, self.has_published, self._is_altering = True, False, False

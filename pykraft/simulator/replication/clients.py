@@ -28,9 +28,9 @@ CONSUMER_WAIT_MS: Final = 600_000
 
 
 class Producers:
-    """Write unique records to one partition, at any broker that believes it leads.
+    """Simulated producers that write unique records to one partition, at any broker that believes it is the leader.
 
-    Most give up after an error or a timeout. One is idempotent, and retries.
+    One producer is idempotent and retries. The others give up after an error or a timeout.
     """
 
     def __init__(self, cluster: FaultyCluster, index: int) -> None:
@@ -96,7 +96,10 @@ class Producers:
 
 
 class Consumer:
-    """Reads all partitions at one broker, leader or not, in a fetch session. `positions` has its next offsets."""
+    """A simulated consumer that reads all partitions in a fetch session with one broker, even a follower.
+
+    `positions` holds the next offset of each partition.
+    """
 
     def __init__(self, broker: Broker, topic_id: Uuid, invariants: Mapping[int, PartitionInvariants]) -> None:
         self.broker = broker

@@ -185,7 +185,7 @@ class FaultyCluster:
             self._stopped_cleanly.add(broker.id)
 
     def _restart_with_less(self, index: int) -> None:
-        """Restart a broker with an empty disk, or without the end of its logs."""
+        """Restart a random broker with an empty disk or with truncated logs."""
         broker = self._some_broker(index)
         self.world.note(broker.id, "is killed, and loses records")
         broker.kill()
@@ -278,7 +278,7 @@ class FaultyCluster:
         self.recover("not all replicas are in sync", self._are_in_sync)
 
     def recover(self, problem: str, is_done: Callable[[], bool]) -> None:
-        """Let time pass until `is_done`. Raises InvariantError with the `problem` if that takes too long."""
+        """Run the simulation until `is_done()`. On timeout, raise InvariantError with `problem` in its message."""
         for _ in range(RECOVERY_MS_MAX // RECOVERY_CHECK_MS):
             self.world.play(RECOVERY_CHECK_MS)
             if is_done():

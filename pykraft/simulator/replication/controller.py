@@ -55,7 +55,7 @@ class Controller:
 
     @property
     def partitions(self) -> Mapping[int, PartitionRegistration]:
-        """The partitions of the one topic."""
+        """The partitions of the simulation's only topic."""
         topic = self.image.topics_by_name.get(TOPIC)
         return {} if topic is None else topic.partitions
 
@@ -94,7 +94,7 @@ class Controller:
         self.run(partial(end_session, broker_id=broker_id))
 
     def create_topic(self, assignments: Sequence[list[int]], configs: Mapping[str, str]) -> None:
-        """Create the one topic."""
+        """Create the simulation's only topic."""
         topic = creation.CreatableTopic(
             TOPIC,
             -1,

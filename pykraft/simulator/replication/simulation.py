@@ -1,4 +1,4 @@
-"""One seed of replication: a cluster, a sequence of writes and faults, and the recovery from them."""
+"""Simulates partition replication for one random seed: a sequence of writes and faults, and then the recovery."""
 
 from __future__ import annotations
 

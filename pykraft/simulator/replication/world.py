@@ -47,7 +47,7 @@ class World:
         return self.now_ms / 1000
 
     def wall_time_ms(self) -> int:
-        """Return the virtual time since 1970."""
+        """Return the simulated wall-clock time, in ms since 1970."""
         return _BEGIN_MS + self.now_ms
 
     def note(self, node_id: int | None, text: str) -> None:

@@ -45,7 +45,7 @@ _RETRIABLE: Final = (
 
 
 class TransactionalProducer:
-    """One instance of an application. It runs transactions until it is fenced, or `is_running` is cleared."""
+    """A simulated producer that runs transactions until it is fenced or `is_running` is set to False."""
 
     def __init__(
         self,
@@ -111,7 +111,10 @@ class TransactionalProducer:
         self._note(f"has ended transaction {attempt.number}")
 
     async def _produce(self, attempt: Attempt, index: int) -> None:
-        """Produce a transactional batch with a unique key, a shared key that compaction can remove, or both."""
+        """Produce a transactional batch of one or two records, with retries.
+
+        Each key is either unique, or shared with other batches so that compaction can remove the record.
+        """
         keys = [b"%d-%d" % (attempt.number, len(attempt.acknowledged))]
         keys += self._random.sample(_SHARED_KEYS, self._random.randint(0, 1))
         keys = keys[self._random.randrange(len(keys)) :]
@@ -134,8 +137,9 @@ class TransactionalProducer:
                 return
 
     async def _send_to_coordinator(self, event: Callable[[Shard], Awaitable[T]], *, may_be_late: bool = False) -> T:
-        """Send a request to the transaction coordinator and retry on retriable errors, never in an older coordinator
-        epoch.
+        """Send a request to the transaction coordinator, and retry on retriable errors.
+
+        Coordinators with a lower epoch than the last one used are skipped.
         """
 
         async def handle(coordinator: Coordinator) -> T:
@@ -167,7 +171,7 @@ async def _add(name: str, producer: Producer, index: int, shard: Shard) -> None:
 
 
 class Reader:
-    """Reads a partition from its start with read_committed. `records` are those that it has got."""
+    """A read_committed consumer that reads a partition from its start. `records` holds the records read so far."""
 
     def __init__(self, index: int, invariants: TransactionInvariants) -> None:
         self.index, self.position = index, 0

@@ -13,15 +13,15 @@ from pykraft.simulator.replication.invariants import PartitionInvariants
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """A producer's transaction. The value of each of its records is its `number`."""
+    """A producer's transaction. Each record in it has the transaction's `number` as its value."""
 
     number: int
     acknowledged: list[tuple[int, int, bytes]] = field(default_factory=list)
-    """The partition, offset and key of each record."""
+    """The partition, offset and key of each acknowledged record."""
     may_commit: bool = False
     """Whether the producer has sent its commit, which it does only when all records are acknowledged."""
     is_committed: bool = False
-    """Whether the commit was acknowledged, or a reader has got one of the records."""
+    """Whether the commit was acknowledged, or a read_committed consumer has received one of the records."""
 
 
 class TransactionInvariants:

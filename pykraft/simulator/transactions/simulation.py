@@ -1,4 +1,4 @@
-"""One seed of transactions: producers and readers on a cluster with faults, whose logs are compacted meanwhile."""
+"""Simulates transactional producers and consumers for one random seed, with faults and log compaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Coroutines and requests on the virtual clock, in the place of trio and of sockets."""
+"""Runs coroutines and delivers requests on the simulation's virtual clock, replacing trio and sockets."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def spawn(world: World, run: Callable[[], Awaitable[object]], is_alive: Callable
 
 
 def sleep(world: World, duration_ms: int) -> Wait[None]:
-    """Wait for some time."""
+    """Wait for `duration_ms` of virtual time."""
     return Wait(lambda resume: world.after(duration_ms, partial(resume, None)))
 
 
@@ -98,9 +98,10 @@ async def committed(world: World, replica: SimulatedPartition, end_offset: int, 
 async def request(
     broker: Broker | None, handle: Callable[[], Awaitable[T]], world: World, *, may_be_late: bool = False
 ) -> T:
-    """Have a broker run a handler, and return its result. Raises its ApiError, or NETWORK_EXCEPTION for no response.
+    """Simulate a request by running `handle` on a broker, and return its result.
 
-    A request that `may_be_late` sometimes arrives long after its sender has lost the connection and gone on.
+    Raises the handler's ApiError, or NETWORK_EXCEPTION if no response arrives. With `may_be_late`, the request
+    sometimes reaches the broker long after the sender has given up on it.
     """
 
     def arrive(resume: Resume) -> None:
