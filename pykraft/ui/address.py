@@ -14,7 +14,7 @@ NUMBER_MAX: Final = 2**63 - 1
 
 
 class LinkError(PykraftError, ValueError):
-    """A link that the page cannot follow; the message says what is wrong with it."""
+    """A URL of the web UI is invalid. The message says what is wrong with it."""
 
 
 class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -53,9 +53,9 @@ class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 class ClusterAddress(Address, frozen=True):
     """The query parameters of the cluster page.
 
-    `at` is a log offset, and `since` an offset to compare it with. `topic` filters topic names by substring, and
-    `opened` is the topic whose partitions are listed. The history shows the changes that contain `find`, and only those
-    of `broker`, or of the topic `story` and its `partition`.
+    `at` is a log offset, and `since` is an offset to compare it with. `topic` filters topic names by substring, and
+    `opened` is the topic whose partitions are listed. The list of changes is filtered by `find` (a search text),
+    `broker`, `story` (a topic name) and `partition`.
     """
 
     tab: Literal["partitions", "configs", "quotas", "acls", "users", "nodes", "quorum", "migration"] = "partitions"

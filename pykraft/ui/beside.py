@@ -52,9 +52,10 @@ class Shown(NamedTuple):
 def show_beside(
     place: Place, shown: Shown, journal: Iterable[Request], ask: Ask, clients: Clients | None = None
 ) -> subprocess.Popen[bytes]:
-    """Start the UI process and hand it the listening sockets. It exits when its stdin closes, and so with this process.
+    """Start the web UI in a child process, and hand it the listening sockets.
 
-    Each iteration of `journal` yields the latest requests, oldest first. `ask` runs a query against the controller.
+    The child exits when its stdin closes, so it ends with this process. Each iteration of `journal` yields the latest
+    requests, oldest first. `ask` runs a query against the controller.
     """
     requests, their_requests = Pipe()
     looks, their_looks = Pipe()
@@ -93,7 +94,7 @@ def _send(
 
 
 def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
-    """Endlessly yield lists of the requests that got a response or were given up since the previous list."""
+    """Poll the journal on each iteration, and yield a list of the newly completed or abandoned requests."""
     first, sent = 0, set[int]()
     while True:
         kept = [*journal]

@@ -70,7 +70,10 @@ class ChangeIndex:
         self._noted += changes_of(entry) if isinstance(entry, list) else changes(entry)
 
     def add(self, step: Step) -> None:
-        """Write the collected changes as the next timeline step, with summary lines after the first. Raises OSError."""
+        """Write the changes collected by `note` to the index as one timeline step. Raises OSError.
+
+        Summary lines are inserted after the first change.
+        """
         noted, self._noted = sorted(self._noted, key=_importance), []
         lines = [_line(step.number, change) for change in noted]
         self.counts.append(len(lines))

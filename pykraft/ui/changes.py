@@ -23,7 +23,7 @@ class Changes:
         return self._next
 
     def notify(self) -> None:
-        """Report a change."""
+        """Wake the tasks that wait for new content."""
         if self._next is not None and self._token is not None:
             with suppress(trio.RunFinishedError):  # A reading thread may outlast the event loop.
                 self._token.run_sync_soon(self._wake, idempotent=True)

@@ -42,7 +42,7 @@ def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str
 
 
 def exported_clients(view: ClientsView) -> str:
-    """Return the page as one file, which needs neither a script nor a network."""
+    """Return the clients page as self-contained HTML that needs neither JavaScript nor a network."""
     policy = f"default-src 'none'; style-src {policy_hash(style())}; img-src data:"
     guard = e("meta", http_equiv="Content-Security-Policy", content=policy)
     return document(clients_page(view, 0, {}), guard, e("style", style()))

@@ -15,7 +15,7 @@ class RecordView(NamedTuple):
 
 
 class PartitionView(NamedTuple):
-    """A partition as its leader has it. `start` and `end` are the log start offset and the high watermark."""
+    """A partition's state on its leader. `start` and `end` are the log start offset and the high watermark."""
 
     name: str
     leader: int
@@ -29,7 +29,7 @@ class PartitionView(NamedTuple):
 
 
 class GroupView(NamedTuple):
-    """A consumer group. `members` are client ids; `lags` has the records after its committed offset by partition."""
+    """A consumer group. `members` are client ids, and `lags` is the consumer lag of each partition, in records."""
 
     name: str
     state: str
@@ -52,7 +52,7 @@ class Bar(NamedTuple):
 
 
 class FindingView(NamedTuple):
-    """A finding, with the number of the fault that led to it."""
+    """A problem that a chaos run has found, with the number of the fault that led to it."""
 
     kind: str
     what: str
@@ -82,6 +82,6 @@ class ClientsView(NamedTuple):
     topic_names: Mapping[bytes, str]
     tone: str | None = None
     checks: Sequence[tuple[str, str]] = ()
-    """The checks that passed or were not made, as pairs of the result and a text that names the checks."""
+    """The checks of a chaos run that passed or were skipped, as (result, description) pairs."""
     occurrences: Sequence[FindingView] = ()
     """The individual findings, before those with the same remedy were merged. They also appear on the timeline."""

@@ -1,4 +1,4 @@
-"""The requests panel: a row for each request of a journal, the fields of the chosen one, and a lane for each node."""
+"""The web UI's requests page: a journal's requests, the selected request's fields, and a timeline by node."""
 
 from __future__ import annotations
 
@@ -92,11 +92,11 @@ class ConversationPage:
         return self._reading.is_done
 
     def __len__(self) -> int:
-        """How many requests can be shown."""
+        """Return the number of requests that are still in memory."""
         return len(self._kept[1])
 
     def read(self, requests: Iterable[Request | None], on_more: Callable[[], None]) -> None:
-        """Add requests to the page, and call `on_more` after each. None means that there are no more for now."""
+        """Add requests to the page, and call `on_more` after each. A None item marks the journal's current end."""
         self._reading.run(self._take(requests), on_more)
 
     def _take(self, requests: Iterable[Request | None]) -> Iterator[Line | None]:
@@ -157,9 +157,9 @@ class ConversationPage:
         }
 
     def views(self, places: Mapping[int, Sequence[ConversationAddress]]) -> Iterator[list[View]]:
-        """Yield each request's views for an export.
+        """Yield the rendered views of each request, for an HTML export.
 
-        They share their rows, whose links get the filter from the page's script.
+        The views share their row elements, so the page's script adds the current filter to the rows' links.
         """
         first, lines = self._kept
         size = len(lines)

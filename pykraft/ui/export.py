@@ -1,4 +1,4 @@
-"""A page in one file, with all its views, its script and its style: it works without pykraft and without a network."""
+"""Exports a web UI page with its views, script and styles as one HTML file that works offline, without pykraft."""
 
 from __future__ import annotations
 

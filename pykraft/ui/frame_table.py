@@ -91,7 +91,7 @@ def _words(name: str) -> list[Node]:
 
 
 def _record_rows(batches: bytes, depth: int) -> list[Element]:
-    """Return a row with the key and the value of each of the first records; none for what cannot be read."""
+    """Return table rows with the keys and values of the first RECORDS_MAX records, or no rows if decoding fails."""
     try:
         records = [
             *islice((each for batch in split_batches(batches) for each in decode_records(batch)), RECORDS_MAX + 1)

@@ -1,7 +1,8 @@
-"""The partitions of a cluster as a grid: a column for each broker, a row for each topic, a square for each replica.
+"""Draws partitions as a grid: a column for each broker, a row for each topic, and a square for each replica.
 
-A partition has the same place in every cell of its row. So a broker that lost touch is a column of hollow squares.
-Where squares would be too many to tell apart, a cell is a bar whose parts show the shares of its replicas.
+A partition has the same position in every cell of its row. Out-of-sync replicas are hollow, so a broker that has fallen
+behind appears as a column of hollow squares. If there are too many partitions for squares, each cell is a stacked bar
+of replica states instead.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ def _chosen(cluster: Cluster, address: Address) -> list[TopicImage]:
 
 
 def _page(topics: Iterable[TopicImage]) -> list[TopicImage]:
-    """Return the leading topics that fit on one page."""
+    """Return as many of the first topics as fit on one page of the grid."""
     shown: list[TopicImage] = []
     squares = 0
     for topic in topics:
@@ -215,7 +216,10 @@ def _bars(topic: TopicImage, width: int, changed: Collection[int], brokers: Coll
 
 @lru_cache(4096)
 def _bar(counts: tuple[int, ...], width: int, is_changed: bool, is_upright: bool) -> Element:
-    """Draw the replicas of a topic on one broker as shares of a bar. A single replica in trouble stays visible."""
+    """Draw the states of a topic's replicas on one broker as a stacked bar.
+
+    Each segment has a minimum size, so that a single unhealthy replica stays visible.
+    """
     found = {kind: count for kind, count in zip(_WORDS, counts, strict=True) if count}
     label = ", ".join(f"{count:,} {_WORDS[kind]}" for kind, count in found.items())
     height = BAR_HEIGHT if is_upright else SIDE + 2

@@ -1,4 +1,4 @@
-"""The migration from ZooKeeper: its stages with what to do now, how far ZooKeeper is behind, and where it differs."""
+"""Renders the migration tab: the stages and the next step, ZooKeeper's lag, and its differences from the log."""
 
 from __future__ import annotations
 

@@ -92,9 +92,9 @@ class Reading:
         return e("label", label, bar, f" {self._percent} %", class_="meter")
 
     def run(self, entries: Iterable[object], on_more: Callable[[], None]) -> None:
-        """Consume the entries, and call `on_more` after each.
+        """Consume the entries of a log or journal, and call `on_more` after each.
 
-        None marks the current end, after which more may arrive.
+        A None entry marks the current end of the file, which may still grow.
         """
         self._on_more = on_more
         try:

@@ -76,7 +76,7 @@ class Lag(NamedTuple):
 class Present(NamedTuple):
     """A controller's live state.
 
-    `quorum` is None on a non-leader, and `zookeeper` unless a migration is being viewed.
+    `quorum` is None if the controller is not the leader. `zookeeper` is None unless a migration is being viewed.
     """
 
     quorum: PartitionData | None = None
@@ -107,7 +107,10 @@ class Watch:
         self._zookeeper_due_s = 0.0
 
     def present(self) -> Present | None:
-        """Return the latest live state, or None until the next poll, and note that a page is showing it."""
+        """Return the controller's latest live state, or None if it has yet to be polled.
+
+        The call also records that a page is showing the state.
+        """
         self._shown_s = real_time.monotonic()
         return self._present
 

@@ -1,4 +1,4 @@
-"""The diagnosis at the top of the cluster's page."""
+"""Renders the list of diagnosed problems at the top of the web UI's cluster page."""
 
 from __future__ import annotations
 

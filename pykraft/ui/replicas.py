@@ -1,4 +1,4 @@
-"""How far the other controllers have followed the leader's log."""
+"""Renders the table of the metadata log's voters and observers, with their replication lag."""
 
 from __future__ import annotations
 

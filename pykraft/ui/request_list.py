@@ -1,4 +1,4 @@
-"""The list of the requests panel: what is known of each request, its row, and the search."""
+"""The web UI's request list: summarizes each request, renders its row, and searches the rows."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from pykraft.ui.lanes import percent
 NO_RESPONSE: Final = "no response"
 UNREADABLE: Final = "invalid request"
 FENCED: Final = "fenced"
-"""The result of a heartbeat that leaves its broker fenced against its wish.
+"""The outcome of a heartbeat whose broker stays fenced although it did not ask for that.
 
-If it recurs, the broker is not catching up.
+If this outcome repeats, the broker is not catching up.
 """
 TEXT_CLASSES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "quiet"}
 """The CSS class for each outcome of a request."""
@@ -34,7 +34,7 @@ BAR_DECADES: Final = 5
 """The powers of ten that the logarithmic duration bar spans: it is empty at 0.1 ms and full at 10 s."""
 UNPAIRED_KEPT: Final = 1_000
 RENAMED_MAX: Final = 100
-"""The most peers that are renamed in earlier rows. Each new name costs a pass over all rows."""
+"""The limit on peers whose names are corrected in earlier rows. Each correction costs a pass over all rows."""
 _TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
 
 
@@ -81,7 +81,7 @@ class LineReader:
 
 
 class Envelopes:
-    """Pairs each forwarded request with its Envelope. A running controller reports either of them first."""
+    """Pairs each forwarded request with its Envelope request. The two can arrive in either order."""
 
     def __init__(self) -> None:
         self.of: dict[int, int] = {}
@@ -196,12 +196,12 @@ def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> E
 
 
 def receiver(request: Request) -> str:
-    """Return the broker that has received a request, or nothing if a controller has."""
+    """Return `broker N` for a request that a broker received, or an empty string for a controller."""
     return f"broker {request.node_id}" if is_at_broker(request) else ""
 
 
 def took(request: Request) -> str:
-    """Return the response time of a request, or nothing while it is not completed."""
+    """Format a request's response time. Return an empty string if the request has not completed."""
     if request.duration_s is None:
         return ""
     return f"{request.duration_s * 1000:.1f} ms" if request.duration_s < 1 else f"{request.duration_s:,.2f} s"

@@ -133,7 +133,7 @@ def style() -> str:
 
 @cache
 def _policy() -> str:
-    """Return a Content-Security-Policy that allows only this server's scripts, even if a log's text became markup."""
+    """Return a Content-Security-Policy that allows only this server's scripts, in case a log's text injects HTML."""
     return (
         f"default-src 'none'; script-src 'self'; style-src {policy_hash(style())}; connect-src 'self';"
         " img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -146,14 +146,14 @@ def policy_hash(text: str) -> str:
 
 
 def document(view: View, *parts: Element) -> str:
-    """The HTML of a page; `parts` are its style and its script."""
+    """Return a view as a complete HTML document. `parts` are added to its head, such as styles and scripts."""
     head = e(
         "head",
         e("meta", charset="utf-8"),
         e("meta", name="viewport", content="width=device-width, initial-scale=1"),
         e("title", view.title),
         e("link", rel="icon", href="data:,"),
-        # Without its script it cannot follow what is read.
+        # Without JavaScript, the placeholder has to reload itself to show progress.
         e("noscript", e("meta", http_equiv="refresh", content="1")) if view.is_opening else None,
         *parts,
     )

@@ -1,4 +1,4 @@
-"""The time line of a cluster: who led, the state of each broker, and how many partitions were in trouble."""
+"""Renders a cluster's timeline: the active controller, each broker's state, and the unhealthy partitions."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class Election(NamedTuple):
 
 
 STARTING: Final = "starting"
-"""The state of a broker that was fenced ever since it registered: it has to read the log first."""
+"""The state of a newly registered broker that is still fenced while it catches up with the metadata log."""
 
 
 class Tracks:
