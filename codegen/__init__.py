@@ -1,1 +1,1 @@
-"""Reads `schemas/` strictly and writes the typed modules of `pykraft.protocol`; never imported by pykraft."""
+"""Generates the typed modules of `pykraft.protocol` from `schemas/`. pykraft itself never imports this package."""

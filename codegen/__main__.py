@@ -1,4 +1,7 @@
-"""`python -m codegen show NAME VERSION` prints a version's code. `tools/generate` writes the generated files."""
+"""`python -m codegen show NAME VERSION` prints the decoder and encoder of one version of a message.
+
+To write the generated files, run `tools/generate`.
+"""
 
 from __future__ import annotations
 

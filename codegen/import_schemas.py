@@ -1,7 +1,8 @@
-"""`python -m codegen.import_schemas`: write `schemas/` from Kafka's jars, names, types and versions without prose.
+"""`python -m codegen.import_schemas`: extract the message schemas from Kafka's jars into `schemas/`.
 
-Jars that are not there yet are fetched through Maven (`pykraft.lab.jars`). The layouts are those of 3.9.1, with the
-versions added that later releases have; of earlier ones only the ranges of versions are taken.
+Names, types and versions are kept, and the documentation is dropped. Missing jars are fetched through Maven
+(`pykraft.lab.jars`). The layouts come from 3.9.1, plus the versions that later releases add. Earlier releases
+contribute only their version ranges.
 """
 
 from __future__ import annotations
@@ -31,15 +32,21 @@ OFFSETS_TOPIC_RECORDS: Final = tuple(
     f"common/message/{name}.json"
     for name in ("GroupMetadataKey", "GroupMetadataValue", "OffsetCommitKey", "OffsetCommitValue")
 )
-"""The records of classic groups in __consumer_offsets. Later releases describe the same bytes in another way."""
+"""The schema files of classic groups' records in __consumer_offsets, which are read from release BASE.
+
+Later releases have different schemas for the same bytes.
+"""
 CONSUMER_GROUP_RECORDS: Final = tuple(
     f"common/message/ConsumerGroup{name}"
     for name in ("Metadata", "MemberMetadata", "TargetAssignment", "CurrentMemberAssignment", "RegularExpression")
 )
-"""The records of KIP-848 in __consumer_offsets that the newest release writes."""
+"""The name prefixes of the schema files of KIP-848 records in __consumer_offsets, read from the newest release."""
 TRANSACTION_LOG_RECORDS: Final = ("common/message/TransactionLogKey.json", "common/message/TransactionLogValue.json")
-"""The records of __transaction_state. Releases differ only in tagged fields, of which the newest has all."""
-# What a schema also says but the layout does not: documentation, hints for Kafka's Java generator, and what
+"""The schema files of the records in __transaction_state.
+
+They are read from the newest release, which has all tagged fields. The releases differ in nothing else.
+"""
+# Schema keys that do not affect the wire layout: documentation, hints for Kafka's Java generator, and what
 # goes into releases.json instead.
 DROPPED: Final = frozenset(
     {
@@ -144,7 +151,7 @@ def main() -> None:
         messages, releases[release] = read_release(release)
         for name, message in messages.items():
             unstable = unstable_versions(message.api_key, *releases.values())
-            # An API that began with an unstable version is as the newest release with that version has it.
+            # If an API's first version is unstable, take its schema from the newest release that has that version.
             first = merged[name].versions.lowest if name in merged else None
             if first is None or (first in unstable and first in message.versions):
                 merged[name] = message

@@ -1,7 +1,7 @@
-"""Joins the schemas that two releases have of one message into one that holds the versions of both.
+"""Merges a message's schemas from two Kafka releases into one schema that covers the versions of both.
 
-The first release wins every version it knows; the second adds the versions above and below. Where both know a
-version they must lay it out alike.
+The first schema takes precedence, and the second adds the versions above and below its range. A stable version that
+both define must have the same wire layout in both.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class _Span:
         self.union = union
 
     def join(self, one: Versions, other: Versions, name: str) -> Versions:
-        """Merge two version ranges: `one` applies to the first schema's versions, and `other` to the remaining ones."""
+        """Merge two version ranges, using `one` for the versions of the first schema and `other` for the rest."""
         held = [
             version
             for version in range(self.union.lowest, self.union.highest + 1)

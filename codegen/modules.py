@@ -66,7 +66,7 @@ def module_text(message: Message, released: ReleasedClasses) -> str:
 
 
 def _response_class(message: Message) -> str | None:
-    """The name of the class of a request's response; None for other messages."""
+    """Return the name of a request's response class, or None if the message is not a request."""
     return f"{message.name.removesuffix('Request')}ResponseData" if message.type == "request" else None
 
 

@@ -1,7 +1,7 @@
-"""Keeps the released classes, and their fields at the released positions (docs/reference/stability.md).
+"""Keeps generated classes and their field order compatible with earlier releases (docs/reference/stability.md).
 
-Kafka inserts a new field anywhere in a schema. Programs pass fields by position, so the generator takes the order of a
-class's attributes from the listings of the released surface, and puts every other field behind them.
+Kafka may insert a new field anywhere in a schema, but programs pass fields by position. So the generator takes the
+attribute order from the API listings of pykraft's releases, and appends new fields at the end.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _RENAMED: Final = {
         "acceptable_recovery_lag": "acceptable_recovery_lag_legacy"
     },
 }
-"""By class, maps a field's name in an earlier release to its current name, where Kafka has reused the old name."""
+"""Maps old field names to current ones, by class, for fields whose old name Kafka has reused."""
 
 
 class ReleasedClasses:
