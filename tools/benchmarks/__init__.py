@@ -1,1 +1,1 @@
-"""pykraft and Apache Kafka's controller side by side on the same machine."""
+"""Benchmarks that compare pykraft with Apache Kafka on the same machine."""

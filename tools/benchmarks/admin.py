@@ -1,16 +1,22 @@
-"""Topics created and a broker that fails, at pykraft's controller beside Kafka's, with ZooKeeper in dual write too.
+"""Benchmark topic creation and broker failure on pykraft's and Kafka's controllers, in KRaft and dual-write mode.
 
-Three simulated brokers read the metadata log of each controller; in dual write they are in ZooKeeper mode and take
-LeaderAndIsr and UpdateMetadata. A client sends CreateTopics to the controller (one topic of 1 000 partitions, 1 000
-topics of one), and has a broker that leads 10 000 partitions fenced, as at the end of its session, by a heartbeat that
-asks for it, so that the begin is known. Times are from sending the request: "answer" to its answer, which comes after
-the commit; "records" until the last record is at the last broker; "requests" until the last LeaderAndIsr and
-UpdateMetadata are at the last broker; "znodes" until the last znode is written. Then the cost of each partition by the
-size of the cluster, until all is out, and the memory at the largest; in dual write pykraft's alone, as Kafka's takes
-minutes.
+Each controller has three simulated brokers that fetch its metadata log. In dual write, the brokers run in ZooKeeper
+mode and also receive LeaderAndIsr and UpdateMetadata.
 
-Both controllers run all the time and take turns. Kafka's has the JVM options of its own start script. The first rounds
-of each are not counted: they are its warm-up.
+There are three workloads. A client sends CreateTopics to the controller for one topic with 1 000 partitions, and then
+for 1 000 topics with one partition each. Finally, a broker that leads 10 000 partitions is fenced, as if its session
+had expired. A heartbeat requests the fencing, so that its start time is known.
+
+Each time starts when the request is sent, and its label in the report says when it ends. "answer" ends with the
+response, which follows the commit. "records" ends when the brokers have fetched all records of the change. "requests"
+ends when they have received all LeaderAndIsr and UpdateMetadata requests. "znodes" ends when the last znode is written.
+
+The part `sizes` repeats the creation and the failure at several cluster sizes. It reports the longest of the times
+above per partition, and the controller's memory at the largest size. In dual write, this part measures only pykraft,
+because Kafka takes minutes.
+
+Both controllers keep running and are measured in turns. Kafka runs with the JVM options of its start script. The first
+rounds are a warm-up and are not counted.
 """
 
 from __future__ import annotations
@@ -42,7 +48,7 @@ QUICK_SIZES: Final = (1_000, 10_000)
 SIZE_RUNS_MIN: Final = 3
 SIZE_RUNS_MAX: Final = 7
 SIZE_PARTITIONS: Final = 30_000
-"""The target for the total partitions in all runs of one cluster size. It determines the number of runs."""
+"""Divided by a cluster size, this gives the number of runs at that size, from SIZE_RUNS_MIN to SIZE_RUNS_MAX."""
 GROWTH_MAX: Final = 1.2
 SETTLE_S: Final = 4.0
 
@@ -150,9 +156,9 @@ class Sizes:
 
 
 def measure_sizes(args: argparse.Namespace, sizes: Sizes, impls: Sequence[str], folder: Path) -> None:
-    """Measure topic creation and broker failure at each cluster size, until all effects are delivered.
+    """Measure the time per partition of topic creation and broker failure at each cluster size.
 
-    Skip the warm-ups.
+    Each time runs until the brokers, and in dual write ZooKeeper, have the whole change. Warm-up runs are not counted.
     """
     dual_write = sizes.mode == DUAL
     with clusters(folder, impls, args.kafka, dual_write=dual_write) as running:
@@ -175,7 +181,10 @@ def measure_sizes(args: argparse.Namespace, sizes: Sizes, impls: Sequence[str], 
 
 
 def size_plan(sizes: Sequence[int]) -> list[tuple[int, bool]]:
-    """Return (size, is measured) for each run: first the warm-ups, then more runs of small sizes, which are noisier."""
+    """Return (cluster size, is measured) for each run.
+
+    The warm-ups come first. Small sizes get more runs, because their times vary more.
+    """
     runs = [
         (size, True) for size in sizes for _ in range(max(SIZE_RUNS_MIN, min(SIZE_RUNS_MAX, SIZE_PARTITIONS // size)))
     ]

@@ -48,7 +48,7 @@ from tools.benchmarks import tree
 NODE_ID: Final = 3000
 BROKERS: Final = 3
 FAILING: Final = 0
-"""The broker that fails."""
+"""The id of the broker that the benchmark fences."""
 
 SETTINGS: Final = {"broker.session.timeout.ms": 60_000}
 """A long broker session timeout, so that no session expires on a slow machine."""
@@ -233,7 +233,7 @@ class Cluster:
         return times
 
     def fail(self, broker_id: int, partitions: int) -> Times:
-        """Fence a broker that leads `partitions`, as at the end of its session."""
+        """Time the fencing of a broker, as if its session had expired. `partitions` is how many partitions it leads."""
         broker = self.brokers[broker_id]
         broker.silent = True
         request = BrokerHeartbeatRequestData(
@@ -252,7 +252,7 @@ class Cluster:
         self.wait_until_unfenced()
 
     def wait_until_unfenced(self) -> None:
-        """Wait until every broker has heard that it is unfenced."""
+        """Wait until every broker has learned that it is unfenced."""
         self._wait(lambda: not any(each.fenced for each in self.brokers), "unfenced all brokers")
 
     def delete(self, names: Sequence[str]) -> None:
@@ -297,7 +297,7 @@ class Cluster:
                         waiting.append(item)
             znodes_s = None if offsets is None else offsets.reached(progress.last_offset)
             if progress.has_records() and (offsets is None or znodes_s is not None):
-                # Only now: decoding them takes seconds, during which nobody would see the last znode come.
+                # Decode the requests last: that takes seconds, during which ZooKeeper is not polled.
                 while waiting:
                     progress.look(*waiting.pop(0))
                 if progress.done:
@@ -338,8 +338,9 @@ class Cluster:
 
 
 def _last_change(broker: int, arrived_s: float, key: ApiKey, data: bytes) -> int | None:
-    """Return the last offset of the last fetched batch that changes a topic; None without one, and -1 for a control
-    request.
+    """Return the last offset of the last batch in fetched `data` that changes a topic, or None if no batch does.
+
+    Return -1 if `data` is a request from the controller, such as LeaderAndIsr.
     """
     if key is not ApiKey.FETCH:
         return -1

@@ -1,7 +1,7 @@
-"""One benchmark of this checkout beside the same of earlier commits: has pykraft become slower, or larger?
+"""Run a benchmark on this checkout and on earlier commits, to detect regressions in time or memory.
 
-Each commit runs its own benchmark on its own code, without the peers, and they take turns. Figures of the same name are
-compared by their medians. Options that are not listed here go to the benchmark.
+Each commit runs its own version of the benchmark on its own code, and measures only pykraft. The commits take turns.
+Results with the same name are compared by their medians. Options that are not listed here are passed to the benchmark.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ ALONE: Final = {
 _TIME: Final = re.compile(r"([\d.]+) s\b")
 
 Runs = Mapping[str, Sequence[float]]
-"""The values of each figure, one for each run."""
+"""Maps the name of each measurement to its values, one per run."""
 
 
 class Row(NamedTuple):
-    """The values of a figure at an earlier commit, and in this checkout."""
+    """The values of one measurement at an earlier commit and in this checkout."""
 
     name: str
     before: Sequence[float]
@@ -60,7 +60,7 @@ def rows(before: Runs, now: Runs) -> list[Row]:
 
 
 def figures(printed: Mapping[str, Any]) -> dict[str, float]:
-    """Extract pykraft's figures from a benchmark's --json output, including the times at the start of its notes."""
+    """Extract pykraft's measurements from a benchmark's --json output, including notes that begin with a duration."""
     if "cases" in printed:
         ways = ("encode", "decode")
         return {f"{each['name']}, {way}, µs": each[f"{way}_us"]["pykraft"] for each in printed["cases"] for way in ways}

@@ -1,21 +1,26 @@
-"""`pykraft cluster` with three brokers: beside Kafka, beside kfake, and at several sizes.
+"""Benchmark `pykraft cluster` with three brokers: against Kafka, against kfake, and at several sizes.
 
-The client is confluent-kafka, with acks=all and three replicas. The parts:
+The client is confluent-kafka with acks=all, and topics have three replicas. The benchmark has five parts.
 
-kafka: The start is from the start of the processes until a topic is created and a message is acknowledged. Kafka's
-directories are formatted before, and its JVMs have the options of its start script. Then 100 000 messages of 100 bytes
-go to three partitions and back through a consumer. Memory is the VmRSS of all processes after that, and idle their
-processor time without clients. A further cluster is `pykraft.testing.cluster` in a process that has run one before.
+`kafka` compares pykraft with Kafka. Start-up is timed from the launch of the processes until a topic is created and a
+message is acknowledged. Kafka's directories are formatted beforehand, and its JVMs use the options of its start script.
+Next, 100 000 messages of 100 bytes are produced to three partitions and consumed. Memory is the total VmRSS of the
+processes after that, and "idle" is their CPU use without clients. "A further cluster" is the start-up time of
+`pykraft.testing.cluster` in a process that has already run a cluster.
 
-kfake: The same messages, and 500 writes of which each waits for its acknowledgement. franz-go's kfake does not
-replicate; it is built with Go. pykraft also does these writes beside idle partitions.
+`kfake` compares pykraft with franz-go's kfake, which is built with Go and does not replicate. It times the same 100 000
+messages, and then 500 writes that each wait for their acknowledgement. pykraft repeats these writes after idle
+partitions have been added.
 
-coordinators: Beside Kafka 4.4.0, 1 000 transactions of one message, and 50 consumers (KIP-848) from their subscriptions
-until each has two of 100 partitions. One transaction and a group of one come first, to create the internal topics.
+`coordinators` compares pykraft with Kafka 4.4.0. It times 1 000 transactions of one message each. It also times a group
+of 50 consumers (KIP-848) from their subscription until each is assigned two of 100 partitions. One transaction and a
+single-member group run first, to create the internal topics.
 
-size: The processor time for 10 000 partitions against that for 1 000, and the growth of VmRSS for 200 MB of messages.
+`size` compares the CPU time for 10 000 partitions with that for 1 000, and measures how much VmRSS grows for 200 MB of
+messages.
 
-from-log: From the start of `pykraft cluster --from-log` with 30 brokers and 20 000 partitions to the first message.
+`from-log` starts `pykraft cluster --from-log` with 30 brokers and 20 000 partitions, and measures the time until the
+first message is acknowledged.
 """
 
 from __future__ import annotations
@@ -132,7 +137,7 @@ def build_kfake(folder: Path) -> Path:
 
 @contextmanager
 def start_kfake(program: Path) -> Iterator[Started]:
-    """Run kfake, which ends with its standard input."""
+    """Run kfake during the block. It exits when its stdin is closed."""
     begun_s = time.monotonic()
     with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
@@ -202,7 +207,7 @@ def processor_s(pids: list[int]) -> float:
 
 
 def idle_percent(pids: list[int], duration_s: float) -> float:
-    """Return the share of one core that these processes use while nothing happens."""
+    """Return the CPU use of these idle processes over `duration_s`, in percent of one core."""
     time.sleep(SETTLE_S)
     before_s = processor_s(pids)
     time.sleep(duration_s)
@@ -301,7 +306,7 @@ def by_size(args: argparse.Namespace) -> list[Figure]:
     ]
     fenced = Figure("brokers fenced meanwhile", "times", value_max=0)
     memory = Figure("growth of memory, against the stored bytes", "MB", ratio_max=1.5, baseline="stored")
-    costs(100)  # The first cluster also imports.
+    costs(100)  # A warm-up, since the first cluster also imports modules.
     for run in range(args.runs):
         for key, partitions in (("1000", 1_000), ("pykraft", 10_000)):
             *used_s, count = costs(partitions)

@@ -1,4 +1,4 @@
-"""The part of `tools/bench cluster` that measures the processor time of a cluster in this process at two sizes."""
+"""Measures the CPU time of an in-process cluster of a given size, for the `size` part of `tools/bench cluster`."""
 
 from __future__ import annotations
 

@@ -1,14 +1,18 @@
-"""The codec beside its peers, on the same bytes: pykraft, kio, kafka-python and Kafka's own Java classes.
+"""Benchmark pykraft's protocol codec against kio, kafka-python and Kafka's Java classes, on the same bytes.
 
-Times are the fastest of many, each implementation in a process of its own, the implementations taking turns; Java is
-warmed up and has one turn. A ratio is pykraft / peer. The goals: against kio encode within a tenth and decode below it
-(its decoder is native Rust); against kafka-python both within a fifth. Kafka's Java has no goal: it is shown for
-comparison. Like is compared with like: what reads a version is looked up in each call by all implementations, or by
-none ("looked up once"); where an implementation does not build what others build, its goal is held on decoding alone
-and on decoding and then reading each field. Messages whose elements differ in their lengths ("mixed") are shown
-without a goal. Ends with 1 when a goal is missed, with 2 when something could not be measured. Takes about two minutes
-with three rounds; it says so. The Python peers are installed by pip into `.venv-bench` of the checkout when they are
-missing.
+Each implementation runs in its own process, and the implementations take turns. Java is warmed up first and has only
+one turn. Each time is the fastest of many measurements, and each ratio is pykraft's time divided by the other codec's.
+
+The goal against kio is to encode in a tenth of its time, and to decode at least as fast as its native Rust decoder. The
+goal against kafka-python is a fifth of its time in both directions. Java is shown for comparison and has no goal.
+Neither do the messages marked "mixed", whose array elements differ in length.
+
+Two rules keep the comparison fair. First, every implementation looks up the codec for the message version in each call,
+except in the cases marked "looked up once", where none does. Second, if an implementation skips building some objects
+while decoding, the goal applies both to decoding alone and to decoding and then reading every field.
+
+If kio and kafka-python are missing, pip installs them into `.venv-bench` in the checkout. Three rounds take about two
+minutes, and an estimate is printed at the start. The exit code is 1 if a goal is missed, and 2 if a measurement fails.
 """
 
 from __future__ import annotations
@@ -42,18 +46,18 @@ PEERS: Final = Path(__file__).parent / "codec_peers"
 PEER_PYTHON: Final = ROOT / ".venv-bench"
 PEER_PACKAGES: Final = ("kio==0.6.5", "kafka-python==3.0.12")
 IMPLEMENTATIONS: Final = ("pykraft", "kio", "kafka-python", "java")
-# What is measured, and how the table calls it.
+# The measured operations, with their labels in the table.
 DIRECTIONS: Final = {"encode": "encode", "decode": "decode", "read": "decode and read each field"}
-# pykraft / peer
+# The highest acceptable ratio of pykraft's time to the other codec's.
 GOALS: Final = {
     ("kio", "encode"): 0.1,
     ("kio", "decode"): 1.0,
     ("kafka-python", "encode"): 0.2,
     ("kafka-python", "decode"): 0.2,
 }
-# A turn is this much longer than what is planned only when an implementation hangs.
+# An implementation reaches this timeout only if it hangs.
 TURN_TIMEOUT_S: Final = 300
-# What one function takes, in seconds, as measure.py and Measure.java have it, with the start around it.
+# The seconds that measure.py or Measure.java spends on one operation, including start-up.
 PLANNED_S: Final = {"pykraft": 0.27, "kio": 0.27, "kafka-python": 0.27, "java": 2.5}
 REPLICAS: Final = [1, 2, 3]
 TOPIC_ID: Final = bytes(range(16))

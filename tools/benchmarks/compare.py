@@ -1,4 +1,4 @@
-"""Shared by the benchmarks: figures of both implementations, their medians, ratio and goal."""
+"""Shared benchmark helpers that collect measurements, compare their medians with the goals, and report them."""
 
 from __future__ import annotations
 

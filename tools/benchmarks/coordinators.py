@@ -31,7 +31,7 @@ POLL_S: Final = 0.01
 
 
 def transactions_s(client: Mapping[str, Any], topic: str) -> float:
-    """Return the time for TRANSACTIONS transactions of one message each, after a first that creates the state."""
+    """Return the seconds for TRANSACTIONS transactions of one message each, after one untimed warm-up transaction."""
     producer = Producer({**client, "transactional.id": "bench", "linger.ms": 0})
     producer.init_transactions(TIMEOUT_S)
     begun_s = 0.0

@@ -1,7 +1,7 @@
-"""How long a cluster is without a controller when the active one is killed: pykraft's quorum beside Kafka's.
+"""Benchmark the failover time of pykraft's and Kafka's quorums after the active controller is killed.
 
-Three controllers with Kafka's default time-outs. Time: from SIGKILL until one of the other two has committed a change
-of a setting, which is asked for again and again.
+Each quorum has three controllers with Kafka's default timeouts. After the SIGKILL, a client keeps sending a config
+change to the other two controllers. The failover time ends when one of them has committed the change.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ BROKER = 4
 
 
 def commits(port: int, value: int) -> bool:
-    """Whether the controller at this port commits a change now."""
+    """Send a config change to the controller at this port, and return whether it was committed."""
     config = AlterableConfig("log.cleaner.threads", 0, str(value))
     request = IncrementalAlterConfigsRequestData([AlterConfigsResource(BROKER, "", [config])])
     try:

@@ -1,11 +1,16 @@
-"""What requests that cost much do to everybody else: the longest heartbeat of another broker, and the memory added.
+"""Benchmark how expensive requests affect another broker's heartbeat latency and the controller's memory.
 
-A cluster of three simulated brokers has 100 000 partitions, all led by one of them: the metadata log has 12 MB. A
-fourth broker, in a process of its own, sends heartbeats without a pause, while requests come that ask for much. Then
-the broker that leads everything fails. In a second cluster the partitions belong to 500 brokers, and some of them fail
-one after the other. The 99th percentile is that of heartbeats at any time, not only of those that were sent.
+The first cluster has three simulated brokers and 100 000 partitions, all led by one broker. Its metadata log is 12 MB.
+A fourth broker sends heartbeats continuously from a separate process while the controller handles the expensive
+requests. Finally, the broker that leads all partitions fails. For each workload, the report shows the slowest heartbeat
+and the growth of the controller's memory.
 
-The same is sent to Apache Kafka's controller. Requests that would do it lasting harm are not here, but in the tests.
+In the second cluster, the partitions are spread over 500 brokers, some of which fail one after another. The 99th
+percentile of its heartbeat latency is corrected for coordinated omission: it includes the heartbeats that would have
+been sent while a slow one was pending.
+
+Apache Kafka's controller receives the same workloads. Requests that would do lasting harm to Kafka's controller are
+left out, and are covered by the tests instead.
 """
 
 from __future__ import annotations
@@ -144,7 +149,7 @@ def _while_waiting(delay_ms: float, interval_ms: float) -> Iterator[float]:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A controller with PARTITIONS partitions; `brokers` are those that have them."""
+    """The controller under test, and the simulated brokers that host its partitions."""
 
     node: Node
     cluster_id: str
@@ -167,7 +172,7 @@ class Target:
                     raise LabError(f"the topic was not created: {created.error_message}")
 
     def fail(self, broker: SimulatedBroker) -> None:
-        """Fence a broker, as at the end of its session."""
+        """Fence a broker, as if its session had expired."""
         broker.silent = True
         request = BrokerHeartbeatRequestData(broker.broker_id, broker.epoch, broker.epoch, want_fence=True)
         with self.connect() as connection:
@@ -301,7 +306,7 @@ def measure(target: Target, probe: Probe, send: Callable[[Target], None]) -> tup
     """
     pid = target.node.process.pid
     time.sleep(SETTLE_S)
-    Path(f"/proc/{pid}/clear_refs").write_text("5")  # the peak begins anew
+    Path(f"/proc/{pid}/clear_refs").write_text("5")  # Resets the peak memory, VmHWM.
     before_mb = resident_mb(pid)
     probe.delays_ms()
     send(target)

@@ -1,7 +1,11 @@
-"""The migration of a large cluster and of a tenth of it, from a real ZooKeeper: pykraft's quorum beside Kafka's.
+"""Benchmark the migration of a large cluster from a real ZooKeeper, with pykraft's quorum and with Kafka's.
 
-Three controllers with default timeouts. Each row has the wall time, and the processor time of the three together.
-Every run begins with the copy; --size, --only, --changes 0, --returns 0 and --kills 0 leave out the rest.
+A cluster a tenth of the size is measured too. Each quorum has three controllers with default timeouts. For each step,
+the report shows the wall time and the total CPU time of the three controllers.
+
+Every run starts by copying the metadata from ZooKeeper. Config and ACL changes, failovers and broker restarts follow,
+unless --changes 0, --kills 0 or --returns 0 skips them. --size selects one cluster size, and --only selects one
+implementation.
 """
 
 from __future__ import annotations

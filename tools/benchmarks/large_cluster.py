@@ -1,7 +1,8 @@
-"""Three controllers of one implementation that migrate a large cluster, and how long its events take.
+"""Runs three pykraft or Kafka controllers that migrate a large cluster, and times each step of the benchmark.
 
-The brokers register and send heartbeats. They do not fetch the metadata log, and of a request they only count the names
-of topics: a hundred that decoded it would take the processor from what is measured.
+The simulated brokers register and send heartbeats, but do not fetch the metadata log. They only count the topic names
+in the controller's requests, because a hundred brokers that decoded the requests would compete with the controllers for
+CPU.
 """
 
 from __future__ import annotations
@@ -65,9 +66,7 @@ class Cost(NamedTuple):
 
 
 class _MeasuredLab(Lab):
-    """A lab that gives Kafka's controllers their usual JVM options, and makes pykraft's log slow
-    event loop iterations.
-    """
+    """A lab in which Kafka's controllers use their usual JVM options, and pykraft logs slow event loop iterations."""
 
     kafka_heap_mb = 0
 
@@ -79,7 +78,7 @@ class _MeasuredLab(Lab):
 
 
 class ReceivedMetadata:
-    """Counts the topics that each broker was told of."""
+    """Counts the topics in the controller requests that each broker has received."""
 
     def __init__(self, size: Size) -> None:
         self._topics, self._hosted = size.topics, large_tree.hosted_topics(size)
@@ -92,7 +91,7 @@ class ReceivedMetadata:
         self._counts = Counter()
 
     def is_whole(self, broker_id: int) -> bool:
-        """Whether a broker has got all topics in UpdateMetadata, and those of its replicas in LeaderAndIsr."""
+        """Return whether a broker has received all topics in UpdateMetadata, and all that it hosts in LeaderAndIsr."""
         has_all = self._counts[broker_id, ApiKey.UPDATE_METADATA] >= self._topics
         return has_all and self._counts[broker_id, ApiKey.LEADER_AND_ISR] >= self._hosted[broker_id]
 
@@ -155,7 +154,7 @@ class LargeCluster:
         }
 
     def change(self, number: int) -> dict[str, Cost]:
-        """Change a config, and add an ACL. `number` must differ from call to call."""
+        """Time a config change and a new ACL until each reaches ZooKeeper. `number` must differ between calls."""
         topic, new_topic = large_tree.topic_name(number), f"new-{number}"
         config = configs.AlterConfigsResource(TOPIC, topic, [configs.AlterableConfig("retention.ms", 0, "1000")])
         acl = AclCreation(TOPIC, new_topic, LITERAL, "User:new", "*", READ, ALLOW)
@@ -189,7 +188,7 @@ class LargeCluster:
         return {"a broker's return until it has metadata": moments["informed"].since(begun)}
 
     def fail_over(self, number: int) -> dict[str, Cost]:
-        """Kill the active controller, and start it again once another one has taken over."""
+        """Kill the active controller, time the failover, and then restart the killed controller."""
         leader_id = self._quorum.wait_leader()
         others = [node for node_id, node in self._quorum.nodes.items() if node_id != leader_id]
         is_in_dual_write = self._enters("DUAL_WRITE")
@@ -221,7 +220,7 @@ class LargeCluster:
         return [(float(taken_ms), task) for taken_ms, task in (line.split(maxsplit=1) for line in lines)]
 
     def wait_quiet(self) -> None:
-        """Wait until the controllers have little to do, and note their memory."""
+        """Wait until the controllers are nearly idle, and record their peak memory."""
         deadline_s = time.monotonic() + QUIET_WAIT_S_MAX
         while time.monotonic() < deadline_s:
             begun = self.now()
@@ -241,7 +240,7 @@ class LargeCluster:
         return all(self._received.is_whole(broker.broker_id) for broker in self.brokers)
 
     def _wait(self, conditions: dict[str, Callable[[], bool]]) -> dict[str, Cost]:
-        """Return the moment at which each condition first held."""
+        """Wait for all conditions, and return the wall and CPU clock readings at which each first became true."""
         moments: dict[str, Cost] = {}
         begun = self.now()
         deadline_s, next_report_s = begun.wall_s + TIMEOUT_S, begun.wall_s + REPORT_INTERVAL_S

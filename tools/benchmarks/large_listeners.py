@@ -1,4 +1,4 @@
-"""Minimal broker listeners that respond from one shared metadata image, enough for a rollback's checks."""
+"""Minimal broker listeners that serve one shared metadata image, so that a rollback can check the brokers."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class Listeners:
     def not_treated_as_healthy(self) -> list[int]:
         """Return the brokers that the rollback did not treat as healthy, judging by its Metadata requests.
 
-        It queries a healthy broker for its own topics and a sample of the others, a doubtful broker for every topic,
-        and a broker that it does not consider a follower for none.
+        The rollback queries a healthy broker for the topics that it hosts and a sample of the others. A suspect broker
+        is queried for every topic, and a broker that does not seem to follow the controller is not queried for any.
         """
         hosted = hosted_topics(self._image)
 

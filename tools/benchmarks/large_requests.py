@@ -1,4 +1,7 @@
-"""Valid requests of 2 MB: as many elements as fit or are allowed, nearly all of them refused one by one."""
+"""Builds valid requests of up to 2 MB, with as many elements as fit or are allowed.
+
+The controller rejects nearly all of the elements individually.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The znodes of the large cluster and of a tenth of it, and a ZooKeeper's data directory that holds them."""
+"""Generates the znodes for both cluster sizes of `tools/bench large`, and caches them as ZooKeeper data."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def hosted_topics(size: Size) -> Counter[int]:
 
 
 def nodes(size: Size) -> tree.Nodes:
-    """(path, data) of every znode, parents first."""
+    """Yield the path and data of each znode of a cluster of this size, parents first."""
     rng = Random(0)
     yield from tree.of_empty_cluster(CLUSTER_ID, size.brokers)
     for number, assignment in enumerate(_assignments(size)):
@@ -87,7 +87,10 @@ def nodes(size: Size) -> tree.Nodes:
 
 
 def cached_zookeeper(cache: Path, size: Size, version: str) -> Path:
-    """Return the data directory of a ZooKeeper of Kafka `version` that holds the tree; the first call writes it."""
+    """Return a cached ZooKeeper data directory with the znodes of a cluster of this size.
+
+    If it is missing, create it with the ZooKeeper that ships with Kafka `version`.
+    """
     directory = cache / f"zookeeper-{version}-{size.brokers}-{size.topics}-{size.acls}-{size.users}"
     if not directory.exists():
         begun_s = time.monotonic()

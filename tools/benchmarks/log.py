@@ -1,9 +1,14 @@
-"""The metadata log: read by the `log` commands, started on, appended to and replayed, beside Kafka's own tools.
+"""Benchmark reading, loading, appending to and replaying the metadata log, against Kafka's tools and controller.
 
-The main sample is a generated week of a cluster, see log_commands.py. On a log of many partitions in large batches: the
-whole process of the dump tool, its text thrown away; the start of a controller on it, from the process's start until a
-request that needs an active controller is answered as one, and the memory it then holds. pykraft alone: appending
-records in batches, with what the time goes into, and the memory of a replayed log.
+The main part, `week`, runs the `pykraft log` commands on a generated log that covers one week of a cluster (see
+log_commands.py). The part `recovery` measures `log survey` and `log recover` (see log_recovery.py).
+
+The part `partitions` uses a log with many partitions in large batches. It times each dump tool as a whole process, with
+the output discarded. It then starts each controller on that log, and measures the time from process start until a
+heartbeat gets a response other than NOT_CONTROLLER. The controller's memory is read afterwards.
+
+Two more measurements in that part cover only pykraft: the time to append records in batches, split into CRC, encoding
+and fsync, and the memory that a replayed log takes.
 """
 
 from __future__ import annotations
@@ -35,7 +40,7 @@ MEMORY_PER_PARTITION_MAX = 600
 WIDE = Cluster(partitions=200_000, partitions_per_topic=50, brokers=100, record_version=0)
 """A sample cluster with so many brokers that few partitions have the same replicas, in the format of Kafka 3.6."""
 
-# Both run in processes of their own: memory is counted from their start, and nothing of the other is in it.
+# Each script runs in its own process, so that one measurement's memory does not count towards the other.
 _REPLAY = """
 import json, sys
 from pathlib import Path
@@ -88,7 +93,7 @@ def dump(impl: str, log: Path, version: str) -> float:
 
 
 def wait_active(node: Node) -> float:
-    """Seconds from the process's start until the node answers as an active controller. Raises LabError."""
+    """Wait until the node is the active controller, and return the seconds since its start. Raises LabError."""
     deadline = node.process.begun + ACTIVE_TIMEOUT_S
     while True:
         try:
@@ -104,7 +109,7 @@ def wait_active(node: Node) -> float:
 
 
 def _heartbeat_error(port: int) -> int:
-    """The error that a heartbeat of an unknown broker gets."""
+    """Send a heartbeat for an unregistered broker, and return the response's error code."""
     request = BrokerHeartbeatRequestData(broker_id=999, broker_epoch=1)
     with BlockingConnection(HOST, port, "bench", 10.0) as connection:
         return connection.ask(request, 1, BrokerHeartbeatResponseData).error_code
@@ -180,7 +185,10 @@ def main() -> int:
 
 
 def measure_partitions(args: Any) -> tuple[list[Figure], dict[str, str], bool]:
-    """Benchmark a log with many partitions. Return the figures, further results as text, and whether those pass."""
+    """Benchmark a log with many partitions.
+
+    Return the measurements, the report's notes, and whether the memory goal for a replay is met.
+    """
     figures = [
         Figure(f"dump of {args.partitions} partitions", "s", ratio_max=1 / 3),
         Figure(f"dump, {WIDE.brokers} brokers, topics of {WIDE.partitions_per_topic}", "s", ratio_max=1 / 3),

@@ -33,11 +33,14 @@ RATIOS_MAX: Final = {
 GROWTH_MAX: Final = 11.0
 """The limit on a command's time for the whole log, divided by its time for a tenth of the log."""
 MEMORY_GROWTH_MAX: Final = 1.5
-"""The limit on peak memory for the whole log, divided by that for a tenth, in which bounded caches are not yet full."""
+"""The highest acceptable ratio of a command's peak memory on the whole log to that on a tenth of the log.
+
+It is above 1 because the shorter log does not fill the bounded caches.
+"""
 SNAPSHOT_RATIO_MAX: Final = 2.0
-"""The time of `image` on a log with snapshots, divided by the time on its newest snapshot alone."""
+"""The highest acceptable ratio of `log image`'s time on a log with snapshots to that on the newest snapshot."""
 IDLE_REPLAY_RATIO_MAX: Final = 3.0
-"""The time of `advance()` through a week of NoOpRecords, divided by that of `log verify` in the same process."""
+"""The highest acceptable ratio of `advance()`'s time to `log verify`'s on a week of NoOpRecords, in one process."""
 SNAPSHOT_RUNS: Final = 3
 
 
@@ -90,13 +93,16 @@ def _run(command: list[str]) -> Cost:
 
 
 def _sample(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
-    """Generate a sample in another process: the peak memory of a child is at least that of its parent."""
+    """Generate a sample log in a separate process, and return its directory.
+
+    Generating it here would inflate the measured commands' peak memory, which is at least that of their parent.
+    """
     with ProcessPoolExecutor(1) as pool:
         return pool.submit(cached_week, cache, weeks, snapshots=snapshots).result()
 
 
 def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float, float]:
-    """Return the seconds that an idle log takes to open as a replay, to advance through, and to verify."""
+    """Time three operations on an idle cluster's log, in seconds: `replay()`, `advance()` and `log verify`."""
     from pykraft.cli.main import main  # The parent's memory would count for each command that it measures.
     from pykraft.testing import replay
 
@@ -113,9 +119,9 @@ def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float
 
 
 def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
-    """Measure the `log` commands on a generated week.
+    """Measure the `log` commands on a generated one-week log.
 
-    Return the figures, the notes, and whether the notes' goals are met.
+    Return the measurements, the report's notes on time and memory ratios, and whether these ratios meet their goals.
     """
 
     def seconds(cost: Cost) -> float:

@@ -1,4 +1,8 @@
-"""Measures `log survey` on a generated broker that was stopped cleanly, and `log recover` on surveys of three."""
+"""Benchmarks `log survey` and `log recover` on generated data.
+
+`log survey` reads the data directory of a cleanly stopped broker. `log recover` reads the survey files of three such
+brokers.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +93,7 @@ def _measure(partitions: int, batches: int, args: argparse.Namespace) -> tuple[C
 
 
 def _write_broker(data: Path, partitions: int, batches: int) -> None:
-    """Write a data directory. Its replicas are hard links to one, so that they fit on a small disk."""
+    """Write a broker's data directory. The partitions share their files through hard links, to save disk space."""
     (data / METADATA_DIRECTORY).mkdir(parents=True)
     (data / ".kafka_cleanshutdown").touch()
     records: list[Message] = [FeatureLevelRecord("metadata.version", 21), TopicRecord("orders", _TOPIC_ID)]

@@ -1,4 +1,4 @@
-"""A generated metadata log of many partitions, for the benchmarks: the directory as a controller leaves it."""
+"""Generates a controller's data directory whose metadata log has many partitions, for the benchmarks."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ EPOCH: Final = 1
 
 
 class Cluster(NamedTuple):
-    """The shape of a cluster; `record_version` is that of its PartitionRecords, which have directories from 1 on."""
+    """The size of a generated cluster.
+
+    `record_version` is the version of its PartitionRecords. Versions 1 and later include log directories.
+    """
 
     partitions: int
     partitions_per_topic: int

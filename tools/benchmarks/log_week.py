@@ -1,7 +1,7 @@
-"""A generated metadata log with the shape of a real one: a week of a cluster that has a rolling restart every day.
+"""Generates a realistic metadata log that covers one week of a cluster with a rolling restart every day.
 
-Most batches hold one record: a NoOpRecord twice a second, and a PartitionChangeRecord for each replica that returns to
-the ISR. A broker's shutdown and the election of preferred leaders are batches of many PartitionChangeRecords.
+Most batches hold one record: a NoOpRecord twice a second, or a PartitionChangeRecord for a replica that rejoins the
+ISR. Broker shutdowns and preferred leader elections produce batches of many PartitionChangeRecords.
 """
 
 from __future__ import annotations

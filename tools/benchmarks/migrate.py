@@ -1,8 +1,10 @@
-"""The copy of a ZooKeeper tree into the metadata log: pykraft's controller beside Kafka's.
+"""Benchmark the copy of ZooKeeper's metadata into the metadata log, on pykraft's and Kafka's controllers.
 
-Each run has a ZooKeeper of its own with the same tree, a new controller, and three simulated brokers in migration mode.
-Time: of the copy, from the begin of its metadata transaction to the commit of its end, as each controller reports it;
-and the time between the same two records by their timestamps in the log, which both implementations write the same way.
+Each run starts its own ZooKeeper with the same znodes, a new controller, and three simulated brokers in migration mode.
+
+The copy is one metadata transaction, and it is timed in two ways. Each controller reports the time from the
+transaction's start until its end is committed. The benchmark also takes the difference between the log timestamps of
+the BeginTransactionRecord and the EndTransactionRecord, which both implementations write in the same way.
 """
 
 from __future__ import annotations
@@ -102,7 +104,11 @@ def _make_template(folder: Path, version: str, partitions: int) -> tuple[Path, s
 
 
 def _migrate(impl: str, folder: Path, version: str, cluster_id: str) -> tuple[Status, float, float]:
-    """Run one migration. Return its final status, the copy's ms by log timestamps, and the seconds until dual write."""
+    """Run one migration.
+
+    Return its final status, the duration of the metadata copy in ms according to the log's timestamps, and the seconds
+    until dual write.
+    """
     with Lab(folder, version) as lab:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB)
         if impl == "pykraft":

@@ -1,6 +1,7 @@
-"""A rollback's poll and a rehearsal of a cluster with many brokers, beside those of an earlier commit.
+"""Benchmark a rollback's status poll and a migration rehearsal with many brokers, against an earlier commit.
 
-The poll is `migration rollback --dry-run` in dual write, on a real ZooKeeper. Each figure is that of the whole command.
+The part `poll` runs `migration rollback --dry-run` on a cluster in dual write, with a real ZooKeeper. The part
+`rehearsal` runs `migration rehearse` on a ZooKeeper dump. CPU time and peak memory are measured for the whole command.
 """
 
 from __future__ import annotations
@@ -110,9 +111,9 @@ def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
 
 
 def _fetch_once(cluster: LargeCluster, image: MetadataImage) -> None:
-    """Send one Fetch from each broker, which makes it a quorum observer for five minutes.
+    """Send one Fetch from each broker, so that the quorum lists it as an observer for five minutes.
 
-    Otherwise it counts as cut off.
+    The rollback would otherwise treat the broker as disconnected from the controller.
     """
     for broker in cluster.brokers:
         request = fetch_request(image.epoch, image.offset + 1, image.epoch)

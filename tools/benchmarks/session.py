@@ -1,6 +1,7 @@
-"""A pytest session with one `kraft_cluster` test, from a freshly installed wheel, beside one with --assert=plain.
+"""Benchmark a pytest session with one `kraft_cluster` test, with and without --assert=plain.
 
-The package has the bytecode that pip writes. The sessions write none, so each is the first in its environment.
+pykraft is freshly installed from its wheel, with bytecode as pip writes it. The sessions write no bytecode themselves,
+so each behaves like the first session after an installation.
 """
 
 from __future__ import annotations

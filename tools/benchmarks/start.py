@@ -1,9 +1,11 @@
-"""From process start to the first response, and the memory held then: pykraft's controller beside Kafka's.
+"""Benchmark the start-up time and idle memory of pykraft's and Kafka's controllers.
 
-A controller alone in its quorum, on a new directory (Kafka's is formatted before). Time: from the start of the process
-to the last byte of its ApiVersions response; the request is retried until then. Memory: VmRSS when it has been
-idle for a while. pykraft runs from bytecode, as pip installs it and as every second start from a checkout does, unless
-PYTHONDONTWRITEBYTECODE keeps it from being kept.
+Each controller is the only voter and starts on a new directory. Kafka's directory is formatted beforehand. A client
+retries ApiVersions until it succeeds, and the time runs from process start to the last byte of that response. Memory is
+the VmRSS after the controller has been idle for a while.
+
+pykraft runs from compiled bytecode, as it does after a pip installation. A checkout also has bytecode after its first
+start, unless PYTHONDONTWRITEBYTECODE is set.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A controller whose listener has TLS: handshakes a second, and the heartbeats of 500 brokers.
+"""Benchmark a controller with a TLS listener: handshakes per second, and the heartbeat latency of 500 brokers.
 
-First clients connect, ask one thing, and connect anew. Then 500 brokers connect, register, and send a heartbeat every
-two seconds, as Kafka's do. All are in one process, which has a core to itself; the time includes their half of each
-handshake.
+First, a few clients repeatedly connect, send one ApiVersions request and disconnect. Then 500 brokers connect,
+register, and send a heartbeat every two seconds, as Kafka's brokers do. The clients and brokers share one process,
+which needs a core to itself. The times include the client side of each handshake.
 """
 
 from __future__ import annotations
@@ -60,10 +60,7 @@ def handshakes_per_s(port: int, context: ssl.SSLContext) -> float:
 
 
 class Crowd:
-    """Many brokers that register and send heartbeats.
-
-    It records the total registration time and the later latencies.
-    """
+    """Simulates many brokers, and records how long they take to register and the latency of their heartbeats."""
 
     def __init__(self, node: Node, cluster_id: str, security: ClientSecurity | None) -> None:
         self.registered_s = 0.0

@@ -113,7 +113,7 @@ def of_topic(name: str, topic_id: str, assignment: list[list[int]], configs: dic
 
 
 def load(connect: str, partitions: int) -> str:
-    """Write the tree of `nodes` into an empty ZooKeeper (HOST:PORT); returns its cluster id. Raises LabError."""
+    """Write a generated cluster into the empty ZooKeeper at HOST:PORT, and return its cluster id. Raises LabError."""
     cluster_id = new_cluster_id()
     write(connect, nodes(partitions, cluster_id))
     return cluster_id

@@ -1,7 +1,8 @@
-"""Runs the command `pykraft`, and logs each long turn of its event loop and each long pause of the garbage collector.
+"""Runs the `pykraft` command, and logs slow event loop iterations and long garbage collection pauses.
 
-A line on stderr is MARK, the processor time in ms, and the task that took most of it. A turn ends when the loop next
-looks at its sockets. A collection stops the loop also if a worker thread makes it.
+Each line on stderr has MARK, the CPU time in ms, and the task or collection that took most of that time. An iteration
+("turn") ends when the loop next polls its sockets. A garbage collection blocks the loop even if it runs in a worker
+thread.
 """
 
 from __future__ import annotations

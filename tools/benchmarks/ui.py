@@ -1,10 +1,14 @@
-"""The pages of `pykraft log view` and `pykraft controller --ui` in headless Chromium.
+"""Benchmark the web UI of `pykraft log view` and `pykraft controller --ui` in headless Chromium.
 
-The first paint is that of a log of 200 000 records which was just opened, and again once it is read. A step is what the
-slider does in a log of 2 000 000: from its move to the next frame. The memory of the page is that of its process at
-100 000 partitions, after some steps; the program of the browser, which all its processes share, counts in part. A
-broker sends heartbeats without a pause to a controller without a page, and to one whose page is open: its requests are
-made without a browser, which would take a core of its own.
+The time to first paint is measured on a log of 200 000 records, right after the log is opened and again once it has
+been read. A "step" is the time from moving the timeline slider to the first frame with the update, on a log of 2 000
+000 records.
+
+Memory is measured in the page's renderer process at 100 000 partitions, after several slider moves. It is the
+proportional set size, so the code that the browser's processes share counts only in part.
+
+Finally, a broker sends heartbeats continuously, and their latency is compared between a controller without the UI and
+one with an open page. The page's HTTP requests are sent without a browser, which would need a core of its own.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ MEMORY_MB_MAX: Final = 200.0
 OPEN_RATIO_MAX: Final = 1.25
 """The allowed ratio of p99 heartbeat latency with an open page to that without. Runs differ by about this much."""
 SIZES: Final = (100_000, 200_000, 2_000_000)
-"""The partitions and records of the many-partition log, and the records of the long log."""
+"""The sizes of the two sample logs: (partitions of the first, records of the first, records of the second)."""
 STEPS: Final = 50
 HEARTBEATS_S: Final = 10.0
 READ_TIMEOUT_MS: Final = 300_000
@@ -154,7 +158,7 @@ def _number(size: int) -> str:
 
 
 def main() -> int:
-    """Measure and report. Return 0 if the goals are met."""
+    """Benchmark the web UI, print the results, and return 0 if the goals are met."""
     options = parser(__doc__ or "")
     options.add_argument("--quick", action="store_true", help="a twentieth of the sizes: a rough measurement")
     args = options.parse_args()

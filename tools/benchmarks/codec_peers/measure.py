@@ -1,11 +1,12 @@
-"""Measures one Python codec: `measure.py pykraft|kio|kafka-python`, run by the interpreter that has it.
+"""Measures one Python codec. Run `measure.py pykraft|kio|kafka-python` with an interpreter that has the codec.
 
-A line of stdin is a message: {"name", "schema", "version", "hex", "bound", "read"}. The answer is a line {"name",
-"encode_us", "decode_us", "read_us"}: the fastest of many times, as other work on the machine only makes it slower.
-`bound` says that what reads and writes the version is looked up once, not in each call. `read` lists the attributes to
-read after decoding, {"plain": [NAME], "structs": {NAME: {...}}, "arrays": {NAME: {...}}}; null for none. A codec that
-does not offer the message answers {"name", "absent": why}; one that writes other bytes than it was given, {"name",
-"wrong": what}.
+Each line of stdin describes a message in JSON: {"name", "schema", "version", "hex", "bound", "read"}. If `bound` is
+true, the version's encoder and decoder are looked up once instead of in each call. `read` is null, or lists the
+attributes to read after decoding: {"plain": [NAME], "structs": {NAME: {...}}, "arrays": {NAME: {...}}}.
+
+For each message, one line is printed: {"name", "encode_us", "decode_us", "read_us"}. Each time is the fastest of many
+measurements, since background load can only slow them down. If the codec does not support the message, the line is
+{"name", "absent": REASON}. If re-encoding changes the bytes, it is {"name", "wrong": DESCRIPTION}.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 BATCH_S = 0.002
-# How long one function is measured, however slow the machine is just now; but at least so many batches.
+# Each function is measured for MEASURE_S, and for at least BATCHES_MIN batches.
 MEASURE_S = 0.25
 BATCHES_MIN = 10
 
@@ -93,7 +94,7 @@ def kafka_python(schema: str, version: int, raw: bytes, bound: bool) -> Pair:
         raise AbsentError(f"no {schema}" if not found else "looks up the version in each call")
     cls = found[0]
     value = cls.decode(raw, version=version)
-    value._header = None  # decoding leaves it unset, encoding asks for it
+    value._header = None  # Decoding leaves it unset, but encoding reads it.
     return (lambda: bytes(value.encode(version=version))), (lambda: cls.decode(raw, version=version))
 
 
@@ -107,7 +108,7 @@ CODECS: dict[str, Callable[[str, int, bytes, bool], Pair]] = {
 def reading(names: dict[str, Any], message: Any) -> Callable[[Any], None]:
     """Generate a function that reads the listed attributes of a decoded message.
 
-    Some codecs give None for absent structs.
+    The function skips structs that are None, which is how some codecs represent an absent struct.
     """
     code = ["def read(m):", *_reading(names, "m", message, 1)]
     space: dict[str, Any] = {}
