@@ -51,7 +51,7 @@ def outputs() -> Iterator[Output]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Write the files that differ or, with --check, only name them."""
+    """Update the generated files that are out of date. With --check, only list them."""
     parser = argparse.ArgumentParser(prog="tools/generate", description=__doc__)
     parser.add_argument("--check", action="store_true", help="change nothing; exit with 1 if a file is out of date")
     is_check, code = parser.parse_args(arguments).check, 0

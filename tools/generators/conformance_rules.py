@@ -51,9 +51,9 @@ its error codes. A *top-level* error is that of the whole response, not of a top
 
 
 class Topic(msgspec.Struct, forbid_unknown_fields=True):
-    """A section of the rules: a group of cases and its introduction.
+    """A section of a page of conformance rules: a group of cases and its introduction.
 
-    The cases numbered in `first` come first in their level.
+    `first` has the numbers of the cases to list first within their requirement level.
     """
 
     id: str

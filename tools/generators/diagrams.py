@@ -28,7 +28,7 @@ class Arrow(NamedTuple):
 def broker_life() -> Iterator[Arrow]:
     """Yield the arrows of the broker state diagram.
 
-    The first matching transition wins, so labels exclude earlier guards.
+    The first matching transition wins, so each label excludes the conditions of earlier transitions.
     """
     for at, move in enumerate(HEARTBEAT_MOVES):
         before = [row for row in HEARTBEAT_MOVES[:at] if row.state is move.state and row.wishes & move.wishes]

@@ -1,4 +1,4 @@
-"""Writes the codes that `accept` takes into docs/reference/migration-checks.md."""
+"""Writes the finding codes for a migration plan's `accept` list into docs/reference/migration-checks.md."""
 
 from __future__ import annotations
 

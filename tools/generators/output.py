@@ -25,7 +25,7 @@ class Output(NamedTuple):
         return dict(sorted(found.items()))
 
     def write(self) -> None:
-        """Write the files that differ, and remove those that are left over."""
+        """Write the missing and outdated files, and delete the files that are no longer generated."""
         for path in self.differences():
             if path in self.texts:
                 path.parent.mkdir(parents=True, exist_ok=True)

@@ -12,6 +12,6 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "install.md"
 
 
 def render(page: str) -> str:
-    """Return the page with the releases, newest first."""
+    """Return `page` with a regenerated table of pykraft's releases, newest first."""
     rows = ((release.version, f"`{release.commit}`") for release in reversed(RELEASES))
     return page_parts.put(page, "releases", page_parts.table("version | commit", rows))

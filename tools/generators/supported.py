@@ -138,18 +138,18 @@ def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
 
 
 def listed(keys: Iterable[str]) -> str:
-    """Format config keys as a Markdown list, with one item for all keys that agree up to their first dot."""
+    """Format config keys as a Markdown list, grouped by the prefix before their first dot."""
     groups = groupby(sorted(keys), lambda key: key.partition(".")[0])
     return "\n".join(f"- {' '.join(f'`{key}`' for key in group)}" for _, group in groups)
 
 
 def broker_apis() -> str:
-    """Name the APIs that a broker of `pykraft cluster` has a handler for."""
+    """Return a comma-separated list of the APIs that the brokers of `pykraft cluster` support."""
     return ", ".join(sorted(APIS[key][0] for key in handled_apis() if key not in REJECTED_APIS)) + "."
 
 
 def broker_settings() -> str:
-    """List the settings that the brokers obey beyond the controller's, and those that they accept without effect."""
+    """Return Markdown that lists the supported broker-only settings, and those that brokers accept but ignore."""
     obeyed = {key for key in BROKER_CONFIGS if broker.is_obeyed(key)} - SETTINGS.keys()
     ignored = ((why, " ".join(f"`{each}`" for each in patterns)) for why, patterns in broker.WITHOUT_EFFECT.items())
     return f"{listed(obeyed)}\n\n{table('accepted with a warning, because | other settings like', ignored)}"
