@@ -1,4 +1,4 @@
-"""pykraft as a user has it: installed from its wheel, without the checkout and the development tools."""
+"""Installs pykraft from its wheel as a user would, without the checkout and the development tools."""
 
 import os
 import subprocess
@@ -23,8 +23,8 @@ def run(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str
 def install(home: Path, *others: str) -> dict[str, str]:
     """Install pykraft's wheel, its dependencies and `others` in a new virtual environment at `home`.
 
-    Returns the environment variables that select it. Nothing is downloaded: the dependencies are links to those of this
-    environment.
+    Return the environment variables that activate it. Nothing is downloaded: the dependencies are symlinked from the
+    current environment.
     """
     venv.create(home, symlinks=True)
     built = run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home, cwd=ROOT)
