@@ -246,9 +246,9 @@ def main() -> int:
 
 
 def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
-    """Repeat all cases except the slow and migration ones.
+    """Run the conformance cases `times` times, except the slow cases and the migration cases.
 
-    Return how many runs differ from `earlier`, and keep their reports.
+    Return how many runs had other verdicts than the report `earlier`, and keep the reports of those runs.
     """
     verdicts = {each.id: each.verdict for each in earlier.cases}
     differing = 0
@@ -309,7 +309,10 @@ def _started(
 
 
 def _publish() -> None:
-    """Write the reports and the page. To save space, cases that passed everywhere lose their recorded frames."""
+    """Write the conformance reports and their summary, docs/conformance/README.md.
+
+    To save space, the recorded frames of cases that passed on every target are dropped.
+    """
     for directory, table in TABLES.items():
         latest = {column.name: _latest(directory, table, column) for column in table.columns}
         found = {name: report for name, report in latest.items() if report is not None}
@@ -338,13 +341,16 @@ def _path(directory: str, column: Column) -> Path:
 
 
 def published() -> dict[str, Report]:
-    """Load the published reports, by names such as `brokers/kafka-3.9.1`. Kafka's lack case titles and sources."""
+    """Load the published conformance reports, by names such as `brokers/kafka-3.9.1`.
+
+    The reports for Kafka do not include the cases' titles and sources.
+    """
     paths = {f"{name}/{each.name}": _path(name, each) for name, table in TABLES.items() for each in table.columns}
     return {name: load(path) for name, path in paths.items() if path.exists()}
 
 
 def page() -> str:
-    """Return the page for the published reports, with the current titles of the cases."""
+    """Return the Markdown summary of the published conformance reports, with the cases' current titles."""
     tables, found = [], published()
     for directory, table in TABLES.items():
         prefix = f"{directory}/"

@@ -1,4 +1,7 @@
-"""Takes the pictures in docs/ui.md, of recorded data of real clusters: python -m tools.manual.screenshots"""
+"""Takes the screenshots for docs/ui.md, using data recorded from real clusters.
+
+Run it as `python -m tools.manual.screenshots`.
+"""
 
 from __future__ import annotations
 

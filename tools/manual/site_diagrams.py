@@ -1,4 +1,4 @@
-"""Draws the diagrams of docs/ when the site is built. The theme would load a script for them from another site."""
+"""Renders the Mermaid diagrams in docs/ at build time, so that the site loads no third-party script for them."""
 
 from __future__ import annotations
 

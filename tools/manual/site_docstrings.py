@@ -16,7 +16,7 @@ _CONTEXT_MANAGERS: Final = {
 
 
 class Signatures(griffe.Extension):
-    """Shows a function as its caller sees it: with the values of its defaults, and as a context manager."""
+    """A griffe extension that shows the values of constant defaults, and the return types of context managers."""
 
     def on_function_instance(self, *, func: griffe.Function, **rest: Any) -> None:
         """Replace constant names in defaults with their values, and show a context manager's return type.
@@ -37,7 +37,7 @@ class Signatures(griffe.Extension):
 
 
 class Examples(griffe.Extension):
-    """Makes blocks of code of the examples in docstrings; in Markdown `>>>` would be a quotation."""
+    """A griffe extension that turns `>>>` examples into code blocks. Markdown would render them as quotations."""
 
     def on_instance(self, *, obj: griffe.Object, **rest: Any) -> None:
         """Turn the `>>>` examples in an object's docstring into code blocks. Called by griffe."""

@@ -40,11 +40,11 @@ SEARCH_BOOSTS: Final = {
 }
 """The search weights of the directories and pages outside the user guide."""
 _RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
-"""The classes of results whose members are public, although their names and constructors are not."""
+"""Classes that the lab's methods return. Their members are public, but their names and constructors are not."""
 
 
 class PythonPage(NamedTuple):
-    """A page of the Python reference, and the full names of what it describes."""
+    """A page of the Python API reference. `names` are the dotted names of the objects that it documents."""
 
     title: str
     summary: str
@@ -180,7 +180,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Rank the page for the search, point its links to the site, and turn links to source files into text."""
+    """Set a page's search weight and rewrite its links for the site. Links to source files become plain text."""
     name = page.file.src_uri
     page.meta["search"] = {"boost": SEARCH_BOOSTS.get(name.partition("/")[0], GUIDE_BOOST)}
     folder = posixpath.dirname(name if name in BESIDE_THE_CODE else f"docs/{name}")
@@ -196,7 +196,10 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def on_page_content(html: str, **rest: Any) -> str:
-    """Let long identifiers break after underscores, so that they do not widen a table, and keep options whole."""
+    """Adjust line breaking in a page's HTML.
+
+    Long identifiers may break after underscores, so that they do not widen a table. Command-line options do not break.
+    """
     html = _CODE.sub(lambda code: _OPTION.sub(r'<span class="option">\g<0></span>', code[0]), html)
     return _LONG_NAME.sub(lambda name: name[0].replace("_", "_<wbr>"), html)
 
@@ -216,7 +219,7 @@ def reference() -> dict[str, str]:
 
 
 def _fixtures() -> Iterator[str]:
-    """Yield the paragraphs of a section for each fixture of the pytest plugin."""
+    """Yield a Markdown section for each fixture of the pytest plugin."""
     described = {name.rpartition(".")[2]: name for page in reversed(PYTHON_PAGES.values()) for name in page.names}
     for name, fixture in vars(pytest_plugin).items():
         definition = getfixturemarker(fixture)

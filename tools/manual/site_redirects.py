@@ -16,7 +16,7 @@ MOVED: Final = {
     "internals/kip-866.html": "internals/test-suites.html#generated-migrations",
     "internals/restored-logs.html": "reference/limits.html#restored-controller-data-during-a-migration",
 }
-"""The new address of each page. If a visitor's link names a section, that replaces the section given here."""
+"""Maps the old URL of each moved page to its new URL. An anchor in the visitor's link overrides the one here."""
 _PAGE: Final = """<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
