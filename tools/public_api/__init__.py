@@ -1,8 +1,8 @@
-"""Lists the public surface of a checkout of pykraft, and compares it with that of a release (docs/stability.md).
+"""Lists the public API of a pykraft checkout, and compares it with that of a release (docs/stability.md).
 
-A listing has parts, one file each. A line of a part is a name and, behind a tab, the details of that name.
-A release stores only its differences from the previous release: see `tools.public_api.released`.
-The parts import pykraft only inside their functions, so that they can list any checkout.
+An API listing is divided into parts, with one file each. Each line has a name, a tab, and details such as a signature.
+Only the differences from the previous release are stored: see `tools.public_api.released`. The modules that list the
+parts import pykraft only inside functions, so that they can list any checkout.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ PARTS: Final = (
 
 
 def checkout_arguments(program: str, description: str | None, *, parts: bool) -> argparse.Namespace:
-    """Parse the command line, create its directory, and have this process import pykraft from its checkout."""
+    """Parse the command line, create the output directory, and put the given checkout first on `sys.path`."""
     parser = argparse.ArgumentParser(program, description=description, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("checkout", type=Path, help="the root of a checkout of pykraft, of any release")
     parser.add_argument("directory", type=Path, help="the directory to write to")

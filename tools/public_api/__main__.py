@@ -1,6 +1,7 @@
-"""Write the listing of a checkout's public surface.
+"""Write the listing of a checkout's public API.
 
-The directory of a release in tools/release_history/releases.py gets only the differences from the previous release.
+If the output directory belongs to a release in tools/release_history/releases.py, only the differences from the
+previous release are written.
 
 example: python -m tools.public_api . tests/compatibility/released/COMMIT
 """

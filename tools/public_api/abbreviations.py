@@ -1,4 +1,7 @@
-"""The abbreviations of each flag. A new flag must not make one ambiguous: `pykraft.cli.common.alias` keeps it."""
+"""Lists the accepted abbreviations of each command-line flag.
+
+If a new flag makes an abbreviation ambiguous, keep the abbreviation working with `pykraft.cli.common.alias`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The interfaces of `pykraft chaos`, of faults by name, of a secured cluster and of a replay."""
+"""Lists the public interfaces of `pykraft chaos`, named faults, secured clusters and log replay."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def _chaos() -> Listing:
 
 
 def _input_placeholders() -> Listing:
-    """List the form of the token that replaces each placeholder of an input, with 9 for any digit."""
+    """List the formats of the values that replace `{id}` and `{uuid}` in chaos input, with each digit shown as 9."""
     if "pykraft chaos --input-key" not in commands.listing():
         return {}
     tokens = find("pykraft.chaos.tokens:Tokens")(20_000_000)

@@ -1,5 +1,8 @@
-"""The interfaces of `pykraft cluster`: its first line, its default settings, the OpenAPI document of its routes, and
-the commands that need a running cluster."""
+"""Lists the public interfaces of `pykraft cluster`.
+
+These are its `ready` event, its default settings, the routes in its OpenAPI document, and the output of the commands
+that need a running cluster.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +80,7 @@ def _resolved(schema: dict[str, Any], document: dict[str, Any]) -> dict[str, Any
 
 
 def _fields(schema: dict[str, Any], document: dict[str, Any], path: str = "") -> Iterator[str]:
-    """Yield the path of every field of a schema as jq writes it, and each value of a field that has a choice."""
+    """Yield the jq-style path of every field in a JSON schema, and the allowed values of each enum field."""
     schema = _resolved(schema, document)
     yield from (f"{path} {value}" for value in schema.get("enum", ()))
     for each in schema.get("anyOf", ()):

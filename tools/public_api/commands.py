@@ -66,7 +66,7 @@ def _spellings(parser: argparse.ArgumentParser, action: argparse.Action) -> list
 
 
 def _arity(action: argparse.Action) -> str:
-    """Return the number of values as `LEAST..MOST`, and whether the flag collects them when it is repeated."""
+    """Return how many values an argument takes as `MIN..MAX`, followed by `repeated` for an `append` action."""
     ranges = {None: "1..1", "?": "0..1", "*": "0..inf", "+": "1..inf", argparse.REMAINDER: "0..inf"}
     arity = f"{action.nargs}..{action.nargs}" if isinstance(action.nargs, int) else ranges[action.nargs]
     return arity + " repeated" * isinstance(action, argparse._AppendAction)

@@ -1,6 +1,6 @@
-"""Finds the names of a released listing that are gone or narrower in a later listing.
+"""Finds breaking changes: entries of a release's API listing that a later listing removes or restricts.
 
-The first word of a name's details says how they are compared:
+Each entry is a name with details. The first word of the details decides which changes are compatible:
 
 | details | a later release may |
 |---|---|

@@ -38,8 +38,9 @@ def store_unusual_configs() -> None:
 
 
 def store_refusals() -> None:
-    """Store samples of a rejected outdated log and of the newest log, and the znodes after a
-    controller starts on each.
+    """Store compatibility samples of an outdated metadata log that a migration rejects, and of the newest log.
+
+    Also store the migration's znodes after a controller has started on each log.
     """
     from pykraft.testing import kafka_migration
 
@@ -67,9 +68,9 @@ def store_refusals() -> None:
 
 
 def store_claims() -> None:
-    """Store the log and all znodes of a dual write after the first claim, and after the claim of a second leader.
+    """Store the metadata log and all znodes in dual write, after a first and a second leader take over ZooKeeper.
 
-    One user has a znode in each of two spellings.
+    The sample includes a user with two config znodes, whose names are encoded differently.
     """
     from pykraft.testing import kafka_migration
 

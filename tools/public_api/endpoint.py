@@ -1,4 +1,4 @@
-"""The report of `pykraft conformance endpoint`: its keys, abilities and groups, and the id of one cause."""
+"""Lists the public parts of a `pykraft conformance endpoint` report: JSON keys, ability names and failure ids."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ def _image() -> Listing:
 
 
 def _example_log() -> Listing:
-    """List a digest of the records of EXAMPLE_LOG, whose topics and offsets users' tests name."""
+    """List a hash of the records in EXAMPLE_LOG, because users' tests depend on its topics and offsets."""
     from pykraft import open_log, testing
 
     if not hasattr(testing, "EXAMPLE_LOG"):

@@ -1,6 +1,6 @@
-"""What a launcher's jar relies on: the module that it starts, its arguments, its stdin and its log lines.
+"""Lists the interface that the launcher jar depends on: the Python module, its arguments, stdin and log lines.
 
-Users keep the jar across upgrades. This module takes the place of the jars of 0.5.0 and 0.6.0, so it needs no Java.
+Users keep the jar across upgrades. This module imitates the jars of 0.5.0 and 0.6.0, so it needs no Java.
 """
 
 from __future__ import annotations
@@ -80,9 +80,7 @@ def _with_system_property() -> Listing:
 
 
 def _with_kafkas_loggers() -> Listing:
-    """Start the controller as a jar that enables Kafka's logger names does, and list the logger of
-    its start message.
-    """
+    """Start the controller with Kafka's logger names enabled, and list the logger of `Kafka Server started`."""
     passed = "".join(f"pykraft.argument.{index}={word}\n" for index, word in enumerate(ARGUMENTS))
     with _launched(system_properties=f"pykraft.kafka.loggers=true\n{passed}", arguments=()) as (_, _, log):
         line = next(line for line in log if "Kafka Server started" in line)

@@ -9,7 +9,10 @@ from tools.public_api import Listing
 
 
 def listing() -> Listing:
-    """List `module.Class` with its fields. `unknown_tagged_fields` is always last, and is passed by name."""
+    """List each generated message and record class with its fields in positional order.
+
+    `unknown_tagged_fields` is left out, because it is always last and is passed by name.
+    """
     found: Listing = {}
     for kind in ("messages", "records"):
         package = import_module(f"pykraft.protocol.{kind}")

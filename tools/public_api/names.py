@@ -37,7 +37,10 @@ RETURNED: Final = {
     "PykraftNode.process": "pykraft.lab.process:EventProcess",
     "Workload.finish()": "pykraft.lab.clients:Accounts",
 }
-"""Classes whose instances need a real Kafka, by the call that returns them. Only their members are public."""
+"""Maps a call or attribute to the class of its result, where getting an instance would need a real Kafka.
+
+Only the members of these classes are public.
+"""
 
 NOT_CONSTRUCTED: Final = frozenset({
     "AsyncBroker", "AsyncCluster", "AsyncController", "AsyncHandle", "AsyncMigrationControl", "AsyncQuorum",
@@ -71,7 +74,7 @@ DOCUMENTED: Final = {
     ),
     "Mark": (),
 }
-"""Classes of which only the members in docs/library.md and docs/reference/stability.md are public."""
+"""The public members of partly public classes, as documented in docs/library.md and docs/reference/stability.md."""
 
 FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")
 """Members without `_` that only pykraft's own commands use."""

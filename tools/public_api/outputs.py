@@ -48,7 +48,7 @@ def listing() -> Listing:
 
 
 def printed(*lines: Command) -> Listing:
-    """Run each command line that the checkout has a command for, and list its exit code and the keys of its output."""
+    """Run each command line, and list its exit code and JSON keys. Skip the commands that the checkout lacks."""
     known = commands.listing()
     found: Listing = {}
     for command, *arguments in lines:
@@ -117,7 +117,10 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
 
 
 def _damaged_disk(directory: Path) -> Path:
-    """Write a damaged broker directory: orders-0 has two future replicas only, and orders-1 a torn batch and a gap."""
+    """Write a damaged broker data directory.
+
+    orders-0 has two future replicas and no current one. orders-1 has a truncated batch and a gap in its offsets.
+    """
     from pykraft.log.batch import encode_batch
 
     disk = broker_disk(DATA / "released" / "a22be249" / "data", directory / "broker")

@@ -48,7 +48,7 @@ class Result(NamedTuple):
     output: str
 
     def documents(self) -> list[Any]:
-        """Return the JSON documents of the output, be they one a line or one over many lines."""
+        """Parse the output as a sequence of JSON documents, each of which may span several lines."""
         decoder, rest, found = json.JSONDecoder(), self.output.lstrip(), []
         while rest:
             assert rest[0] in "{[", f"not JSON: {rest[:500]}"
@@ -183,7 +183,7 @@ def broker_disk(data: Path, disk: Path) -> Path:
 
 
 def key_paths(document: object, path: str = "") -> Iterator[str]:
-    """Yield the path of every key in a JSON document, as jq writes it. `*` stands for a name in the sample."""
+    """Yield the jq-style path of every key in a JSON document. `*` replaces keys that are data, such as topic names."""
     if isinstance(document, list):
         for item in document:
             yield from key_paths(item, f"{path}[]")

@@ -1,4 +1,4 @@
-"""The interfaces of a running controller: events, HTTP routes, options of rules, metrics and links to the page."""
+"""Lists a running controller's public interfaces: events, HTTP routes, fault rule options, metrics and UI links."""
 
 from __future__ import annotations
 
@@ -72,7 +72,10 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         ],
     ),
 }
-"""Sample fault rules by kind: the shared options, and each sample's own. None removes an option. No rule ever fires."""
+"""Maps each kind of fault rule to (base options, the overrides of each sample rule).
+
+An override of None removes the option. None of the sample rules ever fires.
+"""
 
 LINKS: Final = (
     "at=1",

@@ -161,7 +161,7 @@ def _data_directory(with_journal: bool) -> None:
 
 
 def create_topic(address: str) -> None:
-    """Register broker 7 and create the topic `orders`, with nothing but the message classes of every release."""
+    """Register broker 7 and create the topic `orders`, using only message classes that every release has."""
     from pykraft.protocol.messages import broker_registration_request as registration
     from pykraft.protocol.messages import create_topics_request as topics
     from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
@@ -208,8 +208,10 @@ def _conformance() -> None:
 
 
 async def _migration(port: Any) -> None:
-    """Begin to restart broker 0 in migration mode. No command stops at that moment, so this calls internals,
-    under their names in each release."""
+    """Store the files and znodes that exist while broker 0 is being restarted in migration mode.
+
+    No command stops at that point, so this calls internal code, whose names differ between releases.
+    """
     files, agents, lock = (
         find(f"pykraft.client.{old}") or _migration_tool(f"orchestrator.{new}")
         for old, new in (("node_files", "node_files"), ("agents", "agents"), ("conductors", "lock"))
@@ -237,7 +239,9 @@ def _migration_tool(name: str) -> Any:
 
 
 def _logs_of_a_quorum() -> None:
-    """Store the directories of a quorum with the topic `orders`, a log fetched from it, and a recovered one."""
+    """Store the data directories of a quorum with the topic `orders`, and the output of `log fetch` and `log
+    recover`.
+    """
     from pykraft.testing import quorum
 
     with quorum(data_directory="quorum", cluster_id=CLUSTER_ID, controller_quorum_fetch_timeout_ms=60_000) as q:
@@ -265,7 +269,7 @@ def _surveys_with_config() -> None:
 
 
 def _survey_with_a_renamed_segment() -> None:
-    """Store the survey of a broker that crashed after it had renamed the first segment of orders-0 to delete it."""
+    """Store the `log survey` output for a broker that crashed after renaming orders-0's first segment for deletion."""
     from pykraft.log.batch import encode_batch
 
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
@@ -277,7 +281,10 @@ def _survey_with_a_renamed_segment() -> None:
 
 
 def _survey_of_a_damaged_disk() -> None:
-    """Store the survey of a disk where orders-0 has a cut segment and lacks files, and orders-1 is being cleaned."""
+    """Store the `log survey` output for a damaged disk.
+
+    orders-0 has a truncated segment and missing files, and orders-1 is in the middle of a compaction.
+    """
     from pykraft.log.batch import encode_batch
 
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
@@ -351,7 +358,7 @@ def _saved_schedule(name: str, text: str) -> None:
 
 
 def _generated_files(server: Any, zookeeper: str) -> None:
-    """Store the files that `migration plan` generates, and the znodes of a baseline of the cluster's behaviour."""
+    """Store the files that `migration plan` generates, and sample znodes of a recorded pre-migration baseline."""
     brokers = [Path(f"broker-{each}.properties") for each in BROKER_IDS]
     for broker_id, path in zip(BROKER_IDS, brokers, strict=True):
         path.write_text(BROKER_PROPERTIES.format(id=broker_id))

@@ -1,4 +1,4 @@
-"""The values that programs look up: abilities, kinds of findings, problems, ids for `accept`, cases and schedules."""
+"""Lists the identifiers that users' programs match on, such as finding kinds, `accept` codes and schedule names."""
 
 from __future__ import annotations
 
