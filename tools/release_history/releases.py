@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 
 class Release(NamedTuple):
-    """A released commit. The directories of its listing and its samples are named after `commit`."""
+    """A release of pykraft. The directories with its API listing and its sample files are named after `commit`."""
 
     version: str
     commit: str
