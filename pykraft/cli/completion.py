@@ -17,8 +17,8 @@ def completion_script(parser: argparse.ArgumentParser, shell: str) -> str:
     import shtab
 
     load_all(parser)
-    for each in (parser, *subparsers(parser)):
-        for argument in each._actions:
+    for command in (parser, *subparsers(parser)):
+        for argument in command._actions:
             if argument.type in (Path, log_path):
                 argument.complete = (  # type: ignore[attr-defined]  # shtab's attribute
                     shtab.DIRECTORY if argument.metavar == "DIR" else shtab.FILE

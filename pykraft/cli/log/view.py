@@ -65,11 +65,11 @@ def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading,
     If an error has stopped the updates, it is raised at the end.
     """
     listeners: list[Callable[[], None]] = []
-    shown, tell = None, live.on_trouble
+    shown, original_on_trouble = None, live.on_trouble
 
     def on_trouble(reason: str | None) -> None:
         nonlocal shown
-        tell(reason)
+        original_on_trouble(reason)
         if reading.problem == shown:  # The reader's own problem stays.
             reading.problem = shown = reason
             reading.version += 1
