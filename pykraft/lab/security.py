@@ -34,7 +34,7 @@ class Security:
         self.protocol = SecurityProtocol[protocol.upper()]
         if self.protocol.has_sasl:
             require_extra("puresasl", "tls", f"a cluster with {protocol}")
-        self._folder = folder
+        self._directory = folder
         folder.mkdir(parents=True, exist_ok=True)
 
     @cached_property
@@ -124,7 +124,7 @@ class Security:
     @cached_property
     def _login_file(self) -> Path:
         """The JAAS file of ZooKeeper and of its clients."""
-        path = self._folder / "zookeeper.jaas"
+        path = self._directory / "zookeeper.jaas"
         path.write_text(
             f'Server {{ {_ZOOKEEPER_MODULE} required user_{USER}="{PASSWORD}"; }};\n'
             f'Client {{ {_ZOOKEEPER_MODULE} required username="{USER}" password="{PASSWORD}"; }};\n'
@@ -134,7 +134,7 @@ class Security:
     @cached_property
     def _certificate(self) -> tuple[Path, Path]:
         """The paths of the keystore that all nodes share and of its self-signed certificate, created on first use."""
-        store, certificate = self._folder / "nodes.p12", self._folder / "nodes.pem"
+        store, certificate = self._directory / "nodes.p12", self._directory / "nodes.pem"
         if not certificate.exists():
             own = ("-alias", "node", "-keystore", str(store), "-storepass", PASSWORD)
             names = "san=dns:localhost,ip:127.0.0.1"
