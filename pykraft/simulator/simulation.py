@@ -378,7 +378,7 @@ class Simulation:
         """
         (leader,) = self._leaders()
         epoch, voters = leader.quorum.epoch, leader.quorum.voters.ids
-        if len(voters) < 3 or not self._all_ask_first:
+        if len(voters) < 3 or not self._all_use_pre_votes:
             return
         lost = self._random.choice([node_id for node_id in voters if node_id != leader.node_id])
         others = [node_id for node_id in self._nodes if node_id != lost]
@@ -394,7 +394,7 @@ class Simulation:
             raise InvariantError(f"node {lost} was away, and ends epoch {epoch} when it comes back")
 
     @property
-    def _all_ask_first(self) -> bool:
+    def _all_use_pre_votes(self) -> bool:
         return all(node.pre_votes for node in self._nodes.values())
 
     def _leaders(self) -> list[Process]:
@@ -407,7 +407,7 @@ class Simulation:
         if not leaders[0].quorum.is_voter:
             return f"node {leaders[0].node_id} leads, and is no voter"
         for node in self._nodes.values():
-            if node.id not in leaders[0].quorum.voters.ids and not self._all_ask_first:
+            if node.id not in leaders[0].quorum.voters.ids and not self._all_use_pre_votes:
                 continue  # Removed voters of earlier releases can keep each other from following.
             behind = len(self._invariants.committed) - node.disk.end_offset
             if behind > 1 or node.disk.last_epoch != leaders[0].disk.last_epoch:
