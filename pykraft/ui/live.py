@@ -88,14 +88,14 @@ class LivePages:
         """Feed the requests and client data from the controller's process into the pages."""
 
         def requests() -> Iterator[Request | None]:
-            for each in self._received:
-                if not isinstance(each, ClientsView):
-                    yield each
+            for message in self._received:
+                if not isinstance(message, ClientsView):
+                    yield message
                     continue
-                self._requests.topic_names.update(each.topic_names)
+                self._requests.topic_names.update(message.topic_names)
                 count, shown = self._clients
-                if shown is None or each._replace(duration_s=0) != shown._replace(duration_s=0):
-                    self._clients = count + 1, each
+                if shown is None or message._replace(duration_s=0) != shown._replace(duration_s=0):
+                    self._clients = count + 1, message
                     on_more()
 
         self._requests.read(requests(), on_more)
