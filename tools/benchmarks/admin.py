@@ -232,21 +232,21 @@ def main() -> int:
     notes: dict[str, Any] = {}
     good = True
     parts: dict[str, Callable[[Path], list[Figure]]] = {
-        "kraft": lambda folder: measure_loads(
-            args, Loads(KRAFT, ("answer_ms", "records_ms")), folder, dual_write=False
+        "kraft": lambda directory: measure_loads(
+            args, Loads(KRAFT, ("answer_ms", "records_ms")), directory, dual_write=False
         ),
-        "dual": lambda folder: measure_loads(args, Loads(DUAL, tuple(ENDS)), folder, dual_write=True),
+        "dual": lambda directory: measure_loads(args, Loads(DUAL, tuple(ENDS)), directory, dual_write=True),
     }
     for part, measure in parts.items():
         if part in args.parts:
-            with work_folder() as folder:
-                figures += measure(folder)
+            with work_folder() as directory:
+                figures += measure(directory)
     if "sizes" in args.parts:
         for mode, impls in ((KRAFT, wanted(args)), (DUAL, [impl for impl in wanted(args) if impl == "pykraft"])):
             sizes = Sizes(mode, QUICK_SIZES if args.quick else SIZES)
             if impls:
-                with work_folder() as folder:
-                    measure_sizes(args, sizes, impls, folder)
+                with work_folder() as directory:
+                    measure_sizes(args, sizes, impls, directory)
                 more, flat = sizes.notes(impls)
                 notes |= more
                 good = good and flat

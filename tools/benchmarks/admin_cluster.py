@@ -113,7 +113,7 @@ class Progress:
     def __init__(self, partitions: int, brokers: Sequence[int], rpc_brokers: Sequence[int]) -> None:
         self._partitions = partitions
         self._records = dict.fromkeys(brokers, 0)
-        self._told: dict[tuple[int, ApiKey], set[tuple[str, int]]] = {
+        self._rpc_partitions: dict[tuple[int, ApiKey], set[tuple[str, int]]] = {
             (broker, key): set() for broker in rpc_brokers for key in (ApiKey.LEADER_AND_ISR, ApiKey.UPDATE_METADATA)
         }
         self.records_s = self.rpcs_s = float("nan")
@@ -125,8 +125,8 @@ class Progress:
         return self.has_records() and self._have_rpcs()
 
     def __str__(self) -> str:
-        answered = {f"{key.name} at {broker}": len(found) for (broker, key), found in self._told.items()}
-        return f"of {self._partitions} partitions: records at {self._records}, {answered}"
+        received = {f"{key.name} at {broker}": len(found) for (broker, key), found in self._rpc_partitions.items()}
+        return f"of {self._partitions} partitions: records at {self._records}, {received}"
 
     def look(self, broker: int, arrived_s: float, key: ApiKey, data: bytes) -> None:
         """Count the partitions in the fetched records or the control request that a broker has received."""
@@ -135,10 +135,10 @@ class Progress:
                 self._look_at_records(broker, data)
                 if self.has_records():
                     self.records_s = arrived_s
-        elif (broker, key) in self._told and not self._have_rpcs():
+        elif (broker, key) in self._rpc_partitions and not self._have_rpcs():
             request = frame.decode_request(data)[2]
             assert isinstance(request, LeaderAndIsrRequestData | UpdateMetadataRequestData)
-            self._told[broker, key].update(
+            self._rpc_partitions[broker, key].update(
                 (topic.topic_name, state.partition_index)
                 for topic in request.topic_states
                 for state in topic.partition_states
@@ -161,7 +161,7 @@ class Progress:
         return all(count >= self._partitions for count in self._records.values())
 
     def _have_rpcs(self) -> bool:
-        return all(len(found) >= self._partitions for found in self._told.values())
+        return all(len(found) >= self._partitions for found in self._rpc_partitions.values())
 
 
 class ZooKeeperOffsets:
@@ -363,10 +363,10 @@ def parts(topics: dict[str, int]) -> Iterator[dict[str, int]]:
         yield part
 
 
-def _check(answer: Any) -> None:
+def _check(response: Any) -> None:
     """Raise LabError if a response has an error code."""
-    for each in (answer, *getattr(answer, "topics", ()), *getattr(answer, "responses", ())):
-        code = getattr(each, "error_code", 0)
+    for result in (response, *getattr(response, "topics", ()), *getattr(response, "responses", ())):
+        code = getattr(result, "error_code", 0)
         if code:
             raise LabError(f"the controller answered {ErrorCode(code).name} to the benchmark's request")
 

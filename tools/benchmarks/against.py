@@ -99,8 +99,8 @@ def main() -> int:
     args, options = parser.parse_known_args()
     commits = args.commits.split(",")
     runs: dict[str, dict[str, list[float]]] = {name: defaultdict(list) for name in (*commits, NOW)}
-    with work_folder() as folder:
-        trees = {name: unpack(name, folder / str(number)) for number, name in enumerate(commits)} | {NOW: ROOT}
+    with work_folder() as directory:
+        trees = {name: unpack(name, directory / str(number)) for number, name in enumerate(commits)} | {NOW: ROOT}
         for turn in range(1, args.turns + 1):
             for name, tree in trees.items():
                 progress(f"turn {turn} of {args.turns}: {name}")

@@ -108,9 +108,9 @@ def start_kafka(version: str, settings: Mapping[str, str] = MappingProxyType({})
     """Run Kafka's controller and brokers, all started at the same time."""
     cluster_id, options = new_cluster_id(), (*JVM_OPTIONS, *AS_INSTALLED)
     extra = {"authorizer.class.name": None, **settings}
-    with work_folder() as folder, Lab(folder, version) as lab:
+    with work_folder() as directory, Lab(directory, version) as lab:
         for broker_id in BROKER_IDS:
-            data = folder / f"broker-{broker_id}/data"
+            data = directory / f"broker-{broker_id}/data"
             data.mkdir(parents=True)
             write_meta_properties(data, MetaProperties(cluster_id, broker_id))
         controller = lab.kraft_controller(
@@ -255,10 +255,10 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
         count: Figure(f"beside {count} idle partitions, against none", "s", ratio_max=1.5, baseline="none")
         for count in (1_000, 10_000)
     }
-    with work_folder() as folder:
+    with work_folder() as directory:
         starts: dict[str, Callable[[], AbstractContextManager[Started]]] = {"pykraft": start_pykraft}
         if args.only is None:
-            starts["kfake"] = partial(start_kfake, build_kfake(folder))
+            starts["kfake"] = partial(start_kfake, build_kfake(directory))
         for run, (impl, start) in product(range(args.runs), starts.items()):
             with start() as (servers, pids, _):
                 first_message(servers)
@@ -327,10 +327,10 @@ def from_log(args: argparse.Namespace) -> list[Figure]:
     """Measure the time until a large cluster started with --from-log acknowledges its first message."""
     title = f"{LARGE.brokers} brokers, {LARGE.partitions} partitions"
     elapsed, used = Figure(f"{title}: first message", "s", value_max=15), Figure(f"{title}: CPU until then", "s")
-    with work_folder() as folder:
-        write_log(folder, LARGE, CLUSTER_ID)
+    with work_folder() as directory:
+        write_log(directory, LARGE, CLUSTER_ID)
         for _ in range(args.runs):
-            with start_pykraft("--from-log", str(folder)) as (servers, pids, begun_s):
+            with start_pykraft("--from-log", str(directory)) as (servers, pids, begun_s):
                 elapsed.values["pykraft"].append(produce(servers, 1, topic="topic-0") - begun_s)
                 used.values["pykraft"].append(processor_s(pids))
     return [elapsed, used]

@@ -98,8 +98,8 @@ def alternating_runs(args: argparse.Namespace) -> Iterator[tuple[int, str]]:
 @contextmanager
 def work_folder() -> Iterator[Path]:
     """A temporary folder that is removed afterwards."""
-    with tempfile.TemporaryDirectory(prefix="pykraft-bench-") as folder:
-        yield Path(folder)
+    with tempfile.TemporaryDirectory(prefix="pykraft-bench-") as directory:
+        yield Path(directory)
 
 
 def progress(text: str) -> None:

@@ -321,7 +321,7 @@ def cluster(impl: str, version: str, brokers: int) -> Iterator[tuple[Target, Pro
     heartbeat latency.
     """
     cluster_id = new_cluster_id()
-    with work_folder() as folder, Lab(folder, version) as lab, ExitStack() as stack:
+    with work_folder() as directory, Lab(directory, version) as lab, ExitStack() as stack:
         if impl == "pykraft":
             node: Node = lab.pykraft(NODE_ID, cluster_id=cluster_id, extra=EXTRA)
         else:

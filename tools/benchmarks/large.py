@@ -77,8 +77,8 @@ def main() -> int:
     for results in sizes:
         for run, impl in alternating_runs(args):
             kept = args.keep and args.keep / f"{results.size.name}-{impl}-{run + 1}"
-            with nullcontext(kept) if kept else work_folder() as folder:
-                _measure(args, impl, folder, results)
+            with nullcontext(kept) if kept else work_folder() as directory:
+                _measure(args, impl, directory, results)
             loads.append(os.getloadavg()[0])
     figures = [figure for results in sizes for figure in results.figures]
     if len(sizes) > 1:
@@ -87,9 +87,9 @@ def main() -> int:
     return report("migration of a large cluster", figures, as_json=args.json, notes=notes)
 
 
-def _measure(args: argparse.Namespace, impl: str, folder: Path, results: Results) -> None:
+def _measure(args: argparse.Namespace, impl: str, directory: Path, results: Results) -> None:
     data = cached_zookeeper(args.cache, results.size, args.kafka)
-    with migrated(folder, data, results.size, impl, args.kafka) as (cluster, costs):
+    with migrated(directory, data, results.size, impl, args.kafka) as (cluster, costs):
         cluster.wait_quiet()
         results.add(impl, cluster, costs)
         for number in range(WARM_UP_CHANGES + args.changes if args.changes else 0):

@@ -30,10 +30,10 @@ class Listeners:
         self._image = image
         self._controller_ids = cycle(image.brokers)
         self.ports: dict[int, int] = {}
-        self._asked: defaultdict[int, set[str]] = defaultdict(set)
+        self._requested_topics: defaultdict[int, set[str]] = defaultdict(set)
 
     def forget_requests(self) -> None:
-        self._asked = defaultdict(set)
+        self._requested_topics = defaultdict(set)
 
     def not_treated_as_healthy(self) -> list[int]:
         """Return the brokers that the rollback did not treat as healthy, judging by its Metadata requests.
@@ -44,8 +44,8 @@ class Listeners:
         hosted = hosted_topics(self._image)
 
         def is_healthy(broker_id: int) -> bool:
-            asked, own = self._asked[broker_id], hosted.get(broker_id, set())
-            return bool(asked) and own <= asked and len(asked - own) <= SAMPLED_TOPICS_MAX
+            requested, own = self._requested_topics[broker_id], hosted.get(broker_id, set())
+            return bool(requested) and own <= requested and len(requested - own) <= SAMPLED_TOPICS_MAX
 
         return sorted(filterfalse(is_healthy, self._image.brokers))
 
@@ -69,7 +69,7 @@ class Listeners:
     def _response(self, broker_id: int, key: ApiKey, request: Any) -> Message:
         if key is ApiKey.METADATA:
             names = [topic.name for topic in request.topics]
-            self._asked[broker_id].update(names)
+            self._requested_topics[broker_id].update(names)
             return self._metadata(names)
         if key is ApiKey.OFFSET_FOR_LEADER_EPOCH:
             return epochs.OffsetForLeaderEpochResponseData(

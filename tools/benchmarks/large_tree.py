@@ -94,7 +94,7 @@ def cached_zookeeper(cache: Path, size: Size, version: str) -> Path:
     directory = cache / f"zookeeper-{version}-{size.brokers}-{size.topics}-{size.acls}-{size.users}"
     if not directory.exists():
         begun_s = time.monotonic()
-        with work_folder() as folder, Lab(folder, version) as lab:
+        with work_folder() as work_directory, Lab(work_directory, version) as lab:
             zookeeper = lab.zookeeper(heap_mb=ZOOKEEPER_HEAP_MB)
             tree.write(zookeeper.address, nodes(size))
             zookeeper.stop()

@@ -120,8 +120,8 @@ def start(impl: str, data: Path, cluster_id: str, args: Any) -> tuple[float, flo
 
     Return the seconds until it is active, and its resident MB after idling.
     """
-    with work_folder() as folder, Lab(folder, args.kafka) as lab:
-        home = folder / f"controller-{NODE_ID}" / "data"
+    with work_folder() as directory, Lab(directory, args.kafka) as lab:
+        home = directory / f"controller-{NODE_ID}" / "data"
         shutil.copytree(data, home)
         if impl == "pykraft":
             node: Node = lab.pykraft(NODE_ID, cluster_id=cluster_id, wait=False)
@@ -178,8 +178,8 @@ def main() -> int:
     good = True
     for name, measure in (("week", measure_week), ("recovery", measure_recovery), ("partitions", measure_partitions)):
         if args.part in (None, name):
-            more, said, is_met = measure(args)
-            figures, notes, good = figures + more, notes | said, good and is_met
+            more, more_notes, is_met = measure(args)
+            figures, notes, good = figures + more, notes | more_notes, good and is_met
     code = report("the metadata log", figures, as_json=args.json, notes=notes)
     return code or (0 if good else 1)
 
@@ -195,21 +195,21 @@ def measure_partitions(args: Any) -> tuple[list[Figure], dict[str, str], bool]:
         Figure("start to active on it", "s", ratio_max=1 / 4),
         Figure("resident memory then", "MB", ratio_max=1 / 3),
     ]
-    with work_folder() as folder:
+    with work_folder() as directory:
         cluster_id = new_cluster_id()
-        log = write_log(folder / "data", Cluster(args.partitions, args.topic), cluster_id)
-        wide = write_log(folder / "wide", WIDE, cluster_id)
+        log = write_log(directory / "data", Cluster(args.partitions, args.topic), cluster_id)
+        wide = write_log(directory / "wide", WIDE, cluster_id)
         progress(f"log of {log.stat().st_size / 1e6:.1f} MB")
         for run, impl in alternating_runs(args):
             seconds, wide_seconds = dump(impl, log, args.kafka), dump(impl, wide, args.kafka)
-            active, memory_mb = start(impl, folder / "data", cluster_id, args)
+            active, memory_mb = start(impl, directory / "data", cluster_id, args)
             progress(
                 f"run {run + 1} {impl:<8} dump {seconds:6.3f} s, {wide_seconds:6.3f} s  active {active:6.3f} s"
                 f"  {memory_mb:6.1f} MB"
             )
             for figure, value in zip(figures, (seconds, wide_seconds, active, memory_mb), strict=True):
                 figure.values[impl].append(value)
-        notes, good = alone(folder, args) if args.only != "kafka" else ({}, True)
+        notes, good = alone(directory, args) if args.only != "kafka" else ({}, True)
     return figures, notes, good
 
 

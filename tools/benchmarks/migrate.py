@@ -47,8 +47,8 @@ def main() -> int:
     jars.ensure(args.kafka, progress)
     figures = []
     for partitions in args.partitions:
-        with work_folder() as folder:
-            figures += _measure(args, partitions, folder)
+        with work_folder() as directory:
+            figures += _measure(args, partitions, directory)
     flat = [figure for figure in figures if figure.unit == "µs"]
     notes = {
         f"{impl}, cost per partition, largest tree / smallest": round(flat[-1].median(impl) / flat[0].median(impl), 2)
@@ -62,17 +62,17 @@ def _sizes(text: str) -> list[int]:
     return [int(part) for part in text.split(",")]
 
 
-def _measure(args: object, partitions: int, folder: Path) -> list[Figure]:
+def _measure(args: object, partitions: int, directory: Path) -> list[Figure]:
     version: str = args.kafka  # type: ignore[attr-defined]
     goal = GOAL_RATIO if partitions == GOAL_PARTITIONS else None
     own = Figure(f"copy of {partitions} partitions", "ms", goal)
     logged = Figure(f"copy of {partitions}, by the log's times", "ms")
     each = Figure(f"one of {partitions} partitions", "µs")
     ready = Figure(f"registered to dual write, {partitions}", "s")
-    template, cluster_id = _make_template(folder, version, partitions)
+    template, cluster_id = _make_template(directory, version, partitions)
     records: dict[str, set[int]] = {"pykraft": set(), "kafka": set()}
     for run, impl in alternating_runs(args):  # type: ignore[arg-type]
-        place = folder / f"{impl}-{run}"
+        place = directory / f"{impl}-{run}"
         shutil.copytree(template, place / "zookeeper/data")
         status, log_ms, seconds = _migrate(impl, place, version, cluster_id)
         assert status.copy_ms is not None
@@ -92,24 +92,24 @@ def _measure(args: object, partitions: int, folder: Path) -> list[Figure]:
     return [own, logged, each, ready]
 
 
-def _make_template(folder: Path, version: str, partitions: int) -> tuple[Path, str]:
+def _make_template(directory: Path, version: str, partitions: int) -> tuple[Path, str]:
     """Fill a new ZooKeeper with a cluster of this size, and return its data directory and the cluster id."""
     begun = time.monotonic()
-    with Lab(folder / "template", version) as lab:
+    with Lab(directory / "template", version) as lab:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB)
         cluster_id = tree.load(zookeeper.address, partitions)
         zookeeper.stop()
     progress(f"{partitions} partitions written into a ZooKeeper in {time.monotonic() - begun:.1f} s")
-    return folder / "template/zookeeper/data", cluster_id
+    return directory / "template/zookeeper/data", cluster_id
 
 
-def _migrate(impl: str, folder: Path, version: str, cluster_id: str) -> tuple[Status, float, float]:
+def _migrate(impl: str, directory: Path, version: str, cluster_id: str) -> tuple[Status, float, float]:
     """Run one migration.
 
     Return its final status, the duration of the metadata copy in ms according to the log's timestamps, and the seconds
     until dual write.
     """
-    with Lab(folder, version) as lab:
+    with Lab(directory, version) as lab:
         zookeeper = lab.zookeeper(heap_mb=HEAP_MB)
         if impl == "pykraft":
             controller: Node = lab.pykraft(3000, zookeeper=zookeeper.address)

@@ -73,16 +73,16 @@ class Command:
             progress(f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s")
 
 
-def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
+def _write_plan(directory: Path, zookeeper: str, brokers: int) -> None:
     lines = [f'zookeeper = "{zookeeper}"']
     for kind, ids in ("controller", range(3000, 3003)), ("broker", range(brokers)):
         commands = ["restart", "check", *(("format", "stop") if kind == "controller" else ())]
         lines += [f"[{kind}s]", f'properties = "{kind}-{{id}}.properties"', *(f'{each} = "true"' for each in commands)]
         lines += [f"[{kind}s.hosts]", *(f'{node_id} = "{kind}-{node_id}"' for node_id in ids)]
-    (folder / "plan.toml").write_text("\n".join(lines))
+    (directory / "plan.toml").write_text("\n".join(lines))
 
 
-def _write_files_in_migration_mode(folder: Path, cluster: LargeCluster, broker_ports: Mapping[int, int]) -> None:
+def _write_files_in_migration_mode(directory: Path, cluster: LargeCluster, broker_ports: Mapping[int, int]) -> None:
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in cluster.controller_ports.items())
     connect = f"zookeeper.connect={cluster.zookeeper}"
     shared = [
@@ -94,11 +94,11 @@ def _write_files_in_migration_mode(folder: Path, cluster: LargeCluster, broker_p
     ]
     for node_id, port in cluster.controller_ports.items():
         own = ["process.roles=controller", f"node.id={node_id}", f"listeners=CONTROLLER://{HOST}:{port}"]
-        (folder / f"controller-{node_id}.properties").write_text("\n".join(own + shared))
+        (directory / f"controller-{node_id}.properties").write_text("\n".join(own + shared))
     for node_id, port in broker_ports.items():
         own = [f"broker.id={node_id}", f"listeners=PLAINTEXT://{HOST}:{port}"]
-        (folder / f"broker-{node_id}.properties").write_text("\n".join(own + shared))
-        (folder / f"broker-{node_id}.properties.before-migration").write_text("\n".join([*own, connect]))
+        (directory / f"broker-{node_id}.properties").write_text("\n".join(own + shared))
+        (directory / f"broker-{node_id}.properties.before-migration").write_text("\n".join([*own, connect]))
 
 
 def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
@@ -121,19 +121,19 @@ def _fetch_once(cluster: LargeCluster, image: MetadataImage) -> None:
         broker.ask(request)
 
 
-def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None:
+def _poll(poll: Command, directory: Path, cluster: LargeCluster, runs: int) -> None:
     log = LeadersLog([f"{HOST}:{port}" for port in cluster.controller_ports.values()])
     image = trio.run(log.image)
     listeners = Listeners(image)
     with closing(BackgroundLoop("listeners")) as loop:
         loop.start(listeners.serve)
         _advertise(cluster.zookeeper, listeners.ports)
-        _write_plan(folder, cluster.zookeeper, len(listeners.ports))
-        _write_files_in_migration_mode(folder, cluster, listeners.ports)
+        _write_plan(directory, cluster.zookeeper, len(listeners.ports))
+        _write_files_in_migration_mode(directory, cluster, listeners.ports)
         for _ in range(runs):
             _fetch_once(cluster, image)
             listeners.forget_requests()
-            poll.measure(folder, ["rollback", "plan.toml", "--dry-run"], partial(_unhealthy_brokers, listeners))
+            poll.measure(directory, ["rollback", "plan.toml", "--dry-run"], partial(_unhealthy_brokers, listeners))
 
 
 def _unhealthy_brokers(listeners: Listeners) -> str:
@@ -145,19 +145,22 @@ def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figu
     poll = Command("a rollback's poll", trees, MEMORY_RATIO_MAX)
     jars.ensure(jars.DEFAULT_VERSION, progress)
     data = large_tree.cached_zookeeper(CACHE, size, jars.DEFAULT_VERSION)
-    with work_folder() as folder, migrated(folder / "lab", data, size, "pykraft", jars.DEFAULT_VERSION) as (cluster, _):
-        _poll(poll, folder, cluster, runs)
+    with (
+        work_folder() as directory,
+        migrated(directory / "lab", data, size, "pykraft", jars.DEFAULT_VERSION) as (cluster, _),
+    ):
+        _poll(poll, directory, cluster, runs)
     return [poll.processor, poll.memory]
 
 
 def _measure_rehearsal(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
     rehearsal = Command("a rehearsal", trees)
     znodes = {path: ZnodeDump(data, 0, ephemeral=False) for path, data in large_tree.nodes(size)}
-    with work_folder() as folder:
-        (folder / "dump.json").write_bytes(tree_to_json(znodes))
-        _write_plan(folder, f"{HOST}:1", size.brokers)
+    with work_folder() as directory:
+        (directory / "dump.json").write_bytes(tree_to_json(znodes))
+        _write_plan(directory, f"{HOST}:1", size.brokers)
         for _ in range(runs):
-            rehearsal.measure(folder, ["rehearse", "plan.toml", "--dump", "dump.json"])
+            rehearsal.measure(directory, ["rehearse", "plan.toml", "--dump", "dump.json"])
     return [rehearsal.processor, rehearsal.memory]
 
 
@@ -174,8 +177,8 @@ def main() -> int:
     args = options.parse_args()
     size = Size("cluster", args.brokers, args.topics, acls=0, users=0, kafka_heap_mb=0)
     figures = []
-    with work_folder() as folder:
-        trees = {"pykraft": ROOT, "before": unpack(args.commit, folder, "pykraft")}
+    with work_folder() as directory:
+        trees = {"pykraft": ROOT, "before": unpack(args.commit, directory, "pykraft")}
         for source in trees.values():
             compileall.compile_dir(source / "pykraft", quiet=1)
         for part, measure in zip(PARTS, (_measure_poll, _measure_rehearsal), strict=True):

@@ -74,7 +74,7 @@ def main() -> int:
     time_figure = Figure("start to first ApiVersions response", "s")
     memory_figure = Figure("resident memory", "MB", ratio_max=1 / 3)
     for run, impl in alternating_runs(args):
-        with work_folder() as folder, Lab(folder, args.kafka) as lab:
+        with work_folder() as directory, Lab(directory, args.kafka) as lab:
             node, seconds = start(lab, impl)
             time.sleep(args.idle)
             memory_mb = resident_mb(node.process.pid)

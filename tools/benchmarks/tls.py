@@ -138,8 +138,8 @@ def main() -> int:
     registered = Figure(f"{BROKERS} brokers have registered", "s")
     slow = Figure("99 % of the heartbeats within", "ms")
     for run, impl in alternating_runs(args):
-        with work_folder() as folder, Lab(folder, args.kafka) as lab:
-            handshakes, crowd = measure(lab, impl, folder)
+        with work_folder() as directory, Lab(directory, args.kafka) as lab:
+            handshakes, crowd = measure(lab, impl, directory)
         delays_ms = sorted(crowd.delays_ms)
         delay_ms = delays_ms[math.floor(len(delays_ms) * SHARE)]
         progress(f"run {run + 1} {impl:<8} {handshakes:5.0f} 1/s  {crowd.registered_s:6.3f} s  {delay_ms:6.1f} ms")

@@ -139,8 +139,8 @@ def write(connect: str, source: Nodes) -> None:
         client.close()
 
 
-def _check(answer: object) -> None:
-    results = answer.get(timeout=ANSWER_TIMEOUT_S)  # type: ignore[attr-defined]  # kazoo's IAsyncResult, untyped
+def _check(pending: object) -> None:
+    results = pending.get(timeout=ANSWER_TIMEOUT_S)  # type: ignore[attr-defined]  # kazoo's IAsyncResult, untyped
     failed = [result for result in results if isinstance(result, Exception)]
     if failed:
         raise LabError(f"the tree could not be written: {failed[0]!r}")

@@ -168,11 +168,11 @@ def main() -> int:
     step = Figure(f"step, {_number(most_records)} records", "ms", value_max=STEP_MS_MAX)
     memory = Figure(f"page at {_number(partitions)} partitions", "MB", value_max=MEMORY_MB_MAX)
     alone, watched = (Figure(f"heartbeat, 99 %, {state}", "ms") for state in ("no page", "page open"))
-    with work_folder() as folder, sync_playwright() as playwright:
+    with work_folder() as directory, sync_playwright() as playwright:
         browser = launched(playwright)
         progress("writing the logs")
-        large = write_history(folder / "large", partitions, records)
-        long = write_history(folder / "long", partitions // 20, most_records)
+        large = write_history(directory / "large", partitions, records)
+        long = write_history(directory / "long", partitions // 20, most_records)
         tab = browser.new_page(viewport=VIEW)
         for _ in range(args.runs):
             with serving("log", "view", large) as link:
@@ -192,7 +192,7 @@ def main() -> int:
         progress("sending heartbeats")
         for run in range(args.runs):
             for figure in (alone, watched):
-                delay_ms = heartbeats_ms(folder / f"{figure.name} {run}", has_page=figure is watched)
+                delay_ms = heartbeats_ms(directory / f"{figure.name} {run}", has_page=figure is watched)
                 figure.values["pykraft"].append(delay_ms)
         watched.value_max = OPEN_RATIO_MAX * alone.median("pykraft")
     slowest = {"slowest step": f"{max(step.values['pykraft']):.0f} ms"}
