@@ -16,7 +16,7 @@ def outputs() -> Iterator[Output]:
     """Yield the files of each generator."""
     yield Output(
         {ROOT / path: text for path, text in generate(ROOT).items()},
-        [ROOT / PROTOCOL / folder / "*.py" for folder in FOLDERS],
+        [ROOT / PROTOCOL / directory / "*.py" for directory in FOLDERS],
     )
     # These import the message classes, so they must wait until the caller has written those.
     from tools.generators import (
