@@ -232,7 +232,7 @@ def main() -> int:
     differing = 0
     for number, name in enumerate(names, 1):
         if args.only in (None, name):
-            _say(f"{number}/{len(names)} {name}")
+            _print_progress(f"{number}/{len(names)} {name}")
             table = TABLES[name.partition("/")[0]]
             column = next(each for each in table.columns if name.endswith(f"/{each.name}"))
             if args.repeat:
@@ -264,19 +264,21 @@ def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
                 if each.reason not in (Option.SLOW, Option.ZOOKEEPER) and each.verdict != verdicts.get(each.id)
             ]
             outcome = f"OTHER VERDICTS of {', '.join(other)}: see {path}" if other else "as published"
-            _say(f"run {number} of {times}, {report.seconds:.0f} s at a load of {os.getloadavg()[0]:.1f}: {outcome}")
+            _print_progress(
+                f"run {number} of {times}, {report.seconds:.0f} s at a load of {os.getloadavg()[0]:.1f}: {outcome}"
+            )
             if other:
                 differing += 1
             else:
                 path.unlink()
-    _say(f"{times - differing} of {times} runs gave the published verdicts")
+    _print_progress(f"{times - differing} of {times} runs gave the published verdicts")
     return differing
 
 
 def _write_report(table: Table, column: Column, groups: Sequence[str], report: Path) -> None:
     """Run some groups of cases and write their report, unless the report already exists."""
     if report.exists():
-        _say(f"  tested before: {report}")
+        _print_progress(f"  tested before: {report}")
         return
     report.parent.mkdir(parents=True, exist_ok=True)
     unfinished = report.with_suffix(".unfinished")
@@ -294,7 +296,7 @@ def _started(
     That function exits if the cases cannot be run.
     """
     if column.is_kafka:
-        prepare(column.version, _say)
+        prepare(column.version, _print_progress)
     with TemporaryDirectory(prefix="pykraft-") as directory, table.started(column, Path(directory)) as (kind, *options):
 
         def run_suite(groups: Sequence[str], report: Path) -> None:
@@ -330,7 +332,7 @@ def _publish() -> None:
                 reference.packed(report) if column.is_kafka else gzip.compress(msgspec.json.encode(report), mtime=0)
             )
     (PUBLISHED / "README.md").write_text(page(), "utf-8")
-    _say(f"written: {PUBLISHED / 'README.md'}")
+    _print_progress(f"written: {PUBLISHED / 'README.md'}")
 
 
 def _path(directory: str, column: Column) -> Path:
@@ -407,7 +409,7 @@ def _reports(table: Table, column: Column) -> list[Path]:
     return [directory / f"{column.name}-{number}.json" for number in range(1, len(table.parts_of(column)) + 1)]
 
 
-def _say(text: str) -> None:
+def _print_progress(text: str) -> None:
     print(text, flush=True)
 
 

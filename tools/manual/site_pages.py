@@ -183,10 +183,10 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     """Set a page's search weight and rewrite its links for the site. Links to source files become plain text."""
     name = page.file.src_uri
     page.meta["search"] = {"boost": SEARCH_BOOSTS.get(name.partition("/")[0], GUIDE_BOOST)}
-    folder = posixpath.dirname(name if name in BESIDE_THE_CODE else f"docs/{name}")
+    directory = posixpath.dirname(name if name in BESIDE_THE_CODE else f"docs/{name}")
 
     def changed(link: re.Match[str]) -> str:
-        text, path, anchor = link[1], posixpath.normpath(posixpath.join(folder, link[2])), link[3] or ""
+        text, path, anchor = link[1], posixpath.normpath(posixpath.join(directory, link[2])), link[3] or ""
         target = path if path in BESIDE_THE_CODE else path.removeprefix("docs/")
         if files.get_file_from_path(target) is None:
             return text
