@@ -266,7 +266,7 @@ class Process:
             case Reply(token, response):
                 if isinstance(response, FetchSnapshotResponseData) and (chunk := snapshot_requests.admitted(response)):
                     self._read_chunk(chunk)
-                self._answer(token, response)
+                self._send_response(token, response)
             case ReplyFetch():
                 # The read is asynchronous, so the node may have another role when it completes.
                 self._world.read(self, partial(self._respond_to_fetch, effect))
@@ -283,7 +283,7 @@ class Process:
 
     def _respond_to_fetch(self, effect: ReplyFetch) -> None:
         records = self.disk.records[effect.offset : effect.offset + self._world.records_in_answer_max]
-        self._answer(effect.token, effect.with_records(encode(effect.offset, records), self.quorum.epoch))
+        self._send_response(effect.token, effect.with_records(encode(effect.offset, records), self.quorum.epoch))
 
     def _read_chunk(self, partition: PartitionSnapshot) -> None:
         content, position = encode(0, self.disk.records[: partition.snapshot_id.end_offset]), partition.position
@@ -295,7 +295,7 @@ class Process:
         if committed > self.disk.start_offset:
             self.disk.start_offset = committed
 
-    def _answer(self, token: int, response: RaftResponse) -> None:
+    def _send_response(self, token: int, response: RaftResponse) -> None:
         request, reply = self._pending_requests.pop(token)
         if isinstance(response, VoteResponseData) and isinstance(request, VoteRequestData) and not is_pre_vote(request):
             vote = request.topics[0].partitions[0]
