@@ -71,7 +71,7 @@ def show_beside(
         os.close(fd)
     requests.send((shown, place.token, place.link, clients is not None))
     threading.Thread(target=_send, args=(process, requests, journal, clients), name="ui-requests", daemon=True).start()
-    threading.Thread(target=_answer, args=(looks, ask), name="ui-looks", daemon=True).start()
+    threading.Thread(target=_serve_queries, args=(looks, ask), name="ui-looks", daemon=True).start()
     return process
 
 
@@ -110,7 +110,7 @@ def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
 _NUMBER: Final = attrgetter("number")
 
 
-def _answer(pipe: Connection, ask: Ask) -> None:
+def _serve_queries(pipe: Connection, ask: Ask) -> None:
     """Run the UI process's queries against the controller.
 
     A failed query returns None and does not stop the controller.
