@@ -21,7 +21,15 @@ from pykraft.controller.authorizer import (
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError, check_record_limit
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import (
+    ENTRY_RESPONSE_US,
+    ENTRY_VALIDATION_US,
+    Records,
+    TimeSlice,
+    TimeSliced,
+    in_time_slices,
+    validated,
+)
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Acl
 from pykraft.image.records import access_control_entry_record
@@ -119,27 +127,27 @@ def create_acls(ctx: OperationContext, request: CreateAclsRequestData) -> Contro
 
         return create
 
-    def work(turn: TimeSlice) -> Parts[CreateAclsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[CreateAclsResponseData]:
         wanted: list[Acl] = []
         for creation in request.creations:
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             _check_definite(creation)
             wanted.append(_acl(creation))
         names.update(acl.resource_name for acl in wanted)
         distinct = [*dict.fromkeys(wanted)]
-        refusals, records = yield from validated(turn, distinct, validator)
-        turn.write(records)
+        refusals, records = yield from validated(time_slice, distinct, validator)
+        time_slice.write(records)
         refused = {acl: refusal for acl, refusal in zip(distinct, refusals, strict=True) if refusal is not None}
         results: list[AclCreationResult] = []
         for acl in wanted:
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             refusal = refused.get(acl)
             results.append(AclCreationResult() if refusal is None else AclCreationResult(refusal.code, refusal.message))
         return CreateAclsResponseData(results=results)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> ControllerResult[DeleteAclsResponseData]:
@@ -151,38 +159,38 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
     _check_authorizer(ctx.config)
     operation_max = _operation_max(ctx)
 
-    def work(turn: TimeSlice) -> Parts[DeleteAclsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[DeleteAclsResponseData]:
         filters: list[tuple[AclFilter, str | None]] = []
-        matches = AclMatches(turn.ctx.image.acls.values())
+        matches = AclMatches(time_slice.ctx.image.acls.values())
         for entry in request.filters:
-            if turn.is_over(JUDGED_US):
+            if time_slice.is_over(ENTRY_VALIDATION_US):
                 yield
             acl_filter = _filter(entry)
             problem = acl_filter.problem(operation_max)
             filters.append((acl_filter, problem))
             if problem is None:
                 matches.add(acl_filter)
-        for keyed in [*turn.ctx.image.acls.items()]:
-            if turn.is_over(matches.kinds):
+        for keyed in [*time_slice.ctx.image.acls.items()]:
+            if time_slice.is_over(matches.kinds):
                 yield
             matches.compare(keyed)
         matches.check(acl_filter for acl_filter, _ in filters)
-        deleted_ids = [acl_id for acl_id in matches.ids() if acl_id in turn.ctx.image.acls]
+        deleted_ids = [acl_id for acl_id in matches.ids() if acl_id in time_slice.ctx.image.acls]
         check_record_limit(deleted_ids)
-        turn.write([ApiMessageAndVersion(RemoveAccessControlEntryRecord(id=acl_id), 0) for acl_id in deleted_ids])
+        time_slice.write([ApiMessageAndVersion(RemoveAccessControlEntryRecord(id=acl_id), 0) for acl_id in deleted_ids])
         response = DeleteAclsResponseData()
         for acl_filter, problem in filters:
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             result = DeleteAclsFilterResult(ErrorCode.INVALID_REQUEST if problem else ErrorCode.NONE, problem)
             response.filter_results.append(result)
             for _, acl in matches.of(acl_filter):
-                if turn.is_over(ANSWERED_US):
+                if time_slice.is_over(ENTRY_RESPONSE_US):
                     yield
                 result.matching_acls.append(_matching_acl(acl))
         return response
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def describe_acls(

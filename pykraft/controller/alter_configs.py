@@ -28,7 +28,15 @@ from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.errors import ApiError, check_record_limit, default_error, default_message
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import (
+    ENTRY_RESPONSE_US,
+    ENTRY_VALIDATION_US,
+    Records,
+    TimeSlice,
+    TimeSliced,
+    in_time_slices,
+    validated,
+)
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
@@ -65,8 +73,8 @@ class _Resource(Protocol):
 
 
 _ResourceT = TypeVar("_ResourceT", bound=_Resource)
-_AnswerT = TypeVar("_AnswerT")
-_ResponseFactory: TypeAlias = Callable[[int, str | None, int, str], _AnswerT]
+_ResourceResponseT = TypeVar("_ResourceResponseT")
+_ResponseFactory: TypeAlias = Callable[[int, str | None, int, str], _ResourceResponseT]
 """A constructor of one resource's response, from error code, message, resource type and resource name."""
 VALUE_LENGTH_MAX: Final = 32_767
 """The maximum length of a config value, which is the longest string that a ConfigRecord can hold."""
@@ -97,18 +105,18 @@ def incremental_alter_configs(
         changes = incremental_changes(ctx.image, ctx.config.release, resource, entry.configs)
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
-    def work(turn: TimeSlice) -> Parts[IncrementalAlterConfigsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[IncrementalAlterConfigsResponseData]:
         responses = yield from _alter_all(
-            turn, others, alter, AlterConfigsResourceResponse, validate_only=request.validate_only
+            time_slice, others, alter, AlterConfigsResourceResponse, validate_only=request.validate_only
         )
         for logger in loggers:
-            if turn.is_over(JUDGED_US):
+            if time_slice.is_over(ENTRY_VALIDATION_US):
                 yield
             is_allowed = authorize(AclOperation.CLUSTER_ACTION, AclResourceType.CLUSTER, CLUSTER_NAME)
             responses.append(altered_loggers(ctx.config, logger.resource_name, logger.configs, is_allowed=is_allowed))
         return IncrementalAlterConfigsResponseData(responses=responses)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def alter_configs(
@@ -132,36 +140,42 @@ def alter_configs(
         changes |= {name: None for name in current if name not in wanted}
         return _altered(ctx, resource, changes, forwarded=forwarded)
 
-    def work(turn: TimeSlice) -> Parts[legacy.AlterConfigsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[legacy.AlterConfigsResponseData]:
         responses = yield from _alter_all(
-            turn, request.resources, alter, legacy.AlterConfigsResourceResponse, validate_only=request.validate_only
+            time_slice,
+            request.resources,
+            alter,
+            legacy.AlterConfigsResourceResponse,
+            validate_only=request.validate_only,
         )
         return legacy.AlterConfigsResponseData(responses=responses)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _alter_all(
-    turn: TimeSlice,
+    time_slice: TimeSlice,
     entries: Iterable[_ResourceT],
     alter: Callable[[OperationContext, ConfigResource, _ResourceT], Records],
-    make_response: _ResponseFactory[_AnswerT],
+    make_response: _ResponseFactory[_ResourceResponseT],
     *,
     validate_only: bool,
-) -> Parts[list[_AnswerT]]:
+) -> TimeSliced[list[_ResourceResponseT]]:
     """Alter the resources' configs and return their responses.
 
     A duplicate resource gets an error. Raises TooManyRecordsError.
     """
-    responses: list[_AnswerT] = []
-    accepted = yield from _accepted(turn, entries, make_response, responses)
-    refusals, records = yield from validated(turn, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry))
-    records += clear_elr_records(turn.ctx.image, records)
+    responses: list[_ResourceResponseT] = []
+    accepted = yield from _accepted(time_slice, entries, make_response, responses)
+    refusals, records = yield from validated(
+        time_slice, [*accepted.items()], lambda ctx: lambda entry: alter(ctx, *entry)
+    )
+    records += clear_elr_records(time_slice.ctx.image, records)
     check_record_limit(records)
     if not validate_only:
-        turn.write(records)
+        time_slice.write(records)
     for resource, refusal in zip(accepted, refusals, strict=True):
-        if turn.is_over(ANSWERED_US):
+        if time_slice.is_over(ENTRY_RESPONSE_US):
             yield
         code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
         responses.append(make_response(code, message, *resource))
@@ -196,20 +210,23 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 
 
 def _accepted(
-    turn: TimeSlice, entries: Iterable[_ResourceT], make_response: _ResponseFactory[_AnswerT], responses: list[_AnswerT]
-) -> Parts[dict[ConfigResource, _ResourceT]]:
+    time_slice: TimeSlice,
+    entries: Iterable[_ResourceT],
+    make_response: _ResponseFactory[_ResourceResponseT],
+    responses: list[_ResourceResponseT],
+) -> TimeSliced[dict[ConfigResource, _ResourceT]]:
     """Return the resources that have a known type and occur once. Append errors for the others to `responses`."""
     accepted: dict[ConfigResource, _ResourceT] = {}
     seen: set[ConfigResource] = set()
     repeated: set[ConfigResource] = set()
     known_types = {ResourceType.TOPIC, ResourceType.BROKER, ResourceType.BROKER_LOGGER}
-    release = turn.ctx.config.release
+    release = time_slice.ctx.config.release
     if release.has_client_metrics_configs:
         known_types.add(ResourceType.CLIENT_METRICS)
     if release.has_group_configs:
         known_types.add(ResourceType.GROUP)
     for entry in entries:
-        if turn.is_over(ANSWERED_US):
+        if time_slice.is_over(ENTRY_RESPONSE_US):
             yield
         resource = ConfigResource(entry.resource_type, entry.resource_name)
         if resource.type not in known_types:

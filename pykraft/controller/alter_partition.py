@@ -11,12 +11,12 @@ from typing import Final
 from pykraft.controller.errors import broker_with_epoch
 from pykraft.controller.partition_change import PartitionChangeBuilder
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import JUDGED_US, Parts, TimeSlice, in_parts
+from pykraft.controller.time_slices import ENTRY_VALIDATION_US, TimeSlice, TimeSliced, in_time_slices
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, LeaderRecoveryState, PartitionRegistration, TopicImage
 from pykraft.image.partition_merge import merge_partition
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import alter_partition_response as answers
+from pykraft.protocol.messages import alter_partition_response as response_types
 from pykraft.protocol.messages.alter_partition_request import (
     AlterPartitionRequestData,
     BrokerState,
@@ -33,25 +33,25 @@ UNKNOWN_BROKER_EPOCH: Final = -1
 
 def alter_partition(
     ctx: OperationContext, request: AlterPartitionRequestData, api_version: int
-) -> ControllerResult[answers.AlterPartitionResponseData]:
+) -> ControllerResult[response_types.AlterPartitionResponseData]:
     """Handle AlterPartition: apply a leader's ISR changes, each of which succeeds or fails independently.
 
     A new ISR can complete a reassignment. Raises ApiError STALE_BROKER_EPOCH.
     """
 
-    def work(turn: TimeSlice) -> Parts[answers.AlterPartitionResponseData]:
-        broker_with_epoch(turn.ctx.image, request.broker_id, request.broker_epoch)
-        builder = PartitionChangeBuilder(turn.ctx)
-        response = answers.AlterPartitionResponseData()
+    def work(time_slice: TimeSlice) -> TimeSliced[response_types.AlterPartitionResponseData]:
+        broker_with_epoch(time_slice.ctx.image, request.broker_id, request.broker_epoch)
+        builder = PartitionChangeBuilder(time_slice.ctx)
+        response = response_types.AlterPartitionResponseData()
         for topic_data in request.topics:
-            topic_response = answers.TopicData(topic_name=topic_data.topic_name, topic_id=topic_data.topic_id)
+            topic_response = response_types.TopicData(topic_name=topic_data.topic_name, topic_id=topic_data.topic_id)
             response.topics.append(topic_response)
             for data in topic_data.partitions:
-                if turn.is_over(JUDGED_US):
+                if time_slice.is_over(ENTRY_VALIDATION_US):
                     yield
-                    broker_with_epoch(turn.ctx.image, request.broker_id, request.broker_epoch)
-                    builder = PartitionChangeBuilder(turn.ctx)
-                topic = _topic(turn.ctx.image, topic_data, api_version)
+                    broker_with_epoch(time_slice.ctx.image, request.broker_id, request.broker_epoch)
+                    builder = PartitionChangeBuilder(time_slice.ctx)
+                topic = _topic(time_slice.ctx.image, topic_data, api_version)
                 if topic is None:
                     by_id = api_version >= TOPIC_IDS_SINCE_VERSION
                     code = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -59,14 +59,14 @@ def alter_partition(
                     continue
                 partition = topic.partitions.get(data.partition_index)
                 isr = _new_isr(data, api_version)
-                code = _check(turn.ctx.image, request.broker_id, partition, data, isr, api_version)
+                code = _check(time_slice.ctx.image, request.broker_id, partition, data, isr, api_version)
                 if partition is None or code is not ErrorCode.NONE:
                     topic_response.partitions.append(_refused(data, code))
                     continue
-                topic_response.partitions.append(_alter(builder, topic, partition, data, isr, api_version, turn))
+                topic_response.partitions.append(_alter(builder, topic, partition, data, isr, api_version, time_slice))
         return response
 
-    return in_parts(ctx, work, atomic=False)
+    return in_time_slices(ctx, work, atomic=False)
 
 
 def _topic(image: MetadataImage, data: TopicData, api_version: int) -> TopicImage | None:
@@ -81,8 +81,8 @@ def _new_isr(data: PartitionData, api_version: int) -> list[BrokerState]:
     return [BrokerState(broker_id, UNKNOWN_BROKER_EPOCH) for broker_id in data.new_isr]
 
 
-def _refused(data: PartitionData, code: ErrorCode) -> answers.PartitionData:
-    return answers.PartitionData(partition_index=data.partition_index, error_code=code.value)
+def _refused(data: PartitionData, code: ErrorCode) -> response_types.PartitionData:
+    return response_types.PartitionData(partition_index=data.partition_index, error_code=code.value)
 
 
 def _check(
@@ -144,8 +144,8 @@ def _alter(
     data: PartitionData,
     isr: list[BrokerState],
     api_version: int,
-    turn: TimeSlice,
-) -> answers.PartitionData:
+    time_slice: TimeSlice,
+) -> response_types.PartitionData:
     record = builder.build(
         topic.id,
         data.partition_index,
@@ -156,7 +156,7 @@ def _alter(
     )
     after = partition
     if record is not None:
-        turn.write([record])
+        time_slice.write([record])
         change = record.message
         assert isinstance(change, PartitionChangeRecord)
         after = merge_partition(partition, change)
@@ -164,7 +164,7 @@ def _alter(
             # The new ISR completed a reassignment that leaves the sender out.
             by_id = api_version >= TOPIC_IDS_SINCE_VERSION
             return _refused(data, ErrorCode.NEW_LEADER_ELECTED if by_id else ErrorCode.FENCED_LEADER_EPOCH)
-    return answers.PartitionData(
+    return response_types.PartitionData(
         partition_index=data.partition_index,
         leader_id=after.leader,
         leader_epoch=after.leader_epoch,

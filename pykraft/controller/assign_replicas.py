@@ -8,11 +8,11 @@ from __future__ import annotations
 from pykraft.controller.errors import ApiError, broker_with_epoch
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leader_and_isr_updates
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import JUDGED_US, Parts, TimeSlice, in_parts
+from pykraft.controller.time_slices import ENTRY_VALIDATION_US, TimeSlice, TimeSliced, in_time_slices
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import assign_replicas_to_dirs_response as answers
+from pykraft.protocol.messages import assign_replicas_to_dirs_response as response_types
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import AssignReplicasToDirsRequestData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.uuids import Uuid
@@ -20,7 +20,7 @@ from pykraft.protocol.uuids import Uuid
 
 def assign_replicas_to_dirs(
     ctx: OperationContext, request: AssignReplicasToDirsRequestData
-) -> ControllerResult[answers.AssignReplicasToDirsResponseData]:
+) -> ControllerResult[response_types.AssignReplicasToDirsResponseData]:
     """Handle AssignReplicasToDirs: record which log directory holds each of a broker's replicas.
 
     A replica is removed from the ISR if its directory is not in the broker's registration. Unlike Kafka 4.1, this keeps
@@ -36,26 +36,26 @@ def assign_replicas_to_dirs(
             f" {image.metadata_version.text}.",
         )
 
-    def work(turn: TimeSlice) -> Parts[answers.AssignReplicasToDirsResponseData]:
-        assigner = _DirectoryAssigner(turn.ctx, request)
-        response = answers.AssignReplicasToDirsResponseData()
+    def work(time_slice: TimeSlice) -> TimeSliced[response_types.AssignReplicasToDirsResponseData]:
+        assigner = _DirectoryAssigner(time_slice.ctx, request)
+        response = response_types.AssignReplicasToDirsResponseData()
         for directory in request.directories:
-            directory_response = answers.DirectoryData(id=directory.id)
+            directory_response = response_types.DirectoryData(id=directory.id)
             response.directories.append(directory_response)
             for topic_data in directory.topics:
-                topic_response = answers.TopicData(topic_id=topic_data.topic_id)
+                topic_response = response_types.TopicData(topic_id=topic_data.topic_id)
                 directory_response.topics.append(topic_response)
                 for data in topic_data.partitions:
-                    if turn.is_over(JUDGED_US):
-                        turn.write(assigner.records())
+                    if time_slice.is_over(ENTRY_VALIDATION_US):
+                        time_slice.write(assigner.records())
                         yield
-                        assigner = _DirectoryAssigner(turn.ctx, request)
+                        assigner = _DirectoryAssigner(time_slice.ctx, request)
                     code = assigner.assign(directory.id, topic_data.topic_id, data.partition_index)
-                    topic_response.partitions.append(answers.PartitionData(data.partition_index, code.value))
-        turn.write(assigner.records())
+                    topic_response.partitions.append(response_types.PartitionData(data.partition_index, code.value))
+        time_slice.write(assigner.records())
         return response
 
-    return in_parts(ctx, work, atomic=False)
+    return in_time_slices(ctx, work, atomic=False)
 
 
 class _DirectoryAssigner:

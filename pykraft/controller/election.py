@@ -12,7 +12,7 @@ from typing import Final
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder, leaderless_partitions
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import ENTRY_RESPONSE_US, Records, TimeSlice, TimeSliced, in_time_slices, validated
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
@@ -59,17 +59,17 @@ def elect_leaders(
         builder = PartitionChangeBuilder(ctx)
         return lambda partition: [_elect(ctx, builder, *partition, election_type)]
 
-    def elect(turn: TimeSlice) -> Parts[ElectLeadersResponseData]:
+    def elect(time_slice: TimeSlice) -> TimeSliced[ElectLeadersResponseData]:
         partitions = [(name, number) for name, numbers in requested for number in numbers]
-        refusals, records = yield from validated(turn, partitions, validator, reads_partitions=True)
-        turn.write(records)
+        refusals, records = yield from validated(time_slice, partitions, validator, reads_partitions=True)
+        time_slice.write(records)
         response = ElectLeadersResponseData()
         outcomes = iter(refusals)
         for name, numbers in requested:
             result = ReplicaElectionResult(topic=name)
             response.replica_election_results.append(result)
             for number, refusal in zip(numbers, outcomes, strict=False):
-                if turn.is_over(ANSWERED_US):
+                if time_slice.is_over(ENTRY_RESPONSE_US):
                     yield
                 if refusal is None:
                     result.partition_result.append(PartitionResult(number, 0, None))
@@ -77,7 +77,7 @@ def elect_leaders(
                     result.partition_result.append(PartitionResult(number, refusal.code.value, refusal.message))
         return response
 
-    return in_parts(ctx, elect, atomic=False)
+    return in_time_slices(ctx, elect, atomic=False)
 
 
 def _requested_partitions(ctx: OperationContext, request: ElectLeadersRequestData) -> list[tuple[str, list[int]]]:

@@ -14,7 +14,7 @@ from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import ENTRY_RESPONSE_US, Records, TimeSlice, TimeSliced, in_time_slices, validated
 from pykraft.image.metadata_version import (
     ELR_VERSION,
     FEATURE_NAME,
@@ -78,8 +78,8 @@ def update_features(
         record = ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=level), 0)
         return [*elr_safety_records(ctx.image, ctx.config), record] if name == ELR_VERSION and level > 0 else [record]
 
-    def work(turn: TimeSlice) -> Parts[UpdateFeaturesResponseData]:
-        refusals, records = yield from validated(turn, names, lambda ctx: partial(update, ctx))
+    def work(time_slice: TimeSlice) -> TimeSliced[UpdateFeaturesResponseData]:
+        refusals, records = yield from validated(time_slice, names, lambda ctx: partial(update, ctx))
         first = next(filter(None, refusals), None)
         if first is not None and release.updates_all_features_or_none:
             raise ApiError(
@@ -87,19 +87,19 @@ def update_features(
                 f"The update failed for all features since the following feature had an error: {first.message}",
             )
         if not request.validate_only:
-            turn.write(records)
+            time_slice.write(records)
         response = UpdateFeaturesResponseData(error_message=None)
         updates.clear()  # Frees memory for the response, which can be large.
         if api_version <= RESULTS_UNTIL_VERSION:
             for number, name in enumerate(names):
-                if turn.is_over(ANSWERED_US):
+                if time_slice.is_over(ENTRY_RESPONSE_US):
                     yield
                 refusal, refusals[number] = refusals[number], None
                 code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
                 response.results.append(UpdatableFeatureResult(name, code, message))
         return response
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _check(ctx: OperationContext, name: str, level: int, upgrade_type: int) -> None:

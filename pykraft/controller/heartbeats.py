@@ -38,7 +38,7 @@ class BrokerControlState(Enum):
 FENCED, UNFENCED, CONTROLLED_SHUTDOWN, SHUTDOWN_NOW = BrokerControlState
 
 
-class Wish(Enum):
+class RequestedState(Enum):
     """The state that a broker requests with WantFence and WantShutDown. Each value completes the phrase "wants to"."""
 
     NOTHING = "serve"
@@ -47,7 +47,7 @@ class Wish(Enum):
     FENCE_AND_SHUT_DOWN = "be fenced and shut down"
 
     @classmethod
-    def of(cls, want_fence: bool, want_shut_down: bool) -> Wish:
+    def of(cls, want_fence: bool, want_shut_down: bool) -> RequestedState:
         if want_shut_down:
             return cls.FENCE_AND_SHUT_DOWN if want_fence else cls.SHUT_DOWN
         return cls.FENCE if want_fence else cls.NOTHING
@@ -65,30 +65,30 @@ class Guard(Enum):
 
 
 class Transition(NamedTuple):
-    """A broker state transition, taken when a heartbeat requests one of `wishes` and the condition `guard` holds."""
+    """A broker state transition, taken when a heartbeat requests one of `requested_states` and the condition `guard` holds."""
 
     state: BrokerControlState
-    wishes: frozenset[Wish]
+    requested_states: frozenset[RequestedState]
     guard: Guard
     next_state: BrokerControlState
 
 
-_ANY: Final = frozenset(Wish)
-_SHUT_DOWN: Final = frozenset((Wish.SHUT_DOWN, Wish.FENCE_AND_SHUT_DOWN))
+_ANY: Final = frozenset(RequestedState)
+_SHUT_DOWN: Final = frozenset((RequestedState.SHUT_DOWN, RequestedState.FENCE_AND_SHUT_DOWN))
 
 
-def _only(wish: Wish) -> frozenset[Wish]:
-    return frozenset((wish,))
+def _only(requested: RequestedState) -> frozenset[RequestedState]:
+    return frozenset((requested,))
 
 
-HEARTBEAT_MOVES: Final = (
+HEARTBEAT_TRANSITIONS: Final = (
     Transition(FENCED, _SHUT_DOWN, Guard.ALWAYS, SHUTDOWN_NOW),
-    Transition(FENCED, _only(Wish.NOTHING), Guard.CAUGHT_UP, UNFENCED),
+    Transition(FENCED, _only(RequestedState.NOTHING), Guard.CAUGHT_UP, UNFENCED),
     Transition(FENCED, _ANY, Guard.ALWAYS, FENCED),
-    Transition(UNFENCED, _only(Wish.FENCE_AND_SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
-    Transition(UNFENCED, _only(Wish.FENCE), Guard.ALWAYS, FENCED),
-    Transition(UNFENCED, _only(Wish.SHUT_DOWN), Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
-    Transition(UNFENCED, _only(Wish.SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
+    Transition(UNFENCED, _only(RequestedState.FENCE_AND_SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
+    Transition(UNFENCED, _only(RequestedState.FENCE), Guard.ALWAYS, FENCED),
+    Transition(UNFENCED, _only(RequestedState.SHUT_DOWN), Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
+    Transition(UNFENCED, _only(RequestedState.SHUT_DOWN), Guard.ALWAYS, SHUTDOWN_NOW),
     Transition(UNFENCED, _ANY, Guard.ALWAYS, UNFENCED),
     Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.LEADS_PARTITIONS, CONTROLLED_SHUTDOWN),
     Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
@@ -249,14 +249,18 @@ class BrokerHeartbeatManager:
         return CONTROLLED_SHUTDOWN if self.is_shutting_down(broker.id) else UNFENCED
 
     def calculate_next_broker_state(
-        self, broker: BrokerRegistration, wish: Wish, metadata_offset: int, leads_partitions: Callable[[], bool]
+        self,
+        broker: BrokerRegistration,
+        requested: RequestedState,
+        metadata_offset: int,
+        leads_partitions: Callable[[], bool],
     ) -> StateChange:
         """Return a broker's state after a heartbeat, and change nothing. Raises IllegalBrokerMoveError."""
         current = self.current_state(broker)
-        for move in HEARTBEAT_MOVES:
+        for move in HEARTBEAT_TRANSITIONS:
             if (
                 move.state is current
-                and wish in move.wishes
+                and requested in move.requested_states
                 and (
                     move.guard is Guard.ALWAYS
                     or (move.guard is Guard.CAUGHT_UP and metadata_offset >= broker.registration_offset)
@@ -265,7 +269,7 @@ class BrokerHeartbeatManager:
                 )
             ):
                 return StateChange(current, move.next_state)
-        raise IllegalBrokerMoveError(broker.id, current, f"a heartbeat that wants {wish.name}")
+        raise IllegalBrokerMoveError(broker.id, current, f"a heartbeat that wants {requested.name}")
 
     def _others_caught_up(self, broker_id: int) -> bool:
         offset = self._sessions[broker_id].controlled_shutdown_offset

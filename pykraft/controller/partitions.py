@@ -22,7 +22,7 @@ from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partition_change import active_brokers, default_directory
 from pykraft.controller.placement import StripedReplicaPlacer, check_manual_assignment, usable_brokers
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import ENTRY_RESPONSE_US, Records, TimeSlice, TimeSliced, in_time_slices, validated
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.protocol.errors import ErrorCode
@@ -113,27 +113,27 @@ def create_partitions(
     def admit(ctx: OperationContext, topic: CreatePartitionsTopic, records: Records) -> None:
         quota.record(len(records), ctx.now_ms)
 
-    def work(turn: TimeSlice) -> Parts[CreatePartitionsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[CreatePartitionsResponseData]:
         occurrences = Counter(topic.name for topic in request.topics)
         topics = [topic for topic in request.topics if occurrences[topic.name] == 1]
-        if turn.ctx.config.release.counts_additional_partitions:
-            _check_total(turn.ctx.image, topics)
-        refusals, records = yield from validated(turn, topics, validator, admit=admit, reads_partitions=True)
+        if time_slice.ctx.config.release.counts_additional_partitions:
+            _check_total(time_slice.ctx.image, topics)
+        refusals, records = yield from validated(time_slice, topics, validator, admit=admit, reads_partitions=True)
         if not request.validate_only:
-            turn.write(records)
+            time_slice.write(records)
         results = [
             CreatePartitionsTopicResult(name, ErrorCode.INVALID_REQUEST.value, "Duplicate topic name.")
             for name, count in occurrences.items()
             if count > 1
         ]
         for topic, refusal in zip(topics, refusals, strict=True):
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             code, message = (0, None) if refusal is None else (refusal.code.value, refusal.message or None)
             results.append(CreatePartitionsTopicResult(topic.name, code, message))
         return CreatePartitionsResponseData(results=results)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _check_total(image: MetadataImage, topics: Iterable[CreatePartitionsTopic]) -> None:

@@ -13,10 +13,10 @@ from typing import Final
 from pykraft.common.java.addresses import parse_address
 from pykraft.controller.errors import ApiError
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import ENTRY_RESPONSE_US, Records, TimeSlice, TimeSliced, in_time_slices, validated
 from pykraft.image.model import QuotaEntity
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import alter_client_quotas_response as answer
+from pykraft.protocol.messages import alter_client_quotas_response as response_types
 from pykraft.protocol.messages.alter_client_quotas_request import AlterClientQuotasRequestData, EntryData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.client_quota_record import ClientQuotaRecord, EntityData
@@ -49,7 +49,7 @@ def host_names(request: AlterClientQuotasRequestData) -> set[str]:
 
 def alter_client_quotas(
     ctx: OperationContext, request: AlterClientQuotasRequestData, unresolvable_hosts: Collection[str] = ()
-) -> ControllerResult[answer.AlterClientQuotasResponseData]:
+) -> ControllerResult[response_types.AlterClientQuotasResponseData]:
     """Set and remove client quotas (v0 to v1). If one change of an entity is invalid, none of its quotas change.
 
     `unresolvable_hosts` are the `host_names(request)` that did not resolve. Unlike in Kafka, their quotas can still be
@@ -61,30 +61,32 @@ def alter_client_quotas(
         entity, changes = entry
         return _alter(ctx, entity, _changes(entity, changes), unresolvable_hosts)
 
-    def work(turn: TimeSlice) -> Parts[answer.AlterClientQuotasResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[response_types.AlterClientQuotasResponseData]:
         entries: dict[QuotaEntity, EntryData] = {}
         repeated: set[QuotaEntity] = set()
         for entry in request.entries:
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             entity = _entity(entry)
             if entries.setdefault(entity, entry) is not entry:
                 repeated.add(entity)
-        refusals, records = yield from validated(turn, [*entries.items()], lambda ctx: partial(alter, ctx))
+        refusals, records = yield from validated(time_slice, [*entries.items()], lambda ctx: partial(alter, ctx))
         if not request.validate_only:
-            turn.write(records)
-        response = answer.AlterClientQuotasResponseData()
+            time_slice.write(records)
+        response = response_types.AlterClientQuotasResponseData()
         for entity, refusal in zip(entries, refusals, strict=True):
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
             if entity in repeated:
                 code, message = ErrorCode.INVALID_REQUEST, f"Ignoring duplicate entity {_shown(entity)}"
-            parts = [answer.EntityData(entity_type=entity_type, entity_name=name) for entity_type, name in entity]
-            response.entries.append(answer.EntryData(error_code=code, error_message=message, entity=parts))
+            parts = [
+                response_types.EntityData(entity_type=entity_type, entity_name=name) for entity_type, name in entity
+            ]
+            response.entries.append(response_types.EntryData(error_code=code, error_message=message, entity=parts))
         return response
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _entity(entry: EntryData) -> QuotaEntity:

@@ -12,7 +12,15 @@ from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.partition_change import Election, PartitionChangeBuilder
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, Rejection, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import (
+    ENTRY_RESPONSE_US,
+    Records,
+    Rejection,
+    TimeSlice,
+    TimeSliced,
+    in_time_slices,
+    validated,
+)
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
 from pykraft.protocol.errors import ErrorCode
@@ -55,27 +63,27 @@ def alter_partition_reassignments(
 
         return alter
 
-    def move(turn: TimeSlice) -> Parts[AlterPartitionReassignmentsResponseData]:
+    def move(time_slice: TimeSlice) -> TimeSliced[AlterPartitionReassignmentsResponseData]:
         targets = [(topic.name, target) for topic in request.topics for target in topic.partitions]
-        refusals, records = yield from validated(turn, targets, validator, reads_partitions=True)
-        turn.write(records)
+        refusals, records = yield from validated(time_slice, targets, validator, reads_partitions=True)
+        time_slice.write(records)
         outcomes = iter(refusals)
         responses = []
         for topic in request.topics:
             partition_responses: list[ReassignablePartitionResponse] = []
             responses.append(ReassignableTopicResponse(name=topic.name, partitions=partition_responses))
             for target, refusal in zip(topic.partitions, outcomes, strict=False):
-                if turn.is_over(ANSWERED_US):
+                if time_slice.is_over(ENTRY_RESPONSE_US):
                     yield
-                partition_responses.append(_answer(target.partition_index, refusal))
+                partition_responses.append(_partition_response(target.partition_index, refusal))
         return AlterPartitionReassignmentsResponseData(
             error_message=None, allow_replication_factor_change=may_resize, responses=responses
         )
 
-    return in_parts(ctx, move)
+    return in_time_slices(ctx, move)
 
 
-def _answer(number: int, refusal: Rejection | None) -> ReassignablePartitionResponse:
+def _partition_response(number: int, refusal: Rejection | None) -> ReassignablePartitionResponse:
     if refusal is None:
         return ReassignablePartitionResponse(number, 0, None)
     return ReassignablePartitionResponse(number, refusal.code.value, refusal.message)

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from pykraft.controller.errors import ApiError, check_record_limit
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import ENTRY_RESPONSE_US, Records, TimeSlice, TimeSliced, in_time_slices, validated
 from pykraft.image.model import ScramKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_user_scram_credentials_request import (
@@ -59,19 +59,19 @@ def alter_user_scram_credentials(
     Raises ApiError POLICY_VIOLATION for too many records.
     """
 
-    def work(turn: TimeSlice) -> Parts[AlterUserScramCredentialsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[AlterUserScramCredentialsResponseData]:
         changes: dict[str, list[_Change]] = {}
         for change in chain[_Change](request.deletions, request.upsertions):
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             changes.setdefault(change.name, []).append(change)
-        refusals, records = yield from validated(turn, [*changes.values()], lambda ctx: partial(_change, ctx))
+        refusals, records = yield from validated(time_slice, [*changes.values()], lambda ctx: partial(_change, ctx))
         check_record_limit(records)
-        turn.write(records)
+        time_slice.write(records)
         done: list[AlterUserScramCredentialsResult] = []
         refused: list[AlterUserScramCredentialsResult] = []
         for user, refusal in zip(changes, refusals, strict=True):
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             if refusal is None:
                 done.append(AlterUserScramCredentialsResult(user=user, error_message=None))
@@ -79,7 +79,7 @@ def alter_user_scram_credentials(
                 refused.append(AlterUserScramCredentialsResult(user, refusal.code, refusal.message))
         return AlterUserScramCredentialsResponseData(results=done + refused)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _change(ctx: OperationContext, changes: Sequence[_Change]) -> Records:

@@ -1,4 +1,4 @@
-"""Splits a long operation into time slices ("parts"), so that other operations need not wait for all of it.
+"""Splits a long operation into time slices, so that other operations need not wait for all of it.
 
 The operation is a generator: it yields where others may run, and continues with the metadata as they are afterwards. A
 small request takes one time slice. pykraft.server.scheduler decides when the next one runs.
@@ -21,17 +21,17 @@ T = TypeVar("T")
 EntryT = TypeVar("EntryT")
 ResponseT = TypeVar("ResponseT")
 Records: TypeAlias = list[ApiMessageAndVersion]
-Refusals: TypeAlias = "list[Rejection | None]"
+Rejections: TypeAlias = "list[Rejection | None]"
 Validator: TypeAlias = Callable[[OperationContext], Callable[[EntryT], Records]]
-Parts: TypeAlias = Generator[None, None, T]
+TimeSliced: TypeAlias = Generator[None, None, T]
 
-PART_US: Final = 25_000
+TIME_SLICE_US: Final = 25_000
 """The budget of one time slice in microseconds. Work is charged by estimated cost, not by the clock."""
-JUDGED_US: Final = 10
+ENTRY_VALIDATION_US: Final = 10
 """The estimated microseconds to validate one entry of a request. The real cost is 5 to 20 µs."""
-WRITTEN_US: Final = 6
+RECORD_WRITE_US: Final = 6
 """The estimated microseconds to encode and apply one record."""
-ANSWERED_US: Final = 1
+ENTRY_RESPONSE_US: Final = 1
 """The estimated microseconds to build the response for one entry of a request."""
 
 
@@ -53,12 +53,12 @@ class TimeSlice:
     def is_over(self, next_us: int) -> bool:
         """Return whether the operation must yield before a step that takes `next_us` microseconds."""
         self._done_us += next_us
-        return self._done_us > PART_US
+        return self._done_us > TIME_SLICE_US
 
     def write(self, records: Records) -> None:
         """Queue records to be written when this time slice ends."""
         self._records += records
-        self._done_us += len(records) * WRITTEN_US
+        self._done_us += len(records) * RECORD_WRITE_US
 
     def end(self) -> Records:
         """End the current time slice, and return its records."""
@@ -66,37 +66,37 @@ class TimeSlice:
         return records
 
 
-def in_parts(
-    ctx: OperationContext, work: Callable[[TimeSlice], Parts[ResponseT]], *, atomic: bool = True
+def in_time_slices(
+    ctx: OperationContext, work: Callable[[TimeSlice], TimeSliced[ResponseT]], *, atomic: bool = True
 ) -> ControllerResult[ResponseT]:
     """Run the first time slice of the generator `work`, whose return value is the response.
 
     The result's `rest` runs the next slice. Each slice writes its own records, in one batch if `atomic` is true.
     """
-    turn = TimeSlice(ctx)
-    return _run_slice(ctx, turn, work(turn), atomic=atomic)
+    time_slice = TimeSlice(ctx)
+    return _run_slice(ctx, time_slice, work(time_slice), atomic=atomic)
 
 
 def _run_slice(
-    ctx: OperationContext, turn: TimeSlice, work: Parts[ResponseT], *, atomic: bool
+    ctx: OperationContext, time_slice: TimeSlice, work: TimeSliced[ResponseT], *, atomic: bool
 ) -> ControllerResult[ResponseT]:
-    turn.ctx = ctx
+    time_slice.ctx = ctx
     try:
         next(work)
     except StopIteration as end:
-        return ControllerResult(end.value, turn.end(), atomic=atomic)
-    rest = partial(_run_slice, turn=turn, work=work, atomic=atomic)
-    return ControllerResult(cast("ResponseT", None), turn.end(), atomic=atomic, rest=rest)
+        return ControllerResult(end.value, time_slice.end(), atomic=atomic)
+    rest = partial(_run_slice, time_slice=time_slice, work=work, atomic=atomic)
+    return ControllerResult(cast("ResponseT", None), time_slice.end(), atomic=atomic, rest=rest)
 
 
 def validated(
-    turn: TimeSlice,
+    time_slice: TimeSlice,
     entries: Sequence[EntryT],
     validator: Validator[EntryT],
     *,
     admit: Callable[[OperationContext, EntryT, Records], None] | None = None,
     reads_partitions: bool = False,
-) -> Parts[tuple[Refusals, Records]]:
+) -> TimeSliced[tuple[Rejections, Records]]:
     """Validate request entries in time slices. Return each entry's rejection or None, and the records to write.
 
     `validator` is called for each slice. It returns a function that builds an entry's records or raises ApiError.
@@ -106,11 +106,11 @@ def validated(
     A rejection is final. Entries with records are validated again if the metadata changed since the first slice.
     Changes of leaders, ISRs and replicas count only with `reads_partitions`. Raises TooManyRecordsError.
     """
-    refusals: Refusals = [None] * len(entries)
+    refusals: Rejections = [None] * len(entries)
     accepted: dict[int, Records] = {}
 
-    def judge_some(numbers: Iterable[int]) -> None:
-        records_of = validator(turn.ctx)
+    def validate_entries(numbers: Iterable[int]) -> None:
+        records_of = validator(time_slice.ctx)
         count = sum(map(len, accepted.values()))
         for number in numbers:
             try:
@@ -127,24 +127,24 @@ def validated(
                     raise TooManyRecordsError
 
     def changed_offset() -> int:
-        return turn.ctx.image.offset if reads_partitions else turn.ctx.image.structure_offset
+        return time_slice.ctx.image.offset if reads_partitions else time_slice.ctx.image.structure_offset
 
     validated_offset = changed_offset()
-    at_once = PART_US // JUDGED_US
+    at_once = TIME_SLICE_US // ENTRY_VALIDATION_US
     for first in range(0, len(entries), at_once):
         if first:
             yield
-        judge_some(range(first, min(first + at_once, len(entries))))
+        validate_entries(range(first, min(first + at_once, len(entries))))
     if len(entries) > at_once:
         yield
     if changed_offset() != validated_offset:
         again = [*accepted]
         accepted.clear()
-        judge_some(again)
+        validate_entries(again)
     if admit is not None:
         for number in [*accepted]:
             try:
-                admit(turn.ctx, entries[number], accepted[number])
+                admit(time_slice.ctx, entries[number], accepted[number])
             except ApiError as error:
                 refusals[number] = Rejection(error.code, error.message)
                 del accepted[number]

@@ -26,7 +26,15 @@ from pykraft.controller.mutation_quotas import UNBOUNDED, MutationQuota
 from pykraft.controller.partitions import NewPartitions
 from pykraft.controller.placement import check_manual_assignment
 from pykraft.controller.result import ControllerResult, OperationContext
-from pykraft.controller.time_slices import ANSWERED_US, JUDGED_US, Parts, Records, TimeSlice, in_parts, validated
+from pykraft.controller.time_slices import (
+    ENTRY_RESPONSE_US,
+    ENTRY_VALIDATION_US,
+    Records,
+    TimeSlice,
+    TimeSliced,
+    in_time_slices,
+    validated,
+)
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage
 from pykraft.protocol.errors import ErrorCode
@@ -111,15 +119,15 @@ def create_topics(
     def admit(ctx: OperationContext, topic: CreatableTopic, records: Records) -> None:
         quota.record(created[topic.name].num_partitions, ctx.now_ms)
 
-    def work(turn: TimeSlice) -> Parts[CreateTopicsResponseData]:
-        topics, refused = yield from _permitted(turn, request, authorize)
-        refusals, records = yield from validated(turn, topics, validator, admit=admit)
+    def work(time_slice: TimeSlice) -> TimeSliced[CreateTopicsResponseData]:
+        topics, refused = yield from _permitted(time_slice, request, authorize)
+        refusals, records = yield from validated(time_slice, topics, validator, admit=admit)
         if not request.validate_only:
-            turn.write(records)
-        configs_of = _describer(turn.ctx)
+            time_slice.write(records)
+        configs_of = _describer(time_slice.ctx)
         results: list[CreatableTopicResult] = []
         for topic, refusal in zip(topics, refusals, strict=True):
-            if turn.is_over(ANSWERED_US):
+            if time_slice.is_over(ENTRY_RESPONSE_US):
                 yield
             if refusal is not None:
                 results.append(_refused(topic.name, refusal.code, refusal.message))
@@ -133,15 +141,15 @@ def create_topics(
                 result.configs = configs_of(topic)
         return CreateTopicsResponseData(topics=results + refused)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _permitted(
-    turn: TimeSlice, request: CreateTopicsRequestData, authorize: Authorize
-) -> Parts[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
+    time_slice: TimeSlice, request: CreateTopicsRequestData, authorize: Authorize
+) -> TimeSliced[tuple[list[CreatableTopic], list[CreatableTopicResult]]]:
     """Return the topics that the requester may create, and error results for duplicate or forbidden topics."""
     may_create_all = authorize(AclOperation.CREATE, AclResourceType.CLUSTER, CLUSTER_NAME)
-    is_invalid = turn.ctx.config.release.refuses_own_topic_as_invalid
+    is_invalid = time_slice.ctx.config.release.refuses_own_topic_as_invalid
     own_topic_refusal = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
     occurrences = Counter(topic.name for topic in request.topics)
     permitted: list[CreatableTopic] = []
@@ -151,7 +159,7 @@ def _permitted(
         if count > 1
     ]
     for topic in request.topics:
-        if turn.is_over(ANSWERED_US if may_create_all else JUDGED_US):
+        if time_slice.is_over(ENTRY_RESPONSE_US if may_create_all else ENTRY_VALIDATION_US):
             yield
         if occurrences[topic.name] > 1:
             continue
@@ -334,10 +342,10 @@ def delete_topics(
             results[key] = _not_deleted(found.name, found.topic_id, error.message, error.code)
             raise
 
-    def work(turn: TimeSlice) -> Parts[DeleteTopicsResponseData]:
+    def work(time_slice: TimeSlice) -> TimeSliced[DeleteTopicsResponseData]:
         keys = [key for counts in (ids, names) for key, count in counts.items() if count == 1]
-        _, records = yield from validated(turn, keys, validator, admit=admit)
-        turn.write(records)
+        _, records = yield from validated(time_slice, keys, validator, admit=admit)
+        time_slice.write(records)
         responses = [result for result in results.values() if result is not None]
         for state in request.topics:
             if state.name is None and state.topic_id == ZERO_UUID:
@@ -347,12 +355,12 @@ def delete_topics(
                 responses.append(_not_deleted(state.name, state.topic_id, message))
         responses += [_not_deleted(name, ZERO_UUID, "Duplicate topic name.") for name, n in names.items() if n > 1]
         responses += [_not_deleted(None, topic_id, "Duplicate topic id.") for topic_id, n in ids.items() if n > 1]
-        if turn.is_over(len(responses) * ANSWERED_US):
+        if time_slice.is_over(len(responses) * ENTRY_RESPONSE_US):
             yield
-        turn.ctx.rng.shuffle(responses)
+        time_slice.ctx.rng.shuffle(responses)
         return DeleteTopicsResponseData(responses=responses)
 
-    return in_parts(ctx, work)
+    return in_time_slices(ctx, work)
 
 
 def _not_deleted(

@@ -403,7 +403,7 @@ def test_delete_acls_fails_if_its_filters_together_match_too_many_acls(
 def test_a_time_sliced_deletion_skips_acls_that_another_request_has_removed(
     stocked: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(time_slices, "PART_US", 1)
+    monkeypatch.setattr(time_slices, "TIME_SLICE_US", 1)
     first = delete_acls(stocked.ctx(), DeleteAclsRequestData([one_filter()]))
     assert first.rest is not None
     monkeypatch.undo()
@@ -426,7 +426,7 @@ def test_delete_acls_fails_if_one_filter_matches_too_many_acls(
 
 def test_a_time_sliced_deletion_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     count = len(stocked.image.acls)
-    monkeypatch.setattr(time_slices, "PART_US", 1)
+    monkeypatch.setattr(time_slices, "TIME_SLICE_US", 1)
     (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results
     assert (len(result.matching_acls), len(stocked.image.acls)) == (count, 0)
     assert len(stocked.parts) > count

@@ -10,23 +10,23 @@ from pykraft.controller.heartbeats import (
     CONTROLLED_SHUTDOWN,
     EXPIRY_MOVES,
     FENCED,
-    HEARTBEAT_MOVES,
+    HEARTBEAT_TRANSITIONS,
     SHUTDOWN_NOW,
     UNFENCED,
     BrokerControlState,
     BrokerHeartbeatManager,
     IllegalBrokerMoveError,
+    RequestedState,
     SessionExpired,
     SessionRemoved,
     SessionRenewed,
     SessionStarted,
-    Wish,
 )
 from pykraft.image.model import BrokerRegistration
 from tests.controller.cluster import SESSION_MS
 
 REGISTERED_AT = 100
-N, F, S, FS = Wish
+N, F, S, FS = RequestedState
 
 
 def broker(broker_id: int = 1, *, fenced: bool = False) -> BrokerRegistration:
@@ -53,7 +53,7 @@ def manager(*unfenced: int, now: int = 0) -> BrokerHeartbeatManager:
 
 
 @pytest.mark.parametrize(
-    ("state", "wish", "offset", "leads", "next_state"),
+    ("state", "requested", "offset", "leads", "next_state"),
     [
         (FENCED, N, 99, False, FENCED),
         (FENCED, N, 100, False, UNFENCED),
@@ -69,17 +69,17 @@ def manager(*unfenced: int, now: int = 0) -> BrokerHeartbeatManager:
     ],
 )
 def test_a_heartbeat_moves_the_broker_to_the_expected_state(
-    state: BrokerControlState, wish: Wish, offset: int, leads: bool, next_state: BrokerControlState
+    state: BrokerControlState, requested: RequestedState, offset: int, leads: bool, next_state: BrokerControlState
 ) -> None:
     heartbeats = BrokerHeartbeatManager(SESSION_MS)
     heartbeats.apply(SessionStarted(1, fenced=state is FENCED), 0)
 
-    states = heartbeats.calculate_next_broker_state(broker(fenced=state is FENCED), wish, offset, lambda: leads)
+    states = heartbeats.calculate_next_broker_state(broker(fenced=state is FENCED), requested, offset, lambda: leads)
 
     assert states == (state, next_state)
 
 
-@pytest.mark.parametrize("wish", Wish)
+@pytest.mark.parametrize("requested", RequestedState)
 @pytest.mark.parametrize(
     ("leads", "other_offset", "next_state"),
     [
@@ -90,7 +90,7 @@ def test_a_heartbeat_moves_the_broker_to_the_expected_state(
     ],
 )
 def test_a_controlled_shutdown_ends_once_leaderships_moved_and_other_brokers_caught_up(
-    wish: Wish, leads: bool, other_offset: int | None, next_state: BrokerControlState
+    requested: RequestedState, leads: bool, other_offset: int | None, next_state: BrokerControlState
 ) -> None:
     heartbeats = manager(1)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=200), 0)
@@ -98,7 +98,7 @@ def test_a_controlled_shutdown_ends_once_leaderships_moved_and_other_brokers_cau
         heartbeats.apply(SessionStarted(2, fenced=False), 0)
         heartbeats.apply(SessionRenewed(2, fenced=False, metadata_offset=other_offset), 1)
 
-    states = heartbeats.calculate_next_broker_state(broker(), wish, 0, lambda: leads)
+    states = heartbeats.calculate_next_broker_state(broker(), requested, 0, lambda: leads)
 
     assert states == (CONTROLLED_SHUTDOWN, next_state)
 
@@ -114,15 +114,15 @@ def test_a_controlled_shutdown_does_not_wait_for_brokers_that_are_fenced_or_shut
 
 
 def test_every_broker_state_has_a_transition_for_every_heartbeat() -> None:
-    states = {move.state for move in HEARTBEAT_MOVES}
+    states = {move.state for move in HEARTBEAT_TRANSITIONS}
     assert states == {FENCED, UNFENCED, CONTROLLED_SHUTDOWN}
-    for state, wish in itertools.product(states, Wish):
-        assert any(move.state is state and wish in move.wishes for move in HEARTBEAT_MOVES)
+    for state, requested in itertools.product(states, RequestedState):
+        assert any(move.state is state and requested in move.requested_states for move in HEARTBEAT_TRANSITIONS)
     assert set(EXPIRY_MOVES) == {UNFENCED, CONTROLLED_SHUTDOWN}
 
 
 def test_a_transition_missing_from_the_table_raises_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pykraft.controller.heartbeats.HEARTBEAT_MOVES", HEARTBEAT_MOVES[:2])
+    monkeypatch.setattr("pykraft.controller.heartbeats.HEARTBEAT_TRANSITIONS", HEARTBEAT_TRANSITIONS[:2])
     heartbeats = manager(1)
 
     with pytest.raises(IllegalBrokerMoveError, match="broker 1 in state UNFENCED cannot follow a heartbeat that"):

@@ -44,7 +44,7 @@ NAMES = ("a", "x", "y", "b", "z")
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """A cluster with topics `a` and `b`, in which a time slice validates two request entries."""
-    monkeypatch.setattr(time_slices, "PART_US", 2 * time_slices.JUDGED_US)
+    monkeypatch.setattr(time_slices, "TIME_SLICE_US", 2 * time_slices.ENTRY_VALIDATION_US)
     cluster = Cluster()
     cluster.start(1)
     for name in "ab":
@@ -147,7 +147,7 @@ def test_no_time_slice_does_a_quarter_of_the_work_of_a_large_request(
     """Work is counted in function calls. A single pass over all entries, such as a Counter, is a small share of it."""
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 50_000)
     monkeypatch.setattr(large_requests, "PARTITIONS_NAMED_MAX", 5_000)
-    monkeypatch.setattr(time_slices, "PART_US", 200)
+    monkeypatch.setattr(time_slices, "TIME_SLICE_US", 200)
     cluster = Cluster(authorizer_class_name=STANDARD_AUTHORIZER)
     cluster.start(0)
     request = large_requests.LARGE_REQUESTS[name][1](cluster.image.brokers[0].epoch)

@@ -9,7 +9,14 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.groups import group
 from pykraft.broker.transactions import transaction
-from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Transition, Wish
+from pykraft.controller.heartbeats import (
+    EXPIRY_MOVES,
+    HEARTBEAT_TRANSITIONS,
+    BrokerControlState,
+    Guard,
+    RequestedState,
+    Transition,
+)
 from pykraft.migration import states
 from pykraft.raft import roles
 from tools.generators import page_parts
@@ -30,8 +37,12 @@ def broker_life() -> Iterator[Arrow]:
 
     The first matching transition wins, so each label excludes the conditions of earlier transitions.
     """
-    for at, move in enumerate(HEARTBEAT_MOVES):
-        before = [row for row in HEARTBEAT_MOVES[:at] if row.state is move.state and row.wishes & move.wishes]
+    for at, move in enumerate(HEARTBEAT_TRANSITIONS):
+        before = [
+            row
+            for row in HEARTBEAT_TRANSITIONS[:at]
+            if row.state is move.state and row.requested_states & move.requested_states
+        ]
         yield Arrow(move.state.name, move.next_state.name, _heartbeat(move, before))
     for state, next_state in EXPIRY_MOVES.items():
         yield Arrow(state.name, next_state.name, "session expires")
@@ -39,8 +50,11 @@ def broker_life() -> Iterator[Arrow]:
 
 def _heartbeat(move: Transition, before: list[Transition]) -> str:
     parts = []
-    if move.wishes != frozenset(Wish):
-        parts.append("wants to " + " or ".join(wish.value for wish in Wish if wish in move.wishes))
+    if move.requested_states != frozenset(RequestedState):
+        parts.append(
+            "wants to "
+            + " or ".join(requested.value for requested in RequestedState if requested in move.requested_states)
+        )
     if move.guard is not Guard.ALWAYS:
         parts.append(f"if {move.guard.value}")
     parts += [f"unless {row.guard.value}" for row in before if row.guard is not Guard.ALWAYS]
