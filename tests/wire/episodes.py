@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from pykraft.broker.unsupported import served_versions
 from pykraft.conformance.endpoint.generator import episodes
-from pykraft.conformance.endpoint.generator.episodes import Step, exchange
+from pykraft.conformance.endpoint.generator.episodes import SentRequest, exchange
 from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey
@@ -57,7 +57,7 @@ WEIGHTS = {
 class Episode(NamedTuple):
     prefix: str
     now_ms: int
-    steps: list[Step]
+    steps: list[SentRequest]
     clean_up: list[tuple[Message, int]]
 
 

@@ -60,12 +60,12 @@ async def expect_new_leader(partition: Topic) -> None:
     Raises FailedError.
     """
 
-    async def is_shown() -> None:
+    async def check_metadata() -> None:
         state, found = await partition.state(), await partition.partition()
         expect(found, leader_id=partition.broker.id, leader_epoch=state.leader_epoch, error_code=ErrorCode.NONE)
         expect(found, replica_nodes=list(state.replicas), isr_nodes=sorted(state.isr))
 
-    await partition.broker.eventually(is_shown)
+    await partition.broker.eventually(check_metadata)
     await partition.continues_at(0)
     await partition.expect_serving()
     await partition.has(0, b"value")

@@ -113,7 +113,7 @@ async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
         as_leader = ErrorCode.NONE if is_current else ErrorCode.FENCED_LEADER_EPOCH
         return naming_leader(request, as_leader if node_id == leader.leader_id else error, leader, voters)
 
-    async def is_followed() -> None:
+    async def check_redirect() -> None:
         voter = voters[leader.leader_id]
 
         def found() -> bool | None:
@@ -126,14 +126,14 @@ async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
     former = broker.on("Fetch", respond=partial(respond, broker.controller.node_id), **always)
     for node_id, voter in voters.items():
         request_rule(voter.rules, "Fetch", respond=partial(respond, node_id), optional=True, **always)
-    await is_followed()
+    await check_redirect()
     before = len(former.requests)
     leader = LeaderIdAndEpoch(OTHER_LEADER, epoch + 4)
-    await is_followed()
+    await check_redirect()
     if not are_configured:
         error = ErrorCode.FENCED_LEADER_EPOCH
     leader = LeaderIdAndEpoch(THIRD_LEADER, epoch + 5)
-    await is_followed()
+    await check_redirect()
     strays = len(former.requests) - before
     with recommended():
         require(not strays, "Fetch requests to a voter that no response has named", 0, strays)

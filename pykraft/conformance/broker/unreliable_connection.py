@@ -42,7 +42,7 @@ PIECE_INTERVAL_S: Final = 0.001
     symptom="expected BrokerHeartbeat",
 )
 async def cut(broker: Broker) -> None:
-    async def is_retried(api: str) -> None:
+    async def check_retry(api: str) -> None:
         rules = [broker.on(api, close=True), *(broker.on(api, truncate=size) for size in TRUNCATED_BYTES)]
         if api == "Envelope":
             await leader_of_quorum(broker)
@@ -52,7 +52,7 @@ async def cut(broker: Broker) -> None:
 
     await broker.serving()
     for api in ("Fetch", "BrokerHeartbeat", "Envelope"):
-        await is_retried(api)
+        await check_retry(api)
     topic = await Topic.create(broker)
     await broker.has_read()
     broker.on("Envelope", close=True)  # A request that changes the metadata is sent again, too.

@@ -70,7 +70,7 @@ Edit: TypeAlias = tuple[str, int, str | None]
 BROKER_CONFIGS: Final = {"log.cleaner.backoff.ms": "20000", "log.retention.bytes": "123456789"}
 
 
-class Operation(IntEnum):
+class ConfigOperation(IntEnum):
     """ConfigOperation of IncrementalAlterConfigs (KIP-339)."""
 
     SET = 0
@@ -83,7 +83,7 @@ def change(
     name: str,
     key: str,
     value: str | None,
-    operation: int = Operation.SET,
+    operation: int = ConfigOperation.SET,
     *,
     kind: int = ResourceType.TOPIC,
     validate_only: bool = False,
@@ -152,7 +152,7 @@ def broker_resource(controller: Controller, broker: Broker) -> ConfigResource:
     They would otherwise outlast the broker's registration.
     """
     resource = ConfigResource(ResourceType.BROKER, str(broker.id))
-    removals = [AlterableConfig(key, Operation.DELETE, None) for key in BROKER_CONFIGS]
+    removals = [AlterableConfig(key, ConfigOperation.DELETE, None) for key in BROKER_CONFIGS]
     controller.send_at_end(IncrementalAlterConfigsRequestData([AlterConfigsResource(*resource, removals)]))
     return resource
 
@@ -179,17 +179,29 @@ async def altered(controller: Controller) -> None:
     policy, retention = "cleanup.policy", "retention.ms"
     at_creation = {policy: "compact", retention: "9", LIST_KEY: "0:11"} if controller.is_varied else {}
     topics, _ = await _resources(controller, at_creation)
-    changes: list[list[tuple[str, Operation, str | None, str | None]]] = [  # Each with the value afterwards.
-        [(policy, Operation.SET, "delete", "delete")],
-        [(policy, Operation.APPEND, "compact", "delete,compact"), (LIST_KEY, Operation.APPEND, "0:11", "0:11")],
-        [(retention, Operation.SET, "1", "1"), (LIST_KEY, Operation.APPEND, "0:1,0:11,2:2,3:3", "0:11,0:1,2:2,3:3")],
-        [(policy, Operation.SUBTRACT, "delete", "compact"), (LIST_KEY, Operation.SUBTRACT, "3:3,9:9,0:1", "0:11,2:2")],
-        [(retention, Operation.SET, "2", "2"), (policy, Operation.DELETE, None, None)],
-        [(policy, Operation.APPEND, "compact", "delete,compact"), (LIST_KEY, Operation.SUBTRACT, "0:11,2:2", "")],
+    changes: list[list[tuple[str, ConfigOperation, str | None, str | None]]] = [  # Each with the value afterwards.
+        [(policy, ConfigOperation.SET, "delete", "delete")],
         [
-            (policy, Operation.DELETE, "", None),
-            (retention, Operation.DELETE, "2", None),
-            (LIST_KEY, Operation.DELETE, None, None),
+            (policy, ConfigOperation.APPEND, "compact", "delete,compact"),
+            (LIST_KEY, ConfigOperation.APPEND, "0:11", "0:11"),
+        ],
+        [
+            (retention, ConfigOperation.SET, "1", "1"),
+            (LIST_KEY, ConfigOperation.APPEND, "0:1,0:11,2:2,3:3", "0:11,0:1,2:2,3:3"),
+        ],
+        [
+            (policy, ConfigOperation.SUBTRACT, "delete", "compact"),
+            (LIST_KEY, ConfigOperation.SUBTRACT, "3:3,9:9,0:1", "0:11,2:2"),
+        ],
+        [(retention, ConfigOperation.SET, "2", "2"), (policy, ConfigOperation.DELETE, None, None)],
+        [
+            (policy, ConfigOperation.APPEND, "compact", "delete,compact"),
+            (LIST_KEY, ConfigOperation.SUBTRACT, "0:11,2:2", ""),
+        ],
+        [
+            (policy, ConfigOperation.DELETE, "", None),
+            (retention, ConfigOperation.DELETE, "2", None),
+            (LIST_KEY, ConfigOperation.DELETE, None, None),
         ],
     ]
     values: dict[str, str | None] = dict(at_creation)
@@ -219,7 +231,7 @@ async def wrong_values(controller: Controller) -> None:
     topic = await new_topic(controller)
     found = {
         "non-numeric retention.ms": await alter(controller, change(topic, "retention.ms", "soon")),
-        "APPEND to retention.ms": await alter(controller, change(topic, "retention.ms", "1", Operation.APPEND)),
+        "APPEND to retention.ms": await alter(controller, change(topic, "retention.ms", "1", ConfigOperation.APPEND)),
         "an unknown config": await alter(controller, change(topic, "no.such.config", "1")),
     }
     expect_errors(dict.fromkeys(found, ErrorCode.INVALID_CONFIG), found)
@@ -281,12 +293,12 @@ async def resource_twice(controller: Controller) -> None:
 )
 async def unknown_operation(controller: Controller) -> None:
     (topics, brokers), before = await _resources(controller), await describe(controller)
-    valid = "retention.bytes", Operation.SET, "1"
+    valid = "retention.bytes", ConfigOperation.SET, "1"
     requests: dict[str, tuple[list[ConfigResource], list[Edit]]] = {
         "operation 99": (topics, [("retention.ms", UNKNOWN, "1")]),
         "after a valid operation": (topics, [valid, ("retention.ms", UNKNOWN, "1")]),
         "before a valid operation": (topics, [("retention.ms", UNKNOWN, None), valid]),
-        "operation 4": (topics, [("cleanup.policy", max(Operation) + 1, "compact")]),
+        "operation 4": (topics, [("cleanup.policy", max(ConfigOperation) + 1, "compact")]),
         "operation -1": (topics, [("cleanup.policy", -1, "compact")]),
         "of a broker": (brokers, [("log.retention.bytes", UNKNOWN, "1")]),
     }
@@ -451,7 +463,7 @@ async def concurrent(controller: Controller) -> None:
     for broker_id in 1, 2:  # The config is unset at first, and then has a value.
         added = [f"{partition}:{broker_id}" for partition in range(5)]
         for response in await controller.send_concurrently(
-            *(change(topic, LIST_KEY, value, Operation.APPEND) for value in added)
+            *(change(topic, LIST_KEY, value, ConfigOperation.APPEND) for value in added)
         ):
             expect(only(response.responses), error_code=ErrorCode.NONE)
         values += added
@@ -515,21 +527,23 @@ async def only_validated(controller: Controller) -> None:
     initial = {"retention.ms": "5", LIST_KEY: "0:1,0:2"} if controller.is_varied else {}
     if initial:
         with setting_up("changing a config"):
-            await edit_configs(controller, topics, *((key, Operation.SET, value) for key, value in initial.items()))
+            await edit_configs(
+                controller, topics, *((key, ConfigOperation.SET, value) for key, value in initial.items())
+            )
             await _expect_configs(controller, topics, initial)
     edits = [
-        ("retention.ms", Operation.SET, "1"),
-        ("retention.ms", Operation.DELETE, None),
-        (LIST_KEY, Operation.APPEND, "0:3"),
-        (LIST_KEY, Operation.SUBTRACT, "0:1"),
+        ("retention.ms", ConfigOperation.SET, "1"),
+        ("retention.ms", ConfigOperation.DELETE, None),
+        (LIST_KEY, ConfigOperation.APPEND, "0:3"),
+        (LIST_KEY, ConfigOperation.SUBTRACT, "0:1"),
     ]
     for edit in edits:
         expect_all(await edit_configs(controller, topics, edit, validate_only=True), ErrorCode.NONE)
         await _expect_configs(controller, topics, initial)
-    await edit_configs(controller, brokers, ("log.retention.bytes", Operation.SET, "1"), validate_only=True)
+    await edit_configs(controller, brokers, ("log.retention.bytes", ConfigOperation.SET, "1"), validate_only=True)
     await _expect_configs(controller, brokers, {})
     for resources, value in (topics, "soon"), ([ConfigResource(ResourceType.TOPIC, controller.topic_name())], "1"):
-        edit = "retention.ms", Operation.SET, value
+        edit = "retention.ms", ConfigOperation.SET, value
         validated = await edit_configs(controller, resources, edit, validate_only=True)
         expect_errors(await edit_configs(controller, resources, edit), validated)
 

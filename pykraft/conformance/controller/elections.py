@@ -20,7 +20,7 @@ from pykraft.conformance.case import (
     recommended,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.configs import Operation, alter, change
+from pykraft.conformance.controller.configs import ConfigOperation, alter, change
 from pykraft.conformance.controller.partitions import (
     Election,
     Partition,
@@ -433,7 +433,7 @@ async def last_member(controller: Controller) -> None:
             await alter(controller, change(partitions[0].topic, UNCLEAN_KEY, "false"))
             await alter(controller, change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
             await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, "true"))
-            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, Operation.DELETE))
+            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, ConfigOperation.DELETE))
     await follower.fence()
     await leader.fence()
     for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):

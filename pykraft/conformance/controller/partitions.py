@@ -61,7 +61,7 @@ class Election(IntEnum):
     UNCLEAN = 1
 
 
-class Place(NamedTuple):
+class TopicPartition(NamedTuple):
     """The topic and the index of a partition."""
 
     topic: str
@@ -99,15 +99,15 @@ class Partition:
     leader_epoch: int = 0
     partition_epoch: int = 0
     index: int = 0
-    twins: Sequence[Place] = ()
-    neighbours: Sequence[Place] = ()
+    twins: Sequence[TopicPartition] = ()
+    neighbours: Sequence[TopicPartition] = ()
     first_epochs: tuple[int, int] = (0, 0)
     """The leader epoch and the partition epoch with which the topic's partitions were created."""
 
     @property
-    def places(self) -> list[Place]:
+    def places(self) -> list[TopicPartition]:
         """This partition, followed by its `twins`, which every request and check includes."""
-        return [Place(self.topic, self.topic_id, self.index), *self.twins]
+        return [TopicPartition(self.topic, self.topic_id, self.index), *self.twins]
 
     @property
     def indexes(self) -> dict[tuple[str, Uuid], list[int]]:

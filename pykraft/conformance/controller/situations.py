@@ -10,7 +10,7 @@ from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import (
     Election,
     Partition,
-    Place,
+    TopicPartition,
     expect_partition,
     new_partition,
     partition_with_twins,
@@ -20,7 +20,7 @@ from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 
-States: TypeAlias = dict[Place, PartitionRegistration]
+States: TypeAlias = dict[TopicPartition, PartitionRegistration]
 
 
 async def begin_shutdown(controller: Controller, broker: Broker) -> None:
@@ -98,7 +98,7 @@ async def states_with(controller: Controller, broker: Broker) -> States:
     for name, topic in (await controller.image()).topics_by_name.items():
         is_on_broker = any(broker.id in state.replicas for state in topic.partitions.values())
         if is_on_broker and name.startswith(controller.prefix):
-            states |= {Place(name, topic.id, index): state for index, state in topic.partitions.items()}
+            states |= {TopicPartition(name, topic.id, index): state for index, state in topic.partitions.items()}
     return states
 
 

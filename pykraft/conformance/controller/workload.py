@@ -11,7 +11,7 @@ from pykraft.conformance.controller.configs import (
     BROKER_CONFIGS,
     SCRAM_SHA_256,
     SCRAM_SHA_512,
-    Operation,
+    ConfigOperation,
     broker_resource,
     edit_configs,
     quota_changes,
@@ -63,7 +63,9 @@ async def _partitions(controller: Controller) -> None:
     with if_possible("configs"):
         topics = [ConfigResource(ResourceType.TOPIC, name) for name, _ in moving.indexes]
         for resources, configs in (topics, CONFIGS), ([broker_resource(controller, a)], BROKER_CONFIGS):
-            await edit_configs(controller, resources, *((key, Operation.SET, value) for key, value in configs.items()))
+            await edit_configs(
+                controller, resources, *((key, ConfigOperation.SET, value) for key, value in configs.items())
+            )
     with if_possible("producer ids"):
         await controller.send(AllocateProducerIdsRequestData(a.id, a.epoch))
     await concurrently(failing.fence, fenced.unfence)

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Final
 
 from pykraft.broker.storage.record_batch import decode_with_headers, split_batches, with_crc
-from pykraft.conformance.endpoint.allowances import ALLOWANCES, Place
+from pykraft.conformance.endpoint.allowances import ALLOWANCES, ComparisonContext
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.generator.requests import CONFIGS
 from pykraft.conformance.endpoint.messages import (
@@ -35,7 +35,7 @@ from pykraft.conformance.endpoint.messages import (
 )
 from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.conformance.endpoint.own_values import is_own
-from pykraft.conformance.endpoint.trees import Difference, compare, merged
+from pykraft.conformance.endpoint.trees import FieldDifference, compare, merged
 from pykraft.errors import PykraftError
 from pykraft.log.batch import (
     CONTROL_ATTRIBUTE,
@@ -50,7 +50,7 @@ from pykraft.protocol.layout import Field
 
 K = ApiKey
 TOO_MANY: Final = "bytes_beyond_the_limit"
-"""The `Difference.field` that reports a Fetch response with more batches than the byte limits allow."""
+"""The `FieldDifference.field` that reports a Fetch response with more batches than the byte limits allow."""
 _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
 _ABORT_MARKER: Final = "abort marker"
@@ -74,7 +74,7 @@ class View:
     topic_names: Mapping[bytes, str]
     truncated: Collection[str] = ()
 
-    def differences(self, expected: Outcome, actual: Outcome) -> Iterator[Difference]:
+    def differences(self, expected: Outcome, actual: Outcome) -> Iterator[FieldDifference]:
         """Yield the differences between two responses or other outcomes.
 
         Their ids must already be translated to match.
@@ -86,7 +86,7 @@ class View:
             else:
                 yield difference
 
-    def looked_up(self, difference: Difference) -> int | None:
+    def looked_up(self, difference: FieldDifference) -> int | None:
         """Return the requested timestamp if the difference is a wrong ListOffsets offset, and otherwise None."""
         if self.request.API_KEY != K.LIST_OFFSETS or not difference.field.endswith(".offset"):
             return None
@@ -113,7 +113,9 @@ class View:
                 self._records(topic, struct) if is_fetched else self._value(field, getattr(struct, name), topic)
             )
         if allow := ALLOWANCES.get(self.request.API_KEY):
-            reduced = allow(reduced, Place(self.request, topic, partial(self._wanted, topic), topic in self.truncated))
+            reduced = allow(
+                reduced, ComparisonContext(self.request, topic, partial(self._wanted, topic), topic in self.truncated)
+            )
         if reduced.get("error_code", "NONE") != "NONE":
             return {name: value for name, value in reduced.items() if name in _BESIDE_AN_ERROR}
         return reduced
@@ -208,18 +210,18 @@ class View:
                     "timestamp_type": "LogAppendTime" if attributes & LOG_APPEND_TIME_ATTRIBUTE else "CreateTime",
                 }
 
-    def _record_differences(self, difference: Difference) -> Iterator[Difference]:
+    def _record_differences(self, difference: FieldDifference) -> Iterator[FieldDifference]:
         """Say how two lists of records differ. The target may return fewer records than the reference, but not none."""
         field, expected, actual, where = difference
         if isinstance(actual, str):
-            yield Difference(field, "valid batches", actual, where)
+            yield FieldDifference(field, "valid batches", actual, where)
             return
         expected_offsets, actual_offsets = ([record["offset"] for record in side] for side in (expected, actual))
         shared = min(len(expected), len(actual))
         if not shared or expected_offsets[:shared] != actual_offsets[:shared]:
-            yield Difference(f"{field}.offset", expected_offsets, actual_offsets, where)
+            yield FieldDifference(f"{field}.offset", expected_offsets, actual_offsets, where)
             return
-        first_by_field: dict[str, Difference] = {}
+        first_by_field: dict[str, FieldDifference] = {}
         for wanted, found in zip(expected, actual, strict=False):
             if wrong := next(compare(wanted, found, field, f"{where}/offset {wanted['offset']}"), None):
                 first_by_field.setdefault(wrong.field, wrong)
@@ -227,4 +229,4 @@ class View:
         if len(actual) > len(expected):
             limits = values(self.request, self.version, ["max_bytes", "partition_max_bytes"])
             name = TOO_MANY if min(limits) < _AMPLE_BYTES else "offset"
-            yield Difference(f"{field}.{name}", expected_offsets, actual_offsets, where)
+            yield FieldDifference(f"{field}.{name}", expected_offsets, actual_offsets, where)

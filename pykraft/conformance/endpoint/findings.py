@@ -16,13 +16,13 @@ from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, kind_of
 from pykraft.conformance.endpoint.own_values import ADDRESS, LEADER_OF_MEMBERS
-from pykraft.conformance.endpoint.trees import ABSENT, Difference
+from pykraft.conformance.endpoint.trees import ABSENT, FieldDifference
 from pykraft.protocol.api import ApiKey, api_name
 
 K = ApiKey
 ID: Final = re.compile(r"(E-[A-Z]{3})-[0-9A-F]{5}")
 TRAILING: Final = "bytes_after_the_end"
-"""The `Difference.field` that reports extra bytes after the end of a response."""
+"""The `FieldDifference.field` that reports extra bytes after the end of a response."""
 _NONE: Final = "NONE"
 _PROTECTIVE: Final = frozenset(
     {
@@ -155,7 +155,7 @@ class Symptom(NamedTuple):
         """Narrow this symptom to the kind of ListOffsets lookup that `timestamp` requests. None leaves it unchanged."""
         return self if timestamp is None else self.part(*_LOOK_UPS.get(timestamp, ("time", "for a time")))
 
-    def of_recoverable_request(self, difference: Difference) -> Symptom:
+    def of_recoverable_request(self, difference: FieldDifference) -> Symptom:
         """Return this symptom as it applies to a request that clients do not depend on.
 
         If the target has rejected the request, the level is lowered to SHOULD. Otherwise the symptom is unchanged.
@@ -170,7 +170,7 @@ class Symptom(NamedTuple):
         return self.title.replace("{}", f"{', '.join(others)} or {last}" if others else last, 1)
 
 
-def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> Symptom:
+def symptom(key: ApiKey, difference: FieldDifference, *, is_usual: bool = False) -> Symptom:
     """Classify a difference in a response. `is_usual` means that a client with default settings needs the request."""
     field, expected, actual, _ = difference
     if actual == WAITS and expected == {"error_code": "MEMBER_ID_REQUIRED"}:
@@ -211,7 +211,7 @@ def _id(group: str, *facts: str) -> str:
     return f"{group}-{hashlib.sha256(' '.join(facts).encode()).hexdigest()[:5].upper()}"
 
 
-def stops_clients(difference: Difference) -> bool:
+def stops_clients(difference: FieldDifference) -> bool:
     """Return whether a MUST-level difference from Kafka keeps a real client from working.
 
     For example, a high watermark that is too low stops kafka-go, which does not read beyond it.
@@ -222,7 +222,7 @@ def stops_clients(difference: Difference) -> bool:
     return name not in _ONLY_REPORTED or (name == "high_watermark" and difference.actual < difference.expected)
 
 
-def splits_states(difference: Difference) -> bool:
+def splits_states(difference: FieldDifference) -> bool:
     """Return whether this difference may leave the target and the reference cluster in different states."""
     field, expected, actual, _ = difference
     if field.endswith("error_code"):
@@ -241,7 +241,7 @@ def camel_case(field: str) -> str:
     return re.sub(r"_(\w)", lambda found: found[1].upper(), field)
 
 
-def _is_opposite_end(difference: Difference) -> bool:
+def _is_opposite_end(difference: FieldDifference) -> bool:
     return all(each in (difference.expected, difference.actual) for each in ("CompleteAbort", "CompleteCommit"))
 
 

@@ -11,13 +11,13 @@ from pykraft.conformance.endpoint.client import SHORT_WAIT_S
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.findings import Symptom
 from pykraft.conformance.endpoint.generator.defaults import Unusual, unusual_in, without
-from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.generator.episodes import SentRequest
 from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE
 from pykraft.conformance.endpoint.playback import Compared, Playback, record_again
 from pykraft.conformance.endpoint.shrinking import shrunk
 from pykraft.conformance.endpoint.translation import Episode
-from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.endpoint.trees import FieldDifference
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.journal.request import error_names
@@ -37,7 +37,7 @@ class Evidence(NamedTuple):
     """
 
     symptom: Symptom
-    difference: Difference
+    difference: FieldDifference
     sequence: Sequence[Compared]
     prefix: str
     topic_names: Mapping[bytes, str]
@@ -83,7 +83,7 @@ class Investigation:
                 return evidence._replace(like=next((other for other in others if self._agrees(candidate, other)), None))
         return None
 
-    def _unusual_behind(self, steps: Sequence[Step]) -> Unusual | None:
+    def _unusual_behind(self, steps: Sequence[SentRequest]) -> Unusual | None:
         """Return the request value that triggers the difference and that default clients do not
         send, if there is one.
         """
@@ -99,13 +99,13 @@ class Investigation:
             return None
         return next((present[n] for n in range(len(present) - 1) if is_gone_without(present[: n + 1])), present[-1])
 
-    def _recorded(self, steps: Sequence[Step], release: Release | None, *, is_patient: bool) -> Episode | None:
+    def _recorded(self, steps: Sequence[SentRequest], release: Release | None, *, is_patient: bool) -> Episode | None:
         with self._clusters.client(self._clusters.reference(release)) as client:
             # Without some of the steps, a member may wait for another one that never comes.
             client.group_wait_s = 10 * SHORT_WAIT_S if is_patient or steps is self._episode.steps else SHORT_WAIT_S
             return record_again(self._episode._replace(steps=steps), client)
 
-    def _evidence(self, steps: Sequence[Step], *, is_patient: bool = False) -> Evidence | None:
+    def _evidence(self, steps: Sequence[SentRequest], *, is_patient: bool = False) -> Evidence | None:
         episode = self._recorded(steps, None, is_patient=is_patient)
         if episode is None or not all(map(_has_no_new_error, steps, episode.steps)):
             return None
@@ -121,14 +121,14 @@ class Investigation:
                         return Evidence(symptom, difference, sequence, episode.prefix, names, list(client.traffic))
         return None
 
-    def _agrees(self, steps: Sequence[Step], release: Release) -> bool:
+    def _agrees(self, steps: Sequence[SentRequest], release: Release) -> bool:
         """Return whether the reference cluster of `release` responds to `steps` as the target does.
 
         The requests are sent in API versions that both support.
         """
         target, offered = self._clusters.target.endpoint, self._clusters.reference(release).versions
 
-        def fitted(step: Step) -> Step:
+        def fitted(step: SentRequest) -> SentRequest:
             key = ApiKey(step.request.API_KEY)
             common = set(offered.get(key, ())).intersection(target.versions.get(key, ()))
             return step._replace(version=min(common, key=lambda each: abs(each - step.version), default=step.version))
@@ -146,7 +146,7 @@ class Investigation:
         return is_alike and self._evidence(fitting) is not None  # Else only the versions have made the difference.
 
 
-def _has_no_new_error(before: Step, after: Step) -> bool:
+def _has_no_new_error(before: SentRequest, after: SentRequest) -> bool:
     """Return whether a replayed step has no errors beyond those in its original response.
 
     With a new error, a shortened sequence could differ for another reason.

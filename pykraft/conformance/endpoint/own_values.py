@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, walk
-from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.endpoint.trees import FieldDifference
 from pykraft.errors import PykraftError
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
@@ -19,7 +19,7 @@ from pykraft.protocol.api import ApiKey
 K = ApiKey
 ADDRESS: Final = "address"
 LEADER_OF_MEMBERS: Final = "leader_of_the_members"
-"""The `Difference.field` that reports a JoinGroup leader that is not among the members.
+"""The `FieldDifference.field` that reports a JoinGroup leader that is not among the members.
 
 Like ADDRESS, it stands for several fields of a response.
 """
@@ -237,11 +237,11 @@ def is_own(key: int, name: str) -> bool:
     return name in _NOT_COMPARED or (key, name) in _NOT_COMPARED_IN
 
 
-def contradictions(response: ApiMessage, version: int, cluster: ClusterMetadata) -> Iterator[Difference]:
+def contradictions(response: ApiMessage, version: int, cluster: ClusterMetadata) -> Iterator[FieldDifference]:
     """Yield the values of a response that do not agree with the target's other responses."""
     for struct, field, _ in walk(response, version):
         place = response.API_KEY, field.attr
         rule = _COMPARED_IN_PART.get(place) or _NOT_COMPARED_IN.get(place) or _NOT_COMPARED.get(field.attr)
         has_error = getattr(struct, "error_code", 0)
         if callable(rule) and not has_error and (mismatch := rule(struct, field.attr, cluster)):
-            yield Difference(*mismatch, getattr(struct, "name", None) or "")
+            yield FieldDifference(*mismatch, getattr(struct, "name", None) or "")

@@ -14,13 +14,13 @@ from pykraft.conformance.endpoint.client import SHORT_WAIT_S, Client, poll
 from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.consistency import Consistency
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
-from pykraft.conformance.endpoint.generator.episodes import DELAYED, RECOVERABLE, STATE, Step
+from pykraft.conformance.endpoint.generator.episodes import DELAYED, RECOVERABLE, STATE, SentRequest
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, ApiMessage, named, values, walk
 from pykraft.conformance.endpoint.nulls import rejected_nulls
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, Outcome, is_response
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.translation import Episode, Translation
-from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.endpoint.trees import FieldDifference
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
@@ -33,16 +33,16 @@ class Compared(NamedTuple):
     """A replayed request, translated to the target's ids, with the `actual` response and its differences."""
 
     position: int
-    step: Step
+    step: SentRequest
     actual: Outcome
-    differences: Sequence[tuple[Symptom, Difference]]
+    differences: Sequence[tuple[Symptom, FieldDifference]]
 
     @property
     def key(self) -> ApiKey:
         return ApiKey(self.step.request.API_KEY)
 
 
-def _send(client: Client, step: Step, request: ApiMessage) -> Outcome:
+def _send(client: Client, step: SentRequest, request: ApiMessage) -> Outcome:
     if step.version not in client.versions.get(ApiKey(request.API_KEY), ()):
         raise RefusedError("the cluster does not offer this version")
     with client.sending_as(CLIENT_ID if step.need is None else step.need.client_id):
@@ -65,7 +65,7 @@ def record_again(episode: Episode, client: Client) -> Episode | None:
     return Episode(client.allowed.prefix, episode.now_ms, steps, dict(client.allowed.topic_names))
 
 
-def is_rejected(step: Step) -> bool:
+def is_rejected(step: SentRequest) -> bool:
     """Return whether every part of a request has failed, so that it has changed nothing."""
     if not is_response(step.response):
         return False
@@ -121,7 +121,7 @@ class Playback:
             if changes:
                 real_time.sleep(self._pause_after_s(step))
 
-    def _pause_after_s(self, change: Step) -> float:
+    def _pause_after_s(self, change: SentRequest) -> float:
         """Return how long to pause after a request that changes state.
 
         If the change takes effect after the response, pause briefly, or for all of `settle_s` when confirming a
@@ -131,7 +131,7 @@ class Playback:
             return self.pause_s
         return max(self.pause_s, self.settle_s) if self.pause_s else min(self.settle_s, SHORT_WAIT_S)
 
-    def _subjects(self, step: Step) -> set[str]:
+    def _subjects(self, step: SentRequest) -> set[str]:
         """Return the groups that a request is about, or else its topics and transactional ids."""
         names = list(named(step.request, step.version))
         ids = values(step.request, step.version, ["topic_id"])
@@ -147,12 +147,12 @@ class Playback:
                 found |= {name for name in subjects if name in each.where} or subjects
         return found
 
-    def _compare(self, translation: Translation, position: int, step: Step, request: ApiMessage) -> Compared:
+    def _compare(self, translation: Translation, position: int, step: SentRequest, request: ApiMessage) -> Compared:
         key, allowed, attempts = ApiKey(request.API_KEY), self.client.allowed, []
         view = View(request, step.version, allowed.prefix, self.episode.now_ms, allowed.topic_names, self._truncated)
-        absence = symptom(key, Difference("", step.response, NO_RESPONSE, ""))
+        absence = symptom(key, FieldDifference("", step.response, NO_RESPONSE, ""))
 
-        def classified(difference: Difference) -> Symptom:
+        def classified(difference: FieldDifference) -> Symptom:
             is_usual = step.need is not None and step.need.ability is not None
             found = symptom(key, difference, is_usual=is_usual).of_look_up(view.looked_up(difference))
             return found.of_recoverable_request(difference) if step.note == RECOVERABLE else found
@@ -179,14 +179,16 @@ class Playback:
             self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}
         return attempts[-1]
 
-    def _broken_rules(self, request: ApiMessage, version: int, expected: Outcome, actual: Outcome) -> list[Difference]:
+    def _broken_rules(
+        self, request: ApiMessage, version: int, expected: Outcome, actual: Outcome
+    ) -> list[FieldDifference]:
         """Validate the parts of a response that cannot be compared between clusters, such as addresses and ids.
 
         Returns the first violation of each rule.
         """
-        first: dict[str, Difference] = {}
+        first: dict[str, FieldDifference] = {}
         if excess := self.client.trailing_bytes.get((request.API_KEY, version)):
-            first[TRAILING] = Difference(TRAILING, 0, excess, "")
+            first[TRAILING] = FieldDifference(TRAILING, 0, excess, "")
         if is_response(actual):
             cluster = self.client.cluster_metadata
             for violation in (
@@ -201,14 +203,14 @@ class Playback:
 
 
 def _most_telling(
-    step: Step, differences: Sequence[Difference], level: Callable[[Difference], Level]
-) -> Iterator[Difference]:
+    step: SentRequest, differences: Sequence[FieldDifference], level: Callable[[FieldDifference], Level]
+) -> Iterator[FieldDifference]:
     """Yield the main difference for each topic or group in a response. The others are usually its consequences.
 
     If the main difference is harmless, the first MUST-level difference is yielded too.
     """
     is_of_one_group = step.request.API_KEY in (K.JOIN_GROUP, K.LEAVE_GROUP)
-    by_subject: dict[str, list[Difference]] = {}
+    by_subject: dict[str, list[FieldDifference]] = {}
     for difference in differences:
         by_subject.setdefault("" if is_of_one_group else "".join(difference.where.split("/")[:2]), []).append(
             difference

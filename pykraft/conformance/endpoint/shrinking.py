@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec.structs import replace
 
 from pykraft.conformance.endpoint.apis import APIS
-from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.generator.episodes import SentRequest
 from pykraft.conformance.endpoint.messages import FieldValue, StructT, fields_of
 from pykraft.conformance.endpoint.playback import is_rejected
 from pykraft.protocol.api import ApiKey
 
 
-def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
+def shrunk(steps: Sequence[SentRequest], shows: Callable[[Sequence[SentRequest]], bool]) -> Sequence[SentRequest]:
     """Minimize a request sequence: remove requests and list entries for as long as `shows` stays true."""
     changing = [each for each in steps[:-1] if APIS[ApiKey(each.request.API_KEY)].changes and not is_rejected(each)]
     for before in [], steps[:1], changing:
@@ -31,7 +31,9 @@ def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Se
     return _with_fewer_steps(steps, shows)
 
 
-def _with_fewer_steps(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
+def _with_fewer_steps(
+    steps: Sequence[SentRequest], shows: Callable[[Sequence[SentRequest]], bool]
+) -> Sequence[SentRequest]:
     size = max(1, len(steps) // 2)
     while size:
         end, before = len(steps) - 1, len(steps)

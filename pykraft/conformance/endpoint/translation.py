@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
-from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.generator.episodes import SentRequest
 from pykraft.conformance.endpoint.messages import (
     UNKNOWN_BROKER_ID,
     ApiMessage,
@@ -34,7 +34,7 @@ class Episode(NamedTuple):
 
     prefix: str
     now_ms: int
-    steps: Sequence[Step]
+    steps: Sequence[SentRequest]
     topic_names: Mapping[bytes, str]
 
 
@@ -52,7 +52,7 @@ class Translation:
         self._epochs: dict[object, list[tuple[int, int]]] = defaultdict(list)
         """The pairs of recorded and actual epochs, by producer id, group id or member id."""
 
-    def of(self, message: OutcomeT, step: Step) -> OutcomeT:
+    def of(self, message: OutcomeT, step: SentRequest) -> OutcomeT:
         """Return a copy of a recorded request or response, with the current cluster's names, ids and epochs."""
         if not is_response(message):
             return message
@@ -62,7 +62,7 @@ class Translation:
             return mapped(translated, lambda _, field, value: -1 if field.attr == "current_leader_epoch" else value)
         return translated
 
-    def pair_ids(self, step: Step, actual: Outcome) -> None:
+    def pair_ids(self, step: SentRequest, actual: Outcome) -> None:
         """Learn which member ids, producer ids and epochs of the actual response correspond to the recorded ones."""
         recorded, key = step.response, step.request.API_KEY
         if not is_response(recorded) or not is_response(actual):

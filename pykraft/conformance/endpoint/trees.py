@@ -11,7 +11,7 @@ from pykraft.conformance.endpoint.messages import KEYS, FieldValue, FieldValues
 ABSENT: Final = "(absent)"
 
 
-class Difference(NamedTuple):
+class FieldDifference(NamedTuple):
     """A differing field, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
 
     field: str
@@ -33,7 +33,7 @@ def merged(entries: Iterable[FieldValues]) -> list[FieldValues]:
     return list(found.values())
 
 
-def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: str = "") -> Iterator[Difference]:
+def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: str = "") -> Iterator[FieldDifference]:
     """Yield the differences between two values. If a struct's error code differs, its other fields are ignored."""
     if expected == actual:
         return
@@ -47,12 +47,12 @@ def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: st
                 pairs[" ".join(str(entry[name]) for name in KEYS if name in entry)][position].append(entry)
         for key, (wanted, found) in pairs.items():
             if len(wanted) != len(found):
-                yield Difference(field, wanted or ABSENT, found or ABSENT, f"{where}/{key}")
+                yield FieldDifference(field, wanted or ABSENT, found or ABSENT, f"{where}/{key}")
             else:
                 for one, other in zip(wanted, found, strict=True):
                     yield from compare(one, other, field, f"{where}/{key}")
     else:
-        yield Difference(field, expected, actual, where)
+        yield FieldDifference(field, expected, actual, where)
 
 
 def _in_any_order(value: FieldValue) -> str:

@@ -9,7 +9,7 @@ from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.nulls import rejected_nulls
 from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, WAITS, WORDS, Kind, Unanswered
-from pykraft.conformance.endpoint.trees import ABSENT, Difference
+from pykraft.conformance.endpoint.trees import ABSENT, FieldDifference
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
@@ -40,7 +40,7 @@ from pykraft.protocol.api import response_class
 def test_finding_ids_and_levels_do_not_depend_on_wording(key, field, expected, actual, id_, level, monkeypatch):
     for kind in Kind:
         monkeypatch.setitem(WORDS, kind, "other words")
-    assert symptom(key, Difference(field, expected, actual, ""))[:2] == (id_, level)
+    assert symptom(key, FieldDifference(field, expected, actual, ""))[:2] == (id_, level)
 
 
 def fetched(*sizes, value=b"v"):

@@ -12,7 +12,7 @@ from pykraft.conformance.endpoint.fixed_cases import CASES
 from pykraft.conformance.endpoint.generator.themes import THEMES
 from pykraft.conformance.endpoint.generator.workflows import groups, records, topics, transactions
 from pykraft.conformance.endpoint.messages import message
-from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.endpoint.trees import FieldDifference
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.errors import ErrorCode as E
@@ -195,7 +195,7 @@ def test_a_coordinator_that_assigns_no_partitions_fails_the_consumer_group_case(
 
 
 def test_a_target_may_skip_producer_epochs_but_fails_if_the_epoch_does_not_increase():
-    higher, stuck = (symptom(K.INIT_PRODUCER_ID, Difference("producer_epoch", 2, epoch, "")) for epoch in (3, 1))
+    higher, stuck = (symptom(K.INIT_PRODUCER_ID, FieldDifference("producer_epoch", 2, epoch, "")) for epoch in (3, 1))
     assert (higher.level, higher.wider_ids) == ("KAFKA", ("E-TXN-39133",))
     assert (stuck.level, stuck.id) == ("MUST", "E-TXN-39133")
 

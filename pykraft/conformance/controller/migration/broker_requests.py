@@ -25,7 +25,7 @@ from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
 from pykraft.conformance.controller.migration.seeds import usual_topic
 from pykraft.conformance.controller.migration.steps import again, step
 from pykraft.conformance.controller.migration.takeover import names_epochs
-from pykraft.conformance.controller.partitions import Election, Partition, Place
+from pykraft.conformance.controller.partitions import Election, Partition, TopicPartition
 from pykraft.conformance.controller.situations import States, expect_fencing_in_log, unregister
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import add_partitions, create
@@ -48,7 +48,7 @@ DELETES_TOPICS_SINCE: Final = Release(3, 5)
 
 
 async def expect_sent(
-    migration: MigrationRun, broker_ids: Iterable[int], kind: type, place: Place, **wanted: object
+    migration: MigrationRun, broker_ids: Iterable[int], kind: type, place: TopicPartition, **wanted: object
 ) -> None:
     """Wait until each broker's latest request of a kind for a partition has these fields. Raises FailedError."""
 
@@ -148,7 +148,7 @@ async def _deleted_partitions(migration: MigrationRun, copied: str) -> States:
     for names in deletions:
         for name, found in (await migration.controller.image()).topics_by_name.items():
             if name in names:
-                states |= {Place(name, found.id, index): state for index, state in found.partitions.items()}
+                states |= {TopicPartition(name, found.id, index): state for index, state in found.partitions.items()}
         await migration.delete(*names)
     return states
 
@@ -347,7 +347,9 @@ async def _expect_higher_epochs(migration: MigrationRun, change: Awaitable[objec
     async def all_states() -> States:
         topics = (await migration.controller.image()).topics_by_name.values()
         return {
-            Place(topic.name, topic.id, index): state for topic in topics for index, state in topic.partitions.items()
+            TopicPartition(topic.name, topic.id, index): state
+            for topic in topics
+            for index, state in topic.partitions.items()
         }
 
     before = await all_states()

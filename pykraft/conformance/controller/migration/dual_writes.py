@@ -24,8 +24,8 @@ from pykraft.conformance.controller.configs import (
     SCRAM_ITERATIONS,
     SCRAM_SHA_256,
     SCRAM_SHA_512,
+    ConfigOperation,
     Edit,
-    Operation,
     edit_configs,
     replace_configs,
     set_quotas,
@@ -235,11 +235,11 @@ async def configured_topic(migration: MigrationRun) -> str:
 def _edits(first: str, second: str, third: str) -> list[list[Edit]]:
     """Return a series of config edits: set three numeric configs, change one, delete one, then delete the rest."""
     return [
-        [(first, Operation.SET, "1000")],
-        [(second, Operation.SET, "20000"), (third, Operation.SET, "30000")],
-        [(first, Operation.SET, "2000")],
-        [(second, Operation.DELETE, None)],
-        [(first, Operation.DELETE, None), (third, Operation.DELETE, None)],
+        [(first, ConfigOperation.SET, "1000")],
+        [(second, ConfigOperation.SET, "20000"), (third, ConfigOperation.SET, "30000")],
+        [(first, ConfigOperation.SET, "2000")],
+        [(second, ConfigOperation.DELETE, None)],
+        [(first, ConfigOperation.DELETE, None), (third, ConfigOperation.DELETE, None)],
     ]
 
 

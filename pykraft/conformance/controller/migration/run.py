@@ -23,7 +23,7 @@ from pykraft.conformance.case import (
     setting_up,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.configs import Operation, alter, change
+from pykraft.conformance.controller.configs import ConfigOperation, alter, change
 from pykraft.conformance.controller.effects import fenced_since
 from pykraft.conformance.controller.migration.broker_view import BrokerView
 from pykraft.conformance.controller.migration.facts import Aspect, Facts, acl_path
@@ -223,7 +223,7 @@ class MigrationRun:
 
     async def configure(self, name: str, key: str, value: str | None, kind: int = ResourceType.TOPIC) -> None:
         """Set a config, or delete it if the value is None."""
-        request = change(name, key, value, Operation.DELETE if value is None else Operation.SET, kind=kind)
+        request = change(name, key, value, ConfigOperation.DELETE if value is None else ConfigOperation.SET, kind=kind)
         with setting_up("changing a config"):
             expect_errors({key: ErrorCode.NONE}, {key: await alter(self.controller, request)})
 

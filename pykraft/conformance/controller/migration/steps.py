@@ -26,7 +26,7 @@ TAKEOVER_APIS: Final = "BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+"
 Check: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
 
 
-class Step(NamedTuple):
+class MigrationCheck(NamedTuple):
     """One step of the migration: its case, its check, and the znodes that must exist before the migration begins."""
 
     case: Case[Controller]
@@ -34,7 +34,7 @@ class Step(NamedTuple):
     seed: Seed | None
 
 
-STEPS: Final[list[Step]] = []
+STEPS: Final[list[MigrationCheck]] = []
 
 
 async def migrate(controller: Controller, omissions: Omissions) -> Failures:
@@ -55,7 +55,7 @@ async def migrate(controller: Controller, omissions: Omissions) -> Failures:
     return failures
 
 
-async def _run_steps(migration: MigrationRun, steps: Sequence[Step], omissions: Omissions) -> Failures:
+async def _run_steps(migration: MigrationRun, steps: Sequence[MigrationCheck], omissions: Omissions) -> Failures:
     """Run the steps in order, and return each case's failure or None.
 
     A StuckError, or a fault that keeps the brokers from starting, ends the migration early.
@@ -102,7 +102,7 @@ def step(
             await MIGRATION.check(controller, case_id)
 
         GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **options)(check)
-        STEPS.append(Step(GROUP.cases[-1], run_step, seed))
+        STEPS.append(MigrationCheck(GROUP.cases[-1], run_step, seed))
         return run_step
 
     return add
@@ -112,7 +112,7 @@ def again(case_id: str) -> Callable[[Check], Check]:
     """Return a decorator that appends a migration step whose result counts for the existing case `case_id`."""
 
     def add(run_step: Check) -> Check:
-        STEPS.append(Step(next(case for case in GROUP if case.id == case_id), run_step, None))
+        STEPS.append(MigrationCheck(next(case for case in GROUP if case.id == case_id), run_step, None))
         return run_step
 
     return add

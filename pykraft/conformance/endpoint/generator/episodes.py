@@ -28,11 +28,11 @@ PARTITIONS: Final = 3
 DEFAULT_REPLICAS_SINCE: Final = 4
 OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
 STATE: Final = "the state"
-"""The `Step.note` of a request that reads the state that the previous request has changed."""
+"""The `SentRequest.note` of a request that reads the state that the previous request has changed."""
 DELAYED: Final = "delayed"
-"""The `Step.note` of a request whose effects may follow its response, such as the removal of a topic's offsets."""
+"""The `SentRequest.note` of a request whose effects may follow its response, such as the removal of a topic's offsets."""
 RECOVERABLE: Final = "recoverable"
-"""The `Step.note` of a request that clients can do without. A target that rejects it gets only a warning."""
+"""The `SentRequest.note` of a request that clients can do without. A target that rejects it gets only a warning."""
 
 
 class Need(NamedTuple):
@@ -56,7 +56,7 @@ Sending: TypeAlias = Callable[["Side", ApiMessage, int], Outcome]
 """A function that sends a step's request to a cluster. A JoinGroup that blocks takes two steps: begin and end."""
 
 
-class Step(NamedTuple):
+class SentRequest(NamedTuple):
     """A request and its outcome."""
 
     sending: Sending
@@ -111,7 +111,7 @@ class Recorder:
 
     def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
         self.side, self.rng = side, Random(seed)
-        self.steps: list[Step] = []
+        self.steps: list[SentRequest] = []
         self.avoided: set[Unusual] = set()
         self.versions = {
             key: common
@@ -223,7 +223,7 @@ class Recorder:
         note, self.builder.notes = "; ".join(self.builder.notes), []
         request = without(self.avoided, request, version)
         response = sending(self.side, request, version)
-        self.steps.append(Step(sending, request, version, response, note))
+        self.steps.append(SentRequest(sending, request, version, response, note))
         if is_response(response):
             self.on_response(request, response)
         return response
@@ -315,7 +315,7 @@ class Recorder:
             if not group.error_code and (group.group_state != "PreparingRebalance" or members <= others):
                 del self.waiting[group_id]
                 response = self.side.end_join(group_id)
-                self.steps.append(Step(end_join, request, version, response))
+                self.steps.append(SentRequest(end_join, request, version, response))
                 self.on_response(request, response_of(response))
 
     def before_first_join(self, group_id: str) -> None:
