@@ -99,7 +99,7 @@ class Edits:
 
 
 @dataclass(slots=True)
-class Report:
+class EditReport:
     """The record counts of an edit. `left_out` lists the snapshots that could not be rebuilt, with the reasons."""
 
     records: int = 0
@@ -115,7 +115,7 @@ class Editor:
     """
 
     def __init__(self, edits: Edits, names: Names | None = None) -> None:
-        self.report = Report()
+        self.report = EditReport()
         self.names = names if names is not None else Names()
         self._edits = edits
         self._drops = edits.drops()
@@ -263,7 +263,7 @@ def _hint(entry: str, known: Iterable[str]) -> str:
 
 def edit(
     log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None, names: Names | None = None
-) -> Report:
+) -> EditReport:
     """Write an edited copy of a log to `target`: a file if the log is one file, otherwise a directory.
 
     Pass an empty `names` to collect the pseudonyms. Partial output is removed on failure. Raises NotALogError if the

@@ -17,10 +17,10 @@ from pykraft.log_tools.formatting import BAD
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import DamagedLogError, LoggedBatch, NotALogError, Place, StoredLog
+from pykraft.log_tools.reader import BatchLocation, DamagedLogError, LoggedBatch, NotALogError, StoredLog
 from pykraft.log_tools.seek import last_batch
 
-Wait = Callable[[Place | None], None]
+Wait = Callable[[BatchLocation | None], None]
 """A callback that blocks until the log may have grown beyond the position that was read."""
 
 
@@ -54,7 +54,7 @@ class _Tail:
         self._starts: list[int] = []
         self._epochs: list[int] = []
 
-    def batches(self, place: Place) -> Iterator[LoggedBatch]:
+    def batches(self, place: BatchLocation) -> Iterator[LoggedBatch]:
         """Yield the batches from `place` on. Raises _Interruption, LogError, OSError."""
         failed_at = None
         while True:
@@ -77,7 +77,7 @@ class _Tail:
             failed_at = None
             self._wait(place)
 
-    def _checked(self, place: Place) -> Place:
+    def _checked(self, place: BatchLocation) -> BatchLocation:
         """Return the position to read next. Raises _Interruption if the log was truncated or deleted at `place`."""
         log, last = self._log, self._last
         if place.offset < log.start_offset:
@@ -85,7 +85,7 @@ class _Tail:
             text = f"Changes at offsets {place.offset} to {resumed - 1} are missing: they were deleted from the log"
             raise self._interruption("gap", text, resumed)
         if place.offset == log.start_offset and log.segments:
-            return Place(log.segments[0], 0, place.offset)
+            return BatchLocation(log.segments[0], 0, place.offset)
         if last is not None and not _is_unchanged(last):
             first = max(self._starts[0], log.start_offset)
             cut = first + bisect_left(range(first, place.offset), True, key=self._is_replaced)

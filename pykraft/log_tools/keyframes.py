@@ -21,7 +21,7 @@ from pykraft.image.model import TopicImage
 from pykraft.log.joined import Joined
 from pykraft.log_tools.playback import Entry, Playback, RecordPlayer, Step
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import LoggedBatch, Place, Progress, Replay, StoredLog
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Progress, Replay, StoredLog
 from pykraft.raft.voter_set import VoterSet
 
 KEYFRAME_RECORDS: Final = 2_500
@@ -53,7 +53,7 @@ class _Keyframe(NamedTuple):
 
     number: int
     image: MetadataImage
-    place: Place | None
+    place: BatchLocation | None
 
 
 class History:
@@ -118,7 +118,7 @@ class History:
         partition changes, which is faster. Raises LogError, OSError.
         """
         self._log = log
-        begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
+        begin = BatchLocation(log.segments[0], 0, log.start_offset) if log.segments else None
         start = Playback(log, Window(), None, is_whole=True)
         self._keyframes, self.first_voters = [_Keyframe(-1, start.image, begin)], start.voters
         player = _Player(self._keyframes[0], observer, watch)
@@ -134,7 +134,7 @@ class History:
             yield None
             self._log = log.reopened()  # it may have another segment
 
-    def _keep(self, image: MetadataImage, place: Place | None) -> None:
+    def _keep(self, image: MetadataImage, place: BatchLocation | None) -> None:
         """Save a copy of the image as a keyframe. Over the memory limit, discard every second keyframe."""
         earlier = self._keyframes[-1].image
         copied = copied_image(image, earlier)
@@ -214,7 +214,9 @@ class _Player:
         for entry in self._records.play(logged, total=MetadataDelta()):
             self._observer(self._number + 1, entry, image)
             end = image.offset + 1
-            self.place = logged.end if end == logged.end.offset else Place(logged.path, logged.position_of(end), end)
+            self.place = (
+                logged.end if end == logged.end.offset else BatchLocation(logged.path, logged.position_of(end), end)
+            )
             if isinstance(entry, Step):
                 yield self._numbered(entry)
             else:

@@ -27,7 +27,7 @@ from pykraft.log.errors import CorruptLogError
 from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
-from pykraft.log_tools.reader import LoggedBatch, NotALogError, Place, Progress, Replay, StoredLog
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, NotALogError, Progress, Replay, StoredLog
 from pykraft.log_tools.record_bytes import CLEAR_ELR_KIND, KIND, TOPIC_KIND, new_partitions
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.parser import UNKNOWN
@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 PARTITION: Final = slice(3, 23)
 """The partition id and the topic id in the bytes of a PartitionRecord."""
 
-Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
+Batches: TypeAlias = Callable[[BatchLocation], Iterable[LoggedBatch]]
 """A function that yields a log's batches from a given position on, for example while the log still grows."""
 
 

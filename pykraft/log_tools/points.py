@@ -12,9 +12,9 @@ from typing import Final, NamedTuple, Self
 from pykraft.log.checkpoint import last_contained_timestamp_ms
 from pykraft.log.joined import Joined
 from pykraft.log_tools.reader import (
+    BatchLocation,
     LoggedBatch,
     NotALogError,
-    Place,
     Point,
     PointError,
     Progress,
@@ -118,7 +118,7 @@ class Window(NamedTuple):
         return window
 
     def batches(
-        self, log: StoredLog, progress: Progress | None, start: Place | None, *, joined: bool = False
+        self, log: StoredLog, progress: Progress | None, start: BatchLocation | None, *, joined: bool = False
     ) -> Iterator[LoggedBatch]:
         """Yield the batches from `start` to the end of the window. Raises LogError, OSError.
 

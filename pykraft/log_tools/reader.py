@@ -69,7 +69,7 @@ class LogRecord(NamedTuple):
     message: Message
 
 
-class Place(NamedTuple):
+class BatchLocation(NamedTuple):
     """The location of a batch: its file, byte position and base offset."""
 
     path: Path
@@ -90,15 +90,15 @@ class LoggedBatch(_BatchInFile):
     """The number of NoOp batches directly before this one that were checked and not yielded."""
 
     @property
-    def end(self) -> Place:
+    def end(self) -> BatchLocation:
         """The position at which the next batch begins."""
-        return Place(self.path, self.position + self.batch.header.size, self.batch.header.next_offset)
+        return BatchLocation(self.path, self.position + self.batch.header.size, self.batch.header.next_offset)
 
     @property
-    def begin(self) -> Place:
+    def begin(self) -> BatchLocation:
         """The position of this batch or, if NoOp batches directly before it were skipped, of the first of those."""
         position = self.position - self.skipped * NO_OP_BATCH_BYTES
-        return Place(self.path, position, self.batch.header.base_offset - self.skipped)
+        return BatchLocation(self.path, position, self.batch.header.base_offset - self.skipped)
 
     def position_of(self, offset: int) -> int:
         """Return the file position of the batch that holds `offset`; this object may join several batches."""
@@ -179,7 +179,7 @@ class StoredLog:
         self,
         progress: Progress | None = None,
         *,
-        start: Place | None = None,
+        start: BatchLocation | None = None,
         is_live: bool = False,
         no_ops: Literal["each", "last"] = "each",
         joined: bool = False,
@@ -230,7 +230,7 @@ class StoredLog:
         if self.segments and self.checkpoints and self.checkpoints[-1].end.offset > expected:
             warn_once(self.gap_before(self.checkpoints[-1]) or f"{self.root} ends before its newest snapshot")
 
-    def _require_position(self, start: Place) -> None:
+    def _require_position(self, start: BatchLocation) -> None:
         """Raise NotALogError if this position has been deleted or truncated since it was read."""
         if start.path not in self.segments:
             raise NotALogError(f"{start.path} was removed: {self.root} begins at offset {self.start_offset} now")
@@ -273,7 +273,7 @@ class StoredLog:
             " records that led there are missing"
         )
 
-    def place_of(self, offset: int) -> Place:
+    def place_of(self, offset: int) -> BatchLocation:
         """Seek to the batch that holds `offset`, or to the nearest position in the log, and return that position.
 
         The log must have segments. Raises OSError.
@@ -281,11 +281,11 @@ class StoredLog:
         path = next((each for each in reversed(self.segments) if base_offset(each) <= offset), self.segments[0])
         found = last_batch(path, offset)
         if found is None:
-            return Place(path, 0, base_offset(path))
+            return BatchLocation(path, 0, base_offset(path))
         position, header = found
         if header.next_offset > offset:
-            return Place(path, position, header.base_offset)
-        return Place(path, position + header.size, header.next_offset)
+            return BatchLocation(path, position, header.base_offset)
+        return BatchLocation(path, position + header.size, header.next_offset)
 
     def starting_points(self, offset: int | None = None) -> list[Checkpoint]:
         """Return the checkpoints from which a replay can reach `offset` (inclusive), newest first."""
@@ -352,7 +352,7 @@ class StoredLog:
     def _advance(
         self,
         replay: Replay,
-        start: Place,
+        start: BatchLocation,
         offset: int | None,
         time_ms: int | None,
         progress: Progress | None,
@@ -387,7 +387,7 @@ class Replay:
     def __init__(self, image: MetadataImage) -> None:
         self.image = image
         self._fast: FastForward | None = None
-        self.place: Place | None = None
+        self.place: BatchLocation | None = None
         self.orphans: int | None = None
         """The number of records skipped because they depend on the log's missing beginning; None for a complete log."""
 
@@ -424,9 +424,9 @@ class Replay:
                 f"{log.root} begins at offset {first.base_offset} and has no snapshot: the image lacks everything that"
                 " earlier records created"
             )
-            replay.place, replay.orphans = Place(log.segments[0], 0, first.base_offset), 0
+            replay.place, replay.orphans = BatchLocation(log.segments[0], 0, first.base_offset), 0
         elif is_whole:
-            replay.place = Place(log.segments[0], 0, 0)
+            replay.place = BatchLocation(log.segments[0], 0, 0)
         elif log.start_offset > 0:
             what = "its end" if until is None else f"offset {until}"
             if until_ms is not None:

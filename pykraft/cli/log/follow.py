@@ -18,7 +18,7 @@ from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
 from pykraft.log_tools.history import Selection
 from pykraft.log_tools.points import Window, end_of
-from pykraft.log_tools.reader import Place, StoredLog
+from pykraft.log_tools.reader import BatchLocation, StoredLog
 
 LOOK_INTERVAL_S: Final = 0.1
 
@@ -66,7 +66,7 @@ def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[StoredLog, W
 
     live = fetched(options, has_history=options.start is not None)
 
-    def wait(place: Place | None) -> None:
+    def wait(place: BatchLocation | None) -> None:
         if place is not None:
             live.copy.discard_before(place.path)
         live.wait()

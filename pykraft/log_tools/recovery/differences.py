@@ -41,7 +41,7 @@ class Lack(Enum):
     """A hole between two cleaned segments. The cleaner leaves such holes, and so does a lost file."""
 
 
-class Difference(NamedTuple):
+class MissingMessages(NamedTuple):
     """Messages in a segment of one copy that another copy lacks."""
 
     segment: Segment
@@ -49,7 +49,7 @@ class Difference(NamedTuple):
     lack: Lack
 
 
-def differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
+def differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[MissingMessages]:
     """Yield the messages that `holder` has and `other` lacks, unless deletion, retention or compaction explains that.
 
     `retention` is the retention of `other`.
@@ -63,11 +63,11 @@ def differences(holder: Replica, other: Replica, retention: Retention) -> Iterat
             while offset < run.end:
                 end, lack = _compare(other, offset, run, retention, is_outdated=is_outdated)
                 if lack is not None:
-                    yield Difference(segment, Run(offset, min(end, run.end), run.epoch), lack)
+                    yield MissingMessages(segment, Run(offset, min(end, run.end), run.epoch), lack)
                 offset = end
 
 
-def served_differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
+def served_differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[MissingMessages]:
     """Yield the messages that consumers could read from `holder` and that `other` lacks without explanation."""
     for difference in differences(holder, other, retention):
         if difference.segment.is_loaded and difference.run.end > holder.start_offset:

@@ -19,7 +19,7 @@ _BROKER_ONLY: Final = (
 )
 
 
-class Step(NamedTuple):
+class Instruction(NamedTuple):
     """One thing to do, and the lines to paste into a shell for it."""
 
     text: str
@@ -27,12 +27,12 @@ class Step(NamedTuple):
 
 
 _ABORT_INTERVAL: Final = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
-_BEFORE_TRANSACTIONS_END: Final = Step(
+_BEFORE_TRANSACTIONS_END: Final = Instruction(
     f"Stop all transactional producers, and set {_ABORT_INTERVAL}=1800000 on every broker, or more if starting them"
     " all can take 30 minutes. If a transaction ends while one of its partitions has no leader, this Kafka release"
     " writes no marker there, and consumers can then read aborted messages (KAFKA-20734)."
 )
-_BEFORE_PRODUCERS_START: Final = Step(
+_BEFORE_PRODUCERS_START: Final = Instruction(
     "Start the transactional producers only when the first command below lists no partition, and the second lists no"
     " transaction for any broker ID. BROKER is the HOST:PORT of a broker. A transaction that was just ending at the"
     " crash can still be listed. Look up its producer id with `kafka-transactions.sh list`: if its state is"
@@ -161,35 +161,35 @@ def saved(disks: Report) -> Iterator[str]:
         yield f"Broker {copy.broker}, {copy.directory}: {what} ({_size_text(copy.size_bytes)}). {why}."
 
 
-def steps(found: Recovery) -> Iterator[Step]:
+def steps(found: Recovery) -> Iterator[Instruction]:
     """Yield the steps that start the cluster on the recovered directory."""
-    yield Step(
+    yield Instruction(
         "Stop all controllers and brokers, and keep them stopped. If a node has run since you surveyed or copied its"
         " directories, do not go on: run `pykraft log survey` on it again, and repeat the recovery."
     )
-    yield Step("Never start a controller on its old directory again: old controllers can elect a second leader.")
+    yield Instruction("Never start a controller on its old directory again: old controllers can elect a second leader.")
     if found.is_migrating:
-        yield from map(Step, _migration_steps(found))
+        yield from map(Instruction, _migration_steps(found))
     if found.migration_state == "PRE_MIGRATION":
         return
     if found.disks.unchecked_partitions:
-        yield Step(
+        yield Instruction(
             "Some brokers were not surveyed. If you can, recover again with a `pykraft log survey` of each. If one has"
             " lost its data, you must recover again with --lost-broker ID before any node starts: an empty broker in an"
             " ISR can become leader, and the others then delete their messages."
         )
-    yield Step(
+    yield Instruction(
         f"Copy {found.directory} to the host of each node below, outside its log.dirs. Paste the node's commands there,"
         " as root or as the user that runs Kafka. Correct the paths in their first lines if they differ on that host."
         " The commands delete and overwrite nothing. After an error, remove its cause and paste them again. If you"
         " have to repeat the recovery, also survey again each node on which you have pasted commands."
     )
     for host in found.hosts:
-        yield Step(" ".join(_host_sentences(found, host)), host.commands)
+        yield Instruction(" ".join(_host_sentences(found, host)), host.commands)
     if found.cautions.may_drop_markers:
         yield _BEFORE_TRANSACTIONS_END
     order = "all at the same time" if found.cautions.may_drop_markers else "in any order"
-    yield Step(
+    yield Instruction(
         f"Start node {found.node_id}, without formatting it, once the commands have succeeded on every host. Then start"
         f" the brokers that have not lost their data, {order}."
     )
@@ -231,13 +231,13 @@ def _format_command(found: Recovery) -> str:
     return f'kafka-storage.sh format --cluster-id={shlex.quote(found.cluster_id)} --config "$PROPERTIES"'
 
 
-def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
+def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Instruction]:
     disks = found.disks
     if disks.lost_brokers:
         former_voters = [node for node in disks.lost_brokers if node in found.combined_nodes and node != found.node_id]
         roles = f" On {brokers_text(former_voters)}, {_BROKER_ONLY}." if former_voters else ""
         mode = " (not in ZooKeeper mode)" if found.is_migrating else ""
-        yield Step(
+        yield Instruction(
             f"Start {brokers_text(disks.lost_brokers)} with empty log.dirs in place of the lost ones, or reassign the"
             " replicas. A partition below min.insync.replicas takes no writes, and can hide its newest messages."
             f"{roles} Before the start, set {_quorum_setting(found)}, and format the new directories{mode} as the"
@@ -247,12 +247,12 @@ def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
     if found.cautions.may_drop_markers:
         yield _BEFORE_PRODUCERS_START
     if disks.restored_topics:
-        yield Step(
+        yield Instruction(
             f"Set the configs of {_some(disks.restored_topics)} again, and check their numbers of partitions and"
             " replicas. These topics keep all messages until then. They may include topics that you had deleted."
         )
     if disks.suspended_configs:
-        yield Step(
+        yield Instruction(
             "Wait until no partition is under-replicated, and trigger no unclean leader election meanwhile: it could"
             f" choose a replica that lacks messages. The recovered log sets {UNCLEAN_ELECTION_CONFIG}=false for that"
             " time. Then restore your own setting as shown below. BROKER is the HOST:PORT of a broker.",
@@ -260,7 +260,7 @@ def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
         )
 
 
-def _more_voters(found: Recovery) -> Step:
+def _more_voters(found: Recovery) -> Instruction:
     roles = ""
     if former := [node for node in found.combined_nodes if node != found.node_id]:
         roles = (
@@ -269,12 +269,12 @@ def _more_voters(found: Recovery) -> Step:
         )
     if found.endpoint is not None:
         tool = f"kafka-metadata-quorum.sh --bootstrap-controller {shlex.quote(found.endpoint)}"
-        return Step(
+        return Instruction(
             f"For more controllers, format each new one with `{_format_command(found)} --no-initial-controllers`."
             f"{roles} Start one at a time, and add it when it has caught up. PROPERTIES is its properties file.",
             [f'{tool} --command-config "$PROPERTIES" add-controller'],
         )
-    return Step(
+    return Instruction(
         f"For more controllers, now or later, stop all nodes, and node {found.node_id} last. Format each new controller"
         f" with `{_format_command(found)}`, where PROPERTIES is its properties file. Copy the __cluster_metadata-0 of"
         f" node {found.node_id} into its directory, or else the new controllers could elect a leader with an empty"

@@ -33,7 +33,7 @@ from pykraft.log_tools.copies import Copy, compare_with_images, log_directory
 from pykraft.log_tools.errors import DamagedLogError, RecordError, warn_once
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
-from pykraft.log_tools.reader import Place, Progress, StoredLog
+from pykraft.log_tools.reader import BatchLocation, Progress, StoredLog
 from pykraft.log_tools.recovery.cautions import Cautions, cautions
 from pykraft.log_tools.recovery.check import violations
 from pykraft.log_tools.recovery.commands import MARK_FILE, Host, NewLog, hosts, saved_mark
@@ -120,7 +120,7 @@ class _Content:
         self.voters: VoterSet | None = None
         self.voter_ids: Sequence[int] = ()
         self.epochs = EpochCache()
-        self.end: Place | None = None
+        self.end: BatchLocation | None = None
         """Where the last whole batch ends; None if a snapshot is the newest state."""
         if self.checkpoints:
             for batch in iter_checkpoint(self.checkpoints[-1].path):

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
-from pykraft.log_tools.recovery.differences import Difference, Lack, differences, served_differences
+from pykraft.log_tools.recovery.differences import Lack, MissingMessages, differences, served_differences
 from pykraft.log_tools.recovery.retention import Retentions
 from pykraft.log_tools.recovery.survey import Replica, Segment
 
@@ -25,7 +25,7 @@ class Placement(NamedTuple):
     complete: set[int]
     """The brokers whose replica is as complete as the leader's, including the leader itself."""
     copied: dict[Replica, list[Segment]]
-    beyond_leader: dict[Replica, list[Difference]]
+    beyond_leader: dict[Replica, list[MissingMessages]]
     """For each copy, the messages that it holds and the leader does not serve."""
 
 

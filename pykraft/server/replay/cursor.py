@@ -14,7 +14,7 @@ from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import NotALogError, PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import LoggedBatch, Place, Replay, StoredLog
+from pykraft.log_tools.reader import BatchLocation, LoggedBatch, Replay, StoredLog
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.served_log import ServedLog
 
@@ -130,7 +130,7 @@ class Cursor:
         self.log.append_no_ops(b"".join(runs))
         self.image.offset = self.offset
         self._batches = self._recorded.batches(
-            start=Place(logged.path, logged.position + count * size, self.offset + 1)
+            start=BatchLocation(logged.path, logged.position + count * size, self.offset + 1)
         )
         self._next = self._take()
 
