@@ -15,7 +15,7 @@ from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import DataResult, Op, ReadError, ReadRequest, ReadResult, ZooKeeperPort
 
 
-class ClosedZnodes:
+class NoAuthTolerantClient:
     """Wraps a ZooKeeper client, turning NoAuth read errors into NoNode and collecting those znodes in `paths`."""
 
     def __init__(self, port: ZooKeeperPort) -> None:

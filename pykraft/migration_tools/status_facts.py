@@ -28,7 +28,7 @@ from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
-from pykraft.migration_tools.live_comparison import BusyZnodes, ClosedZnodes
+from pykraft.migration_tools.live_comparison import BusyZnodes, NoAuthTolerantClient
 from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
@@ -152,7 +152,7 @@ async def _missing_writes(
 
     With `only_unwritten`, consider only the writes for records after the offset stored in /migration.
     """
-    closed, busy = ClosedZnodes(port), BusyZnodes(port)
+    closed, busy = NoAuthTolerantClient(port), BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
         image = await log.image()

@@ -22,7 +22,7 @@ from pykraft.migration_tools.orchestrator.progress import Reporter
 from pykraft.migration_tools.orchestrator.shell import in_shell
 from pykraft.migration_tools.orchestrator.state import NodeState
 from pykraft.migration_tools.orchestrator.steps import Action, Step
-from pykraft.migration_tools.orchestrator.zookeeper_handback import Release
+from pykraft.migration_tools.orchestrator.zookeeper_handback import ZooKeeperHandback
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
@@ -39,7 +39,7 @@ class Executor:
 
     def __init__(self, cluster: PlannedCluster) -> None:
         self._cluster = cluster
-        self._release = Release()
+        self._release = ZooKeeperHandback()
         self.report: Reporter = lambda text: None
         """Receives the progress of a long step."""
 

@@ -39,7 +39,7 @@ UNKNOWN_EPOCHS: Final = (
 )
 
 
-class Release:
+class ZooKeeperHandback:
     """Hands ZooKeeper back to the brokers, after raising the state znodes' versions to the log's partition epochs.
 
     The log cannot be read once the controllers have stopped, and another process may do the handback. So the versions
