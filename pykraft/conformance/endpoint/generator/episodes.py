@@ -30,7 +30,7 @@ OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_
 STATE: Final = "the state"
 """The `SentRequest.note` of a request that reads the state that the previous request has changed."""
 DELAYED: Final = "delayed"
-"""The `SentRequest.note` of a request whose effects may follow its response, such as the removal of a topic's offsets."""
+"""The `SentRequest.note` of a request whose effects may follow its response, such as deleting a topic's offsets."""
 RECOVERABLE: Final = "recoverable"
 """The `SentRequest.note` of a request that clients can do without. A target that rejects it gets only a warning."""
 
