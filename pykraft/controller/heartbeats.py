@@ -65,7 +65,7 @@ class Guard(Enum):
 
 
 class Transition(NamedTuple):
-    """A broker state transition, taken when a heartbeat requests one of `requested_states` and the condition `guard` holds."""
+    """A broker state transition, taken when a heartbeat requests one of `requested_states` and `guard` holds."""
 
     state: BrokerControlState
     requested_states: frozenset[RequestedState]
@@ -96,11 +96,11 @@ HEARTBEAT_TRANSITIONS: Final = (
 )
 """The transitions on a heartbeat; the first matching row applies. A broker that was sent SHUTDOWN_NOW is FENCED."""
 
-EXPIRY_MOVES: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
+EXPIRY_TRANSITIONS: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
 """The transitions when a session expires. A fenced broker has no session."""
 
 
-class IllegalBrokerMoveError(Exception):
+class IllegalBrokerTransitionError(Exception):
     """The broker state machine has no transition for this event. Nothing was changed."""
 
     def __init__(self, broker_id: int, state: BrokerControlState, cause: str) -> None:
@@ -255,21 +255,21 @@ class BrokerHeartbeatManager:
         metadata_offset: int,
         leads_partitions: Callable[[], bool],
     ) -> StateChange:
-        """Return a broker's state after a heartbeat, and change nothing. Raises IllegalBrokerMoveError."""
+        """Return a broker's state after a heartbeat, and change nothing. Raises IllegalBrokerTransitionError."""
         current = self.current_state(broker)
-        for move in HEARTBEAT_TRANSITIONS:
+        for transition in HEARTBEAT_TRANSITIONS:
             if (
-                move.state is current
-                and requested in move.requested_states
+                transition.state is current
+                and requested in transition.requested_states
                 and (
-                    move.guard is Guard.ALWAYS
-                    or (move.guard is Guard.CAUGHT_UP and metadata_offset >= broker.registration_offset)
-                    or (move.guard is Guard.LEADS_PARTITIONS and leads_partitions())
-                    or (move.guard is Guard.OTHERS_CAUGHT_UP and self._others_caught_up(broker.id))
+                    transition.guard is Guard.ALWAYS
+                    or (transition.guard is Guard.CAUGHT_UP and metadata_offset >= broker.registration_offset)
+                    or (transition.guard is Guard.LEADS_PARTITIONS and leads_partitions())
+                    or (transition.guard is Guard.OTHERS_CAUGHT_UP and self._others_caught_up(broker.id))
                 )
             ):
-                return StateChange(current, move.next_state)
-        raise IllegalBrokerMoveError(broker.id, current, f"a heartbeat that wants {requested.name}")
+                return StateChange(current, transition.next_state)
+        raise IllegalBrokerTransitionError(broker.id, current, f"a heartbeat that wants {requested.name}")
 
     def _others_caught_up(self, broker_id: int) -> bool:
         offset = self._sessions[broker_id].controlled_shutdown_offset

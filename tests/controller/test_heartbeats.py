@@ -8,14 +8,14 @@ import pytest
 
 from pykraft.controller.heartbeats import (
     CONTROLLED_SHUTDOWN,
-    EXPIRY_MOVES,
+    EXPIRY_TRANSITIONS,
     FENCED,
     HEARTBEAT_TRANSITIONS,
     SHUTDOWN_NOW,
     UNFENCED,
     BrokerControlState,
     BrokerHeartbeatManager,
-    IllegalBrokerMoveError,
+    IllegalBrokerTransitionError,
     RequestedState,
     SessionExpired,
     SessionRemoved,
@@ -118,14 +118,14 @@ def test_every_broker_state_has_a_transition_for_every_heartbeat() -> None:
     assert states == {FENCED, UNFENCED, CONTROLLED_SHUTDOWN}
     for state, requested in itertools.product(states, RequestedState):
         assert any(move.state is state and requested in move.requested_states for move in HEARTBEAT_TRANSITIONS)
-    assert set(EXPIRY_MOVES) == {UNFENCED, CONTROLLED_SHUTDOWN}
+    assert set(EXPIRY_TRANSITIONS) == {UNFENCED, CONTROLLED_SHUTDOWN}
 
 
 def test_a_transition_missing_from_the_table_raises_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pykraft.controller.heartbeats.HEARTBEAT_TRANSITIONS", HEARTBEAT_TRANSITIONS[:2])
     heartbeats = manager(1)
 
-    with pytest.raises(IllegalBrokerMoveError, match="broker 1 in state UNFENCED cannot follow a heartbeat that"):
+    with pytest.raises(IllegalBrokerTransitionError, match="broker 1 in state UNFENCED cannot follow a heartbeat that"):
         heartbeats.calculate_next_broker_state(broker(), S, 101, lambda: True)
 
     assert heartbeats.has_valid_session(1, SESSION_MS)

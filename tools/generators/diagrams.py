@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from pykraft.broker.groups import group
 from pykraft.broker.transactions import transaction
 from pykraft.controller.heartbeats import (
-    EXPIRY_MOVES,
+    EXPIRY_TRANSITIONS,
     HEARTBEAT_TRANSITIONS,
     BrokerControlState,
     Guard,
@@ -44,7 +44,7 @@ def broker_life() -> Iterator[Arrow]:
             if row.state is move.state and row.requested_states & move.requested_states
         ]
         yield Arrow(move.state.name, move.next_state.name, _heartbeat(move, before))
-    for state, next_state in EXPIRY_MOVES.items():
+    for state, next_state in EXPIRY_TRANSITIONS.items():
         yield Arrow(state.name, next_state.name, "session expires")
 
 
