@@ -176,7 +176,7 @@ def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:
 
 
 def _check_broker_keys(keys: Iterable[str]) -> None:
-    """Raise FaultError for a key that no broker has: Kafka would store it, without any effect."""
+    """Raise FaultError for a key that is not a known broker config. Kafka would store it without any effect."""
     known = [*BROKER_CONFIGS, *REPLICATION_QUOTAS]
     for key in keys:
         if key not in known and not str(key).startswith("listener.name."):

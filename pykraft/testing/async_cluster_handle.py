@@ -36,7 +36,7 @@ class AsyncFault(Front):
 
 
 class _Injection(Coroutine[Any, Any, AsyncFault]):
-    """The coroutine of `inject`, which `async with` accepts too."""
+    """The result of `AsyncCluster.inject`: a coroutine that also works as an async context manager."""
 
     def __init__(self, begin: Coroutine[Any, Any, AsyncFault]) -> None:
         self._begin = begin
@@ -124,7 +124,7 @@ class AsyncCluster(AsyncQuorum):
         return self.sync.client_settings(client)
 
     def inject(self, fault: str, /, **options: object) -> _Injection:
-        """Begin a fault by its name, with `await`, or for the block of `async with c.inject("freeze", broker=2)`."""
+        """Inject a fault by name. Await the result, or use it as in `async with c.inject("freeze", broker=2)`."""
         begin = self._calls.make("inject", lambda: AsyncFault(self.sync.inject(fault, **options), self._calls))
         return _Injection(begin)
 

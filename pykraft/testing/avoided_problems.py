@@ -14,13 +14,13 @@ _noted: dict[str, str] = {}
 
 
 def note(fields: Mapping[str, object]) -> None:
-    """Keep the first event `kafka_problem_avoided` of each kind, from any thread."""
+    """Record a `kafka_problem_avoided` event, unless its kind of problem is already recorded. Thread-safe."""
     text = f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
     _noted.setdefault(str(fields["problem"]), text)
 
 
 def take() -> dict[str, str]:
-    """Return and clear the noted problems that Kafka's controller would have caused, as descriptions by name."""
+    """Return and clear the recorded `kafka_problem_avoided` events, as a map from problem name to description."""
     return {problem: _noted.pop(problem) for problem in list(_noted)}
 
 

@@ -10,7 +10,7 @@ from typing import Any, NoReturn, Self, cast
 from pykraft.faults.mistakes import ArgumentError, FunctionT, explain, explained
 
 unentered: dict[str, str] = {}
-"""Advice for pytest's summary, by the name of each function whose latest context manager was never entered."""
+"""Maps the name of each function that was last called without `with` to advice for pytest's summary."""
 
 
 class _NotEntered:

@@ -28,7 +28,7 @@ class BrokerProperties(dict[str, str]):
 
 
 def voters_of(services: Services) -> str:
-    """Return the `controller.quorum.voters` for brokers of a controller: that controller and all its fellow voters."""
+    """Return the value of `controller.quorum.voters` with which a broker reaches this controller's quorum."""
     config, endpoint = services.config, services.endpoint
     voters = {each.id: HostPort(each.host, each.port) for each in config.controller_quorum_voters}
     voters[config.node_id] = HostPort(endpoint.host, endpoint.port)

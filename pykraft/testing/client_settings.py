@@ -12,7 +12,7 @@ from pykraft.security.login_contexts import PLAIN_MODULE, SCRAM_MODULE
 
 
 class ClientCredentials(NamedTuple):
-    """What a client needs for a listener with `protocol`. The files are PEM; `certificate_file` also has the key."""
+    """A client's security protocol and credentials. The files are PEM, and `certificate_file` includes the key."""
 
     protocol: SecurityProtocol
     mechanism: str = ""
@@ -77,7 +77,7 @@ _CLIENTS: Final[Mapping[str, Callable[[str, ClientCredentials], dict[str, Any]]]
 
 
 def client_settings(client: str, servers: str, credentials: ClientCredentials) -> dict[str, Any]:
-    """Return the settings of a kind of client. Raises FaultError for an unknown kind."""
+    """Return the connection settings for the client library `client`. Raises FaultError if it is unknown."""
     if client not in _CLIENTS:
         raise unknown("client", client, _CLIENTS)
     return _CLIENTS[client](servers, credentials)

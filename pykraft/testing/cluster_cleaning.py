@@ -1,4 +1,4 @@
-"""Runs log compaction and retention on demand. The caller drives the steps, which run in the brokers' thread."""
+"""Runs log compaction and retention on a test cluster on demand, step by step in the brokers' thread."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def stable_assignment(brokers: ClusterBrokers, group_id: str) -> dict[str, list[
 
 
 def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
-    """Raise NotYetError unless the group has topics, and its commits are past all their committed records."""
+    """Raise NotYetError unless the group has at least one topic, and its committed offsets show no lag in any topic."""
     group, commits = _find(brokers, group_id)
     for topic in _topics(group, commits):
         brokers.require_settled(topic)
@@ -74,7 +74,7 @@ def _find(brokers: ClusterBrokers, group_id: str) -> tuple[AnyGroup, Commits]:
 
 
 def assignment_of(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[PartitionName]]:
-    """Return the partitions by member id."""
+    """Return the partitions assigned to each member of a consumer group, by member id."""
     if not isinstance(group, Group):
         topics = brokers.image().topics_by_id
         return {
@@ -84,7 +84,7 @@ def assignment_of(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[Pa
     by_member: dict[str, list[PartitionName]] = {each: [] for each in group.members}
     if group.protocol_type == CONSUMER_PROTOCOL_TYPE:
         for member in group.members.values():
-            with suppress(ProtocolError):  # Every version begins as version 0 does.
+            with suppress(ProtocolError):  # Every version starts with the fields of version 0.
                 given, _ = ConsumerProtocolAssignment.decode_prefix(member.assignment, 0, _VERSION_BYTES)
                 by_member[member.id] = sorted(
                     (t.topic, index) for t in given.assigned_partitions for index in t.partitions
@@ -97,7 +97,7 @@ def _topics(group: AnyGroup, commits: Commits) -> list[str]:
 
 
 def _lags(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[PartitionName, int]:
-    """Return the number of records after the commit in each partition of the group's topics. Raises NotYetError."""
+    """Return a consumer group's lag, in records, for each partition of its topics. Raises NotYetError."""
     logs = {(topic, each.index): each.log for topic in _topics(group, commits) for each in brokers.leaders_of(topic)}
     return {name: count_committed(log, commits[name].offset if name in commits else 0) for name, log in logs.items()}
 

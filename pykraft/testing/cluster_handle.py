@@ -94,11 +94,12 @@ log = logging.getLogger(__name__)
 
 
 class Cluster(Quorum):
-    """Controllers and brokers for real clients, which connect to `bootstrap_servers`.
+    """An in-process cluster of controllers and brokers. Real Kafka clients connect to `bootstrap_servers`.
 
-    A rule or a wait for an API that brokers serve, such as Produce, Fetch or CreateTopics, matches at the brokers, and
-    `broker=` is the broker that receives the request. `leader` has the controller's side. Set-up methods return when
-    the brokers know the change. `kill` and `restart` concern the controllers, and `broker(id)` each broker.
+    For APIs that brokers serve, such as Produce, Fetch or CreateTopics, fault rules and waits match requests at the
+    brokers, and `broker=` selects the receiving broker. To match them at the controller, use `leader`. Set-up methods
+    return once the brokers have seen the change. `kill` and `restart` act on the controllers. Use `broker(id)` to
+    control a broker.
     """
 
     def __init__(
@@ -128,9 +129,12 @@ class Cluster(Quorum):
         kafka_defaults: bool = False,
         topics: Iterable[StartTopic] = (),
     ) -> None:
-        """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
-        its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
-        use `cluster`."""
+        """Assemble a cluster without starting it. Raises ConfigError.
+
+        This is for the CLI and is not a stable API: tests use `cluster`. `on_start` is called with the first
+        controller's node each time that it starts. `shape` describes a recorded cluster, and replaces `brokers`,
+        `racks` and `release`.
+        """
         if kafka_defaults:
             settings = layout.kafkas_timing({} if shape is None else shape.settings_with({})) | dict(settings)
         if shape is None:
@@ -222,7 +226,7 @@ class Cluster(Quorum):
         self._creates_topics = KafkaConfig.of(properties).boolean("auto.create.topics.enable", default=True)
         self._keyless_records = Counter[str]()
         self.left_out: Sequence[str] = () if shape is None else shape.left_out
-        """For a cluster from a log, a sentence for each thing that differs from the recorded cluster."""
+        """With `from_log`, a description of each difference between this cluster and the recorded cluster."""
 
     def __repr__(self) -> str:
         return f"<cluster at {self.bootstrap_servers}>"
@@ -234,8 +238,10 @@ class Cluster(Quorum):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The value of `bootstrap.servers` for clients: the address of each broker, also of those that are down; or the
-        one address of `bootstrap_port`."""
+        """The value of `bootstrap.servers` for clients: the addresses of all brokers, including those that are down.
+
+        If the cluster has a `bootstrap_port`, this is the single address with that port.
+        """
         if self._bootstrap is not None:
             return str(HostPort(self._advertised_host, self._bootstrap.port))
         return ",".join(each.address for each in self.brokers.values())
@@ -252,11 +258,10 @@ class Cluster(Quorum):
         }
 
     def client_settings(self, client: str) -> dict[str, Any]:
-        """Return all that a client needs to connect to `bootstrap_servers`, with the certificates and the user of
-        `security`.
+        """Return a client library's connection settings, including the credentials made by the `security` option.
 
         `client` is `java`, `librdkafka` (also `confluent-kafka`), `kafka-python` or `aiokafka`. Raises FaultError for
-        another one, and for a listener whose TLS or SASL comes from the test's own settings.
+        any other name, or if the test has configured TLS or SASL for `bootstrap_servers` with its own settings.
 
         >>> producer = confluent_kafka.Producer(c.client_settings("confluent-kafka"))
         """
@@ -284,9 +289,9 @@ class Cluster(Quorum):
     ) -> Record:
         """Write a record as a producer with `acks=all` would, and return it with its partition and offset.
 
-        Text is UTF-8. A key selects the partition as in Java's client, and records without one take the partitions in
-        turn. An unknown topic is created, unless `auto.create.topics.enable` is false. The call needs no credentials,
-        and neither rules nor `requests` see it.
+        Strings are encoded as UTF-8. A key selects the partition as in Java's client, and records without a key are
+        distributed round-robin. An unknown topic is created, unless `auto.create.topics.enable` is false. The call
+        needs no credentials, bypasses fault rules, and does not appear in `requests`.
 
         Raises RejectedError with the code that a producer would get, WaitTimeoutError, and FaultError.
 
@@ -340,22 +345,22 @@ class Cluster(Quorum):
         return self._brokers.wait(f"the assignment of the group {group!r}", look, timeout_s)
 
     def wait_consumed(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> None:
-        """Wait until a group's committed offsets are past all `records` of its topics. Raises WaitTimeoutError.
+        """Wait until a consumer group has committed offsets past all records of its topics. Raises WaitTimeoutError.
 
-        These are the topics that its members subscribe to. Without members, they are those of its last members, and
-        those in which it has committed.
+        This covers the records that `records` returns, in the topics that the members subscribe to. For an empty group,
+        it covers the topics of the last members and the topics with committed offsets.
         """
         check_name("group", group)
         look = partial(cluster_groups.require_consumed, self._brokers, group)
         self._brokers.wait(f"the group {group!r} to consume its topics", look, timeout_s)
 
     def compact(self, topic: str, *, after_ms: int = 0) -> int:
-        """Compact a topic on all running brokers, and return the number of records that it has lost.
+        """Compact a topic on all running brokers, and return the number of records removed.
 
-        The call waits neither for a new segment nor for the dirty ratio. Records from an open transaction on stay, and
-        so do those within `min.compaction.lag.ms`. `after_ms` compacts once more as if that time had passed, which
-        removes tombstones after `delete.retention.ms`. Raises FaultError for a topic that is unknown, is not compacted,
-        or has a partition without a running leader.
+        The call does not wait for a segment roll or for the dirty ratio. It keeps the records from the first open
+        transaction onwards, and those younger than `min.compaction.lag.ms`. With `after_ms` it compacts a second time
+        as if that time had passed, which removes tombstones after `delete.retention.ms`. Raises FaultError for a topic
+        that is unknown, is not compacted, or has a partition without a running leader.
 
         >>> c.compact("prices", after_ms=86_400_000)
         """
@@ -364,9 +369,9 @@ class Cluster(Quorum):
     def apply_retention(self, topic: str, *, after_ms: int = 0) -> int:
         """Delete what is past `retention.ms` or `retention.bytes`, and return the number of deleted records.
 
-        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids, for
-        `__consumer_offsets` the committed offsets, and for `__transaction_state` the transactional ids. Raises
-        FaultError for a topic that is unknown, or has a partition without a running leader.
+        The call deletes batch by batch, as if `after_ms` had passed. It also expires the topic's producer ids. On
+        `__consumer_offsets` it expires committed offsets, and on `__transaction_state` it expires transactional ids.
+        Raises FaultError for a topic that is unknown, or has a partition without a running leader.
 
         >>> c.apply_retention("orders", after_ms=8 * 86_400_000)
         """
@@ -385,9 +390,9 @@ class Cluster(Quorum):
     def inject(self, fault: str, /, **options: object) -> InjectedFault:
         """Begin a fault by its name, such as `freeze` or `move_leader`, and return when it has taken effect.
 
-        A fault that lasts ends after `for_s` seconds, with the result's `end()`, or with a `with` block.
-        `pykraft faults inject --help` lists the faults and their options. Raises FaultError for an unknown name or
-        option and for a fault that does not fit the cluster's state, and RejectedError.
+        A lasting fault ends after `for_s` seconds, when you call the result's `end()`, or at the end of a `with` block.
+        `pykraft faults inject --help` lists the faults and their options. Raises FaultError if the name or an option is
+        unknown, or the fault does not fit the cluster's state. Raises RejectedError if the controller rejects it.
 
         >>> with c.inject("freeze", broker="leader", topic="orders", partition=0):
         ...     producer.flush()
@@ -396,18 +401,18 @@ class Cluster(Quorum):
 
     @property
     def faults(self) -> list[InjectedFault]:
-        """The faults of `inject` and of schedules so far, oldest first."""
+        """The faults that `inject` and schedules have injected so far, oldest first."""
         return self._faults.injected
 
     def end_faults(self) -> None:
-        """End all faults of `inject` and of schedules. Returns when the brokers that they had stopped serve again."""
+        """End all faults started by `inject` or a schedule, and wait until any brokers they stopped serve again."""
         self._faults.end_all()
 
     def run_schedule(self, schedule: str | os.PathLike[str] | Schedule, *, heal: bool = True) -> list[InjectedFault]:
-        """Go through a schedule, given as a file or by the name of a shipped one, and return its faults.
+        """Run a fault schedule, given as a file or the name of a built-in schedule, and return the injected faults.
 
-        At its end the cluster is healed, unless `heal` is false: all brokers run and all replicas are in sync. Raises
-        FaultError for an invalid schedule, and WaitTimeoutError if the cluster does not heal.
+        With `heal`, then end all faults, and wait until all brokers run and all replicas are in sync. Raises FaultError
+        for an invalid schedule, and WaitTimeoutError if the cluster does not recover.
         """
         runner = ScheduleRunner(
             self._faults.injector(), schedule if isinstance(schedule, Schedule) else load_schedule(schedule)
@@ -442,33 +447,33 @@ class Cluster(Quorum):
         input_file: str | os.PathLike[str] | None = None,
         input_rate: float | None = None,
     ) -> AbstractContextManager[ChaosRun]:
-        """Put the cluster through a schedule of faults while the block runs, and give a verdict on its clients.
+        """Inject a schedule of faults while the `with` block runs, then check how the clients have coped.
 
-        The schedule begins with the first Produce or Fetch, and at its end the cluster heals. The block should last
-        while `run.is_running`; if it ends sooner, so does the run, with a warning.
+        The schedule begins with the first Produce or Fetch. When it ends, the cluster is restored to health. Stay in
+        the block while `run.is_running` is true: leaving sooner cuts the run short, with a warning.
 
         Args:
-            seed: The seed from which the schedule is drawn; by default a random one.
-            schedule: A file or a shipped schedule, instead of a drawn one.
-            duration_s: The length of a drawn schedule; 30 by default.
+            seed: The seed from which the schedule is generated; by default a random one.
+            schedule: A schedule file or the name of a built-in schedule, instead of a generated schedule.
+            duration_s: The length of a generated schedule; 30 by default.
             allow: The kinds of finding that do not fail the test.
-            recreate_topics: Whether a drawn schedule also deletes a topic and creates it again.
-            catch_up_s: After the healing, a client that does not advance for so long has stalled.
+            recreate_topics: Whether a generated schedule also deletes a topic and creates it again.
+            catch_up_s: Once the cluster is healthy, a client that makes no progress for this long counts as stalled.
             start_timeout_s: How long the schedule waits for the first Produce or Fetch.
             strict: Whether records that were sent and never stored are a finding.
-            input: A topic that gets records from the first Fetch until the healing, each with a unique token in place
-                of `{id}` or `{uuid}`. A service that stays behind after the healing gets further input, which shows
-                whether it still works and need not arrive in the output.
-            input_value: The value of these records; by default the token alone.
-            output_topic: The topic in which every token has to arrive, or a list of which one topic must have it.
+            input: A topic to which the run writes records, from the first Fetch until the cluster is healthy again.
+                Each has a unique token in place of `{id}` or `{uuid}`. If the application then still lags, it gets
+                extra records to show whether it still works. The extra records need not arrive in the output.
+            input_value: The value of the input records; by default the token alone.
+            output_topic: The topic in which every token has to arrive, or a list of topics, of which any one will do.
             output_command: A shell command that has to print every token. It is run several times.
             output: A function whose text or items have to contain every token. It is called several times, also from
                 another thread.
             exactly_once: Whether a token may arrive only once.
             input_key: The key of the input records.
-            input_headers: Their headers.
-            input_file: A file with their value, instead of `input_value`.
-            input_rate: Their number in a second; 10 by default.
+            input_headers: The headers of the input records.
+            input_file: A file with the value of the input records, instead of `input_value`.
+            input_rate: The number of input records per second; 10 by default.
 
         Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
         if the run has no verdict; and FaultError for invalid options.
@@ -540,9 +545,9 @@ class Cluster(Quorum):
     def reset(self, *, data: bool = False, records: bool = False) -> None:
         """Prepare for the next test: remove all rules, end all faults, and start the nodes that are down.
 
-        Topics, groups and transactions stay. With `records` the topics are emptied, and clients can keep running. With
-        `data` all three are removed, and the topics of `topics`, `from_log` or `--topic` are created again, empty.
-        ACLs, quotas, users and the configs of brokers and groups always stay.
+        By default, topics, groups and transactions are kept. `records=True` empties the topics, and clients can keep
+        running. `data=True` removes topics, groups and transactions, and recreates the initial topics (from `topics`,
+        `from_log` or `--topic`) without records. ACLs, quotas, users, broker configs and group configs are always kept.
         """
         super().reset()
         for broker in self.brokers.values():
@@ -587,7 +592,7 @@ class Cluster(Quorum):
         self._after_change(METADATA_TIMEOUT_S + shape.load_timeout_s)
 
     def _create_users(self) -> None:
-        """Give the user of `security` and that of the brokers their SCRAM credentials, as `--add-scram` would."""
+        """Create SCRAM credentials for the test user and the inter-broker user, as `--add-scram` would."""
         users = {} if self._listeners is None else dict(self._listeners.scram_users)
         if self._credentials is not None and self._credentials.user:
             users[self._credentials.user] = self._credentials.password
@@ -638,7 +643,7 @@ def faults_of(handle: Cluster) -> ClusterFaults:
 
 
 def described_groups(handle: Cluster) -> list[str]:
-    """Return a sentence on each group for a failed test's report; once the cluster has stopped, the last ones."""
+    """Describe each consumer group for a failed test's report. A stopped cluster gives its last saved descriptions."""
     brokers = handle._brokers  # noqa: SLF001 - hidden from users, not from this module
     with suppress(PykraftError):
         brokers.last_groups = brokers.wait("the groups", partial(cluster_groups.describe_groups, brokers), 0)
@@ -681,11 +686,11 @@ def cluster(
     topics: Mapping[str, int] | None = None,
     **overrides: object,
 ) -> Iterator[Cluster]:
-    """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
+    """Run a cluster for real Kafka clients during a `with` block. The block is entered once all brokers are ready.
 
     Args:
-        brokers: Their number, with ids from 1, or their ids. By default there are 3, or those of `from_log`.
-        controllers: Their number. Their ids count from 3000.
+        brokers: The number of brokers (ids count from 1), or their ids. By default 3, or the brokers of `from_log`.
+        controllers: The number of controllers. Their ids count from 3000.
         release: The Kafka release to behave like; by default `3.9-IV0`, or that of `from_log`.
         cluster_id: By default a random one.
         host: The address at which the brokers listen.
@@ -695,13 +700,13 @@ def cluster(
             ports.
         racks: The brokers' racks, assigned round-robin.
         authorizer: Whether ACLs are enforced on the resources that have any.
-        stored_bytes_max: The limit of each broker's records.
+        stored_bytes_max: The maximum size of the records that each broker stores.
         seed: Makes random values repeatable.
-        from_log: A recorded cluster whose release, brokers, topics, leaders, ISRs, configs, ACLs and quotas this one
-            takes, with empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running
-            controller, a raw ZooKeeper dump or an image. Fenced brokers are down until their `start`, and replicas
-            outside the ISR stay behind until their broker's `resume_replication`. The handle's `left_out` lists what
-            differs.
+        from_log: A recorded cluster from which to copy the release, brokers, topics, leaders, ISRs, configs, ACLs and
+            quotas. The partitions start empty. Give a path as for `pykraft.open_log`, the `HOST:PORT` of a running
+            controller, a raw ZooKeeper dump or an image. Fenced brokers are down until you call their `start`, and
+            replicas outside the ISR lag until you call their broker's `resume_replication`. The handle's `left_out`
+            lists the differences from the recorded cluster.
         until: An offset or a time in `from_log`; by default its end.
         log_dirs: The number of each broker's log directories.
         bootstrap_port: With a port, or 0 for a free one, `bootstrap_servers` is one address that leads to any running

@@ -32,7 +32,7 @@ _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 SESSION_TIMEOUT_MS: Final = 3000
 HEARTBEATS_IN_SESSION: Final = 3
-"""The number of broker heartbeats per session timeout. It is low, as they are nearly all an idle cluster's work."""
+"""The number of broker heartbeats per session timeout. Kept low: heartbeats are most of an idle cluster's work."""
 DEFAULTS: Final = {
     "replica.lag.time.max.ms": "3000",
     "group.initial.rebalance.delay.ms": "0",
@@ -79,7 +79,7 @@ log = logging.getLogger(__name__)
 
 
 class BrokerPlace(NamedTuple):
-    """A broker's id, its port (0 for a free one), its rack, and the port that it advertises if that is another."""
+    """A broker's id, port (0 for any free port), rack, and advertised port (None if it equals the bound port)."""
 
     broker_id: int
     port: int
@@ -121,7 +121,7 @@ def _ports(what: str, given: int | Sequence[int], count: int, *, lowest: int) ->
 
 
 def first_controller_id(broker_ids: Iterable[int]) -> int:
-    """Return the id of the first controller: 3000, unless a broker's id is as high."""
+    """Return the first controller's node id: 3000, or the highest broker id plus one if that is greater."""
     return max([FIRST_CONTROLLER_ID, *(each + 1 for each in broker_ids)])
 
 
@@ -179,7 +179,8 @@ def release_named(text: str) -> Release:
 def dotted_settings(overrides: Mapping[str, object], listener: str | None = None) -> dict[str, str]:
     """Convert keyword arguments such as `min_insync_replicas` to Kafka settings with dotted keys.
 
-    SCRAM mechanisms get their hyphens, and the listener names from `listeners` and `listener` keep their underscores.
+    Within a key, `scram_sha_256` becomes `scram-sha-256`. A listener name keeps its underscores if it is `listener` or
+    appears in the `listeners` setting.
     """
     names = [listener or "", *re.findall(r"(\w+)://", str(overrides.get("listeners", "")))]
     prefixes = sorted((listener_prefix(each) for each in names if "_" in each), key=len, reverse=True)
@@ -199,12 +200,15 @@ def is_of_listeners(key: str) -> bool:
 
 
 def is_of_controllers(key: str) -> bool:
-    """Return whether the controllers get a setting of the cluster too."""
+    """Return whether a cluster-wide setting is passed to the controllers as well as to the brokers."""
     return not is_of_listeners(key) and key not in REPLICATION_QUOTAS
 
 
 def check_needed_protocols(settings: Iterable[str], protocols: Collection[SecurityProtocol] | None) -> None:
-    """Raise ConfigError for a setting that none of the listeners reads. `protocols` is None without `listeners`."""
+    """Raise ConfigError for a TLS, SASL or listener setting that no configured listener would use.
+
+    `protocols` has the listeners' security protocols, or is None if `listeners` is not set.
+    """
     has_tls, has_sasl = (any(getattr(each, kind) for each in protocols or ()) for kind in ("has_tls", "has_sasl"))
     for key in settings:
         name = without_listener_prefix(key)
@@ -227,7 +231,10 @@ def kafkas_timing(needed: Mapping[str, str]) -> dict[str, str]:
 def cluster_properties(
     settings: Mapping[str, str], places: Sequence[BrokerPlace], release: Release, *, authorizer: bool
 ) -> dict[str, str]:
-    """Return the settings of all nodes, and log a warning for each given one that has no effect. Raises ConfigError."""
+    """Return the Kafka settings that all nodes share: the defaults for tests, overridden by `settings`.
+
+    Logs a warning for each entry of `settings` that has no effect. Raises ConfigError.
+    """
     for key in settings:
         for reason, patterns in _OWN_SETTINGS.items():
             if any(fnmatchcase(key, each) for each in patterns):

@@ -1,7 +1,7 @@
-"""Turns the one `listeners` setting of a cluster into the listeners of each broker; no IO.
+"""Derives each broker's listeners from the cluster-wide `listeners` setting. Does no IO.
 
-The ports in the settings are those of the first broker. The others keep the distance that their own ports have from
-the first one's, or else count up.
+The ports in the setting belong to the first broker. For another broker they are shifted by the difference between its
+configured port and the first broker's. Without configured ports, they increase by one per broker.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ _INTER_BROKER_KEYS: Final = ("inter.broker.listener.name", "security.inter.broke
 
 
 class ClusterListeners:
-    """The listeners of settings that have `listeners`. Raises ConfigError, SecurityError.
+    """The brokers' listeners in a cluster with an explicit `listeners` setting. Raises ConfigError, SecurityError.
 
-    `protocols` are those for clients, by name. `shared` are settings that all nodes need besides the given ones, and
-    `peer_host` is the host at which brokers reach each other. If they do that with SCRAM, `scram_users` has their user
-    and its password.
+    `protocols` maps the name of each client listener to its security protocol. `shared` has extra settings that all
+    nodes need, and `peer_host` is the host at which brokers reach each other. If brokers authenticate to each other
+    with SCRAM, `scram_users` maps their user name to its password.
     """
 
     def __init__(

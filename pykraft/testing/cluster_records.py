@@ -31,9 +31,9 @@ TOPICS_SHOWN_MAX: Final = 10
 def choose_partition(
     brokers: ClusterBrokers, name: str, key: bytes | None, partition: int | None, turn: int
 ) -> TopicPartition | None:
-    """Return the partition of a new record, or None for an unknown topic. Raises FaultError.
+    """Return the partition for a new record, or None for an unknown topic. Raises FaultError.
 
-    Records without a key take the partitions with a leader in turn.
+    Records without a key are distributed round-robin over the partitions that have a leader.
     """
 
     def choose() -> TopicPartition | None:
@@ -93,7 +93,10 @@ def read(brokers: ClusterBrokers, topic: str, timeout_s: float) -> list[Record]:
 
 
 def read_past_open_transactions(brokers: ClusterBrokers, topic: str, timeout_s: float) -> Iterator[Record]:
-    """Yield the committed records of a topic, also those beyond the last stable offset. Raises as `read`."""
+    """Yield a topic's committed records, including those beyond the last stable offset.
+
+    Raises the same errors as `read`.
+    """
 
     def look() -> list[tuple[int, int, list[bytes]]]:
         logs = {leader.index: leader.log for leader in brokers.leaders_of(topic)}

@@ -1,4 +1,4 @@
-"""The option `security` of a cluster: its certificates and its user, as settings of the brokers and of a client."""
+"""Implements `cluster(security=...)`: creates certificates, a test user, and the broker and client settings."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _COMMON_NAME_RULES: Final = "RULE:^CN=([^,]*).*$/$1/,DEFAULT"
 def secured_settings(
     security: str, given: Mapping[str, str], directory: Path, hosts: Iterable[str | None]
 ) -> tuple[dict[str, str], ClientCredentials]:
-    """Return the given settings with those of `security`, and the credentials for the first listener.
+    """Add the broker settings that `security` needs to `given`. Return them and the first listener's credentials.
 
-    Certificates are written to `directory`, and name the `hosts`, those of the listeners and the loopback addresses.
-    Raises ConfigError, MissingExtraError.
+    Certificates are written to `directory`. The brokers' certificate is valid for `hosts`, the listeners' hosts and the
+    loopback addresses. Raises ConfigError, MissingExtraError.
     """
     if str(security).lower() not in SECURITY_CHOICES:
         raise ConfigError(f"security={security!r}: give one of {', '.join(SECURITY_CHOICES)}")
@@ -71,7 +71,10 @@ def secured_settings(
 
 
 def _write_certificates(directory: Path, hosts: Iterable[str]) -> tuple[str, str, str]:
-    """Return the PEM files of a new CA, and those of the brokers and the user, each with its key."""
+    """Write a new CA certificate, a broker certificate and a client certificate as PEM, and return the three paths.
+
+    The broker and client files include the private key.
+    """
     import trustme
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 

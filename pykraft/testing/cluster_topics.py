@@ -38,7 +38,7 @@ class StartTopic(NamedTuple):
 
 
 def check_topics(topics: Any) -> None:
-    """Raise FaultError unless the option `topics` has a number of partitions for each name."""
+    """Raise FaultError unless `topics` maps topic names to partition counts."""
     pairs = topics.items() if hasattr(topics, "items") else None
     if pairs is None or not all(isinstance(name, str) and isinstance(count, SupportsIndex) for name, count in pairs):
         raise FaultError(f"topics={topics!r:.100}: give each topic's number of partitions, such as {{'orders': 3}}")
@@ -61,7 +61,7 @@ def recorded_topics(image: MetadataImage, configs: Mapping[ConfigResource, Mappi
 
 
 def replace_topics(controllers: ControllerGroup, topics: Iterable[StartTopic]) -> None:
-    """Delete all topics, even with delete.topic.enable=false, and create these. Raises RejectedError."""
+    """Delete all topics, even with delete.topic.enable=false, then create `topics`. Raises RejectedError."""
 
     def remove(name: str | None) -> None:
         controllers.call(lambda node: node.writer.write(partial(_removals, name), name="reset"))
@@ -74,7 +74,7 @@ def replace_topics(controllers: ControllerGroup, topics: Iterable[StartTopic]) -
         except RejectedError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
-            remove(topic.name)  # A client that still runs has had it created automatically.
+            remove(topic.name)  # A client that is still running has auto-created the topic.
             create()
 
 

@@ -1,7 +1,7 @@
-"""Draws the broker that a Metadata or DescribeCluster response names as the controller.
+"""Chooses the broker that a Metadata or DescribeCluster response reports as the controller.
 
-Kafka draws among all unfenced brokers (KRaftMetadataCache.getRandomAliveBrokerId). A cluster leaves out those that are
-down or have a fault, so that a test's admin client does not wait for them by chance.
+Kafka picks a random unfenced broker (KRaftMetadataCache.getRandomAliveBrokerId). A test cluster also excludes brokers
+that are down or have an injected fault, so that a test's admin client does not hang on one by chance.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The controllers behind a handle: finds the one that serves, and repeats a call after a failover."""
+"""Finds the serving controller among a test's controllers, and retries calls that a failover interrupts."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ T = TypeVar("T")
 class ControllerGroup:
     """The threads of one controller or of a quorum, and their state.
 
-    `serving` returns the controller that reads and changes go to now, if any. `check` raises a failed node's error.
+    `serving` returns the controller that currently handles reads and writes, or None. `check` raises the error of a
+    failed node.
     """
 
     def __init__(
@@ -137,7 +138,7 @@ class ControllerGroup:
         return self.state.history.changes.wait_for(found_while_running, timeout_s)
 
     def migration_state(self) -> str:
-        """Return the state of the migration driver of the only controller, or else of the serving one."""
+        """Return the state of the controller's migration driver. In a quorum, use the serving controller."""
         thread = self.threads[0] if len(self.threads) == 1 else self.serving()
         return "UNINITIALIZED" if thread is None else thread.migration_state
 

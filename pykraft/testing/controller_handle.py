@@ -17,9 +17,10 @@ from pykraft.testing.state import HandleState, QuorumState
 
 
 class Controller(Handle):
-    """One controller, in a thread of its own. `pykraft.testing.controller` starts one; `Handle` has the members.
+    """The test handle of one controller, which runs in its own thread. `pykraft.testing.controller` starts one.
 
-    For a controller of a quorum, the rules, requests and events are those of this node alone, active or not.
+    Most methods come from `Handle`. If the controller is part of a quorum, this handle covers only this node's rules,
+    requests and events, whether or not the node is the active controller.
     """
 
     def __init__(

@@ -60,8 +60,8 @@ class _Run:
 class ControllerThread:
     """Starts, stops and kills a controller, always on the same ports and data. Its methods are thread-safe.
 
-    The controller obeys the rules of its `state` and of its `quorum`, and reports to both. `on_start` is called in its
-    thread each time it is ready.
+    The controller applies the fault rules in `state` and in `quorum`, and reports to both objects. `on_start` is called
+    in the controller's thread each time the controller becomes ready.
     """
 
     def __init__(
@@ -94,7 +94,7 @@ class ControllerThread:
 
     @property
     def node(self) -> Node:
-        """The node of the latest run. Raises ControllerError before the first start."""
+        """The `Node` from the controller's latest start. Raises ControllerError before the first start."""
         if self._runner.node is None:
             raise ControllerError("the controller has not been started")
         return self._runner.node
@@ -119,7 +119,7 @@ class ControllerThread:
 
     @property
     def error(self) -> BaseException | None:
-        """The exception that ended the latest run."""
+        """The exception that has ended the controller since its latest start, or None."""
         return self._run.error
 
     @property
@@ -138,7 +138,7 @@ class ControllerThread:
             raise ControllerError(f"the controller of {self.data_directory} failed: {causes}") from run.error
 
     def reconfigure(self, settings: NodeSettings, config: ControllerConfig) -> None:
-        """Give the next run other settings, with the same node id and data directory."""
+        """Replace the settings for the controller's next start. The node id and data directory must stay the same."""
         self.config = config
         self._runner.reconfigure(config, replace(settings, on_wait=self._on_wait))
 

@@ -1,4 +1,4 @@
-"""The errors of a test's handle."""
+"""The exceptions that the controller and cluster handles of `pykraft.testing` raise."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class ChaosError(PykraftError, AssertionError):
-    """A chaos run has a finding, or no verdict. `report` says which."""
+    """A chaos run has found a problem, or could not reach a verdict. `report` has the details."""
 
     def __init__(self, message: str, report: ChaosReport) -> None:
         super().__init__(message, report)
@@ -32,11 +32,11 @@ class ControllerEndedError(ControllerError):
 
 
 class WaitTimeoutError(ControllerError):
-    """A wait has expired. The message says what came instead."""
+    """A wait has timed out. The message describes what happened instead of the awaited condition."""
 
 
 class ImpossibleWaitError(FaultError, ControllerError):
-    """A wait names an event or a field that does not exist. It is a ControllerError too, as its timeout would be."""
+    """A test waits for an event or a field that does not exist. Like a timeout, this is also a ControllerError."""
 
 
 class RejectedError(ControllerError):

@@ -1,4 +1,4 @@
-"""The public home of `FakeZooKeeper`, an in-memory ZooKeeper for tests of migrations, and of its faults."""
+"""Re-exports `FakeZooKeeper`, an in-memory ZooKeeper for migration tests, and its fault injection types."""
 
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 

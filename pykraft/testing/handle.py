@@ -56,10 +56,11 @@ T = TypeVar("T")
 
 
 class Handle(SetUpCalls):
-    """The members that a `Controller` and a `Quorum` have in common, for use in any thread but a controller's.
+    """The test API that `Controller` and `Quorum` share. Call it from any thread except a controller's own.
 
-    Every name is checked when it is given: FaultError, a ValueError, has the closest right one. A wait that expires
-    raises WaitTimeoutError, and any call raises ControllerError if a controller has failed.
+    An unknown name, such as that of an API or an error, raises FaultError (a ValueError) at once, with the closest
+    valid name. A wait that expires raises WaitTimeoutError, and any call raises ControllerError if a controller has
+    failed.
     """
 
     def __init__(self, threads: Sequence[ControllerThread], state: HandleState) -> None:
@@ -78,7 +79,7 @@ class Handle(SetUpCalls):
 
     @abstractmethod
     def _serving(self) -> ControllerThread | None:
-        """Return the controller that reads and changes go to now, or None while there is none."""
+        """Return the controller that currently handles reads and writes, or None if there is none."""
 
     @property
     def cluster_id(self) -> str:
@@ -92,12 +93,12 @@ class Handle(SetUpCalls):
 
     @property
     def node_id(self) -> int:
-        """The node id of the controller; in a quorum, of the active one."""
+        """The controller's node id. For a quorum, this is the active controller's id."""
         return self._one().config.node_id
 
     @property
     def data_directory(self) -> Path:
-        """The directory with the metadata log of the controller; in a quorum, of the active one."""
+        """The controller's metadata log directory. For a quorum, this is the active controller's directory."""
         return self._one().data_directory
 
     # -- faults ------------------------------------------------------------------------------------------------------
@@ -138,11 +139,11 @@ class Handle(SetUpCalls):
         The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
         A rule of a quorum fires at whichever controller is active.
 
-        `respond`, `change` and `change_request` also take a dictionary of fields. A function that returns None has
-        changed its argument in place.
+        `respond`, `change` and `change_request` take a function or a dictionary of fields. If a function returns None,
+        it is assumed to have changed its argument in place.
 
         Args:
-            api: Kafka's name of the API, or the class of its request, which gives the requests and responses types.
+            api: Kafka's name of the API, or its request class, which lets type checkers infer the message types.
             broker: Select the requests of the broker with this id.
             version: Select this version of the request.
             client_id: Select the requests of this client.
@@ -150,17 +151,17 @@ class Handle(SetUpCalls):
             partition: Select those that concern this partition of `topic`.
             when: Select the requests for which `when(request)` is true.
             times: How often the rule fires; None for always.
-            nth: The number of the first match on which it fires.
-            every: Fire on one match in so many.
+            nth: Start firing at the nth match.
+            every: Fire once per this many matches.
             probability: The chance that it fires on a match.
             optional: Whether the test passes although the rule has never fired.
             error: Respond with this error, or its name; only at `topic` and `partition` if these are given.
-            delay_s: Wait so many seconds before the request is handled.
+            delay_s: Wait this many seconds before the request is handled.
             hold: Hold the request until the rule's `release()`.
             drop: Never respond.
             close: Close the connection.
             lose_response: Let the request take effect, and then close the connection.
-            truncate: Send so many bytes of the response, and close the connection.
+            truncate: Send this many bytes of the response, and close the connection.
             corrupt: Damage the records of a Fetch response in this way.
             respond: `respond(request)` returns the whole response.
             change: `change(request, response)` returns a changed response.
@@ -226,11 +227,11 @@ class Handle(SetUpCalls):
                 operation, and with it the whole transaction.
             applied: Break the connection after the request was applied, not before it is sent.
             stale: A read returns its previous result.
-            delay_s: Wait so many seconds first.
+            delay_s: Wait this many seconds first.
             hold: First wait for the rule's `release()`.
             times: How often the rule fires; None for always.
-            nth: The number of the first match on which it fires.
-            every: Fire on one match in so many.
+            nth: Start firing at the nth match.
+            every: Fire once per this many matches.
             probability: The chance that it fires on a match.
             optional: Whether the test passes although the rule has never fired.
 
@@ -263,11 +264,11 @@ class Handle(SetUpCalls):
                 as `*/quorum-state`; `snapshot` writes part of a snapshot; `delete` removes old snapshots.
             path: Select files; `*` matches any text.
             error: The operating system's name of the error.
-            delay_s: Wait so many seconds first.
+            delay_s: Wait this many seconds first.
             hold: First wait for the rule's `release()`.
             times: How often the rule fires; None for always.
-            nth: The number of the first match on which it fires.
-            every: Fire on one match in so many.
+            nth: Start firing at the nth match.
+            every: Fire once per this many matches.
             probability: The chance that it fires on a match.
             optional: Whether the test passes although the rule has never fired.
 
@@ -349,9 +350,10 @@ class Handle(SetUpCalls):
         self._state.fenced.unfence(broker)
 
     def broker_gate(self, broker_id: int, apis: Iterable[int] = ()) -> Gate:
-        """Return a gate with this handle's rules and journal, for an in-memory broker's listener. Not a stable API.
+        """Return a `Gate` that passes an in-memory broker's requests through this handle's journal and fault rules.
 
-        From then on a quorum's rules and searches for the broker's `apis` match at brokers, and not at controllers.
+        Afterwards, a quorum's rules and request searches for `apis` match at brokers instead of controllers. Not a
+        stable API.
         """
         if self.rules.scope is not None:
             self.rules.scope.broker_apis.update(apis)
@@ -362,7 +364,7 @@ class Handle(SetUpCalls):
     # -- requests and events -----------------------------------------------------------------------------------------
 
     def mark(self) -> Mark:
-        """Return the present moment. With `since=mark`, a wait or a search ignores everything before it.
+        """Mark the current position in the history. A wait or search with `since=mark` ignores everything earlier.
 
         >>> m = c.mark()
         >>> c.fence(2)
@@ -444,10 +446,10 @@ class Handle(SetUpCalls):
         when: Callable[[Request[RequestT, ResponseT]], bool] | None = None,
         **fields: object,
     ) -> Request[RequestT, ResponseT]:
-        """Return the first matching request once it is handled, or with `count=3` the third.
+        """Wait until a matching request has been handled, and return it. With `count=3`, wait for the third match.
 
-        Without `since`, past requests match too. The other options are as in `requests`. The timeout's error lists the
-        requests that came instead.
+        Without `since`, past requests match too. The other options are as in `requests`. On a timeout, the error lists
+        the requests that arrived instead.
         """
         options: dict[str, Any] = {"broker": broker, "version": version, "client_id": client_id, "when": when, **fields}
         return self.wait_requests(api, timeout_s=timeout_s, since=since, count=count, error=error, **options)[-1]
@@ -474,7 +476,10 @@ class Handle(SetUpCalls):
     def find_events(
         self, /, event: EventName | str | None = None, *, since: Mark | str | None = None, **fields: object
     ) -> list[dict[str, object]]:
-        """Return the events with this name and these fields so far, or `since` a mark. `broker` is `broker_id`."""
+        """Return the recorded events that have this name and these field values, optionally only `since` a mark.
+
+        `broker` is short for the field `broker_id`.
+        """
         return EventSearch(self._state, event, since, fields).so_far()
 
     def wait_event(
@@ -487,7 +492,7 @@ class Handle(SetUpCalls):
         count: int = 1,
         **fields: object,
     ) -> dict[str, object]:
-        """Return the first event with this name and these fields, or with `count=3` the third.
+        """Wait for an event with this name and these field values, and return it. With `count=3`, wait for the third.
 
         Without `since`, past events match too. `broker` is short for the field `broker_id`.
         """
@@ -535,8 +540,8 @@ class Handle(SetUpCalls):
     def wait(self, condition: Callable[[MetadataImage], T], timeout_s: float = 10.0) -> T:
         """Call `condition` with the committed image now and after each change, and return its first true result.
 
-        A KeyError counts as false, because the broker or topic may still come; the timeout's error shows it. Other
-        errors of `condition` are raised.
+        A KeyError counts as false, because the broker or topic may appear later. It is included in the error message if
+        the wait times out. Other errors of `condition` are raised.
 
         >>> c.wait(lambda image: not image.brokers[2].fenced and "orders" in image.topics_by_name)
         """
@@ -559,7 +564,7 @@ class Handle(SetUpCalls):
     def _after_change(self) -> None:
         """Run after a set-up operation is committed. `Cluster` overrides this hook to wait for its brokers."""
 
-    # -- brokers and the page ----------------------------------------------------------------------------------------
+    # -- brokers and the web UI --------------------------------------------------------------------------------------
 
     def broker_properties(
         self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object
@@ -581,9 +586,9 @@ class Handle(SetUpCalls):
         return properties
 
     def ui(self) -> str:
-        """Open a live page of the cluster and the requests in a browser, for debugging a test. Returns the link.
+        """Open the web UI in a browser to debug a test, and return its URL. It shows the cluster and requests live.
 
-        The page is served until the process ends. A quorum's page reads the log of the controller that is active now.
+        The page is served until the process ends. For a quorum, it reads the currently active controller's log.
 
         >>> c.ui()
         >>> breakpoint()
@@ -606,7 +611,7 @@ class Handle(SetUpCalls):
 
     @property
     def is_active(self) -> bool:
-        """Whether this controller is the active controller of its quorum; for a quorum, whether any is."""
+        """Whether this controller is the active controller. For a `Quorum`, whether it has an active controller."""
         return any(each.is_active for each in self._threads)
 
     @property
@@ -616,7 +621,7 @@ class Handle(SetUpCalls):
 
     @property
     def is_running(self) -> bool:
-        """Whether the controller runs, or any of a quorum: False after `stop`, `kill`, a crash or a failure."""
+        """Whether any controller of this handle is running. False after `stop`, `kill`, a crash or a failure."""
         return any(each.is_running for each in self._threads)
 
     def wait_end(self, timeout_s: float = 10.0) -> None:
@@ -636,7 +641,7 @@ class Handle(SetUpCalls):
         """Start the controllers that do not run, each in a thread, and wait until they are ready."""
         for each in self._threads:
             each.launch()
-        for each in self._threads:  # Only now: none is ready before a majority runs.
+        for each in self._threads:  # Wait only after launching all: none is ready until a majority runs.
             each.wait_ready(math.inf if timeout_s is None else timeout_s)
 
     def restart(self) -> None:

@@ -50,7 +50,7 @@ class History:
     def __init__(self, controller_ids: Iterable[int], journal: Journal | None) -> None:
         self.controller_ids = frozenset(controller_ids)
         self.not_a_broker: Callable[[int], FaultError] = partial(not_a_broker, controller_ids=self.controller_ids)
-        """Returns the error for a broker with a controller's id."""
+        """A function that builds the error to report when a broker is given a controller's node id."""
         self.external_broker_ids: set[int] = set()
         self.changes = Changes()
         self.journal = Journal() if journal is None else journal
@@ -77,12 +77,12 @@ class History:
 
 
 class Timeline:
-    """The events and the committed images of one controller. `emit` gets each event too."""
+    """Records a controller's events, forwards them to `emit`, and passes its committed images to watchers."""
 
     def __init__(self, history: History, emit: Emit | None = None) -> None:
         self.events: list[dict[str, object]] = []
         self.last_dropped = 0
-        """The number of the latest event that was dropped at the limit."""
+        """The sequence number of the latest event that was discarded to stay within `EVENTS_KEPT_MAX`."""
         self._history = history
         self._emit = emit
         self._watchers: list[Callable[[MetadataImage], None]] = []
@@ -157,7 +157,7 @@ class QuorumFeed:
 
 
 class _Event(dict[str, object]):
-    """An event, which equals a plain dict, with its position in the history."""
+    """An event dict that also carries its sequence number. It compares equal to a plain dict."""
 
     number = 0
 

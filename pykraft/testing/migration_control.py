@@ -15,10 +15,10 @@ from pykraft.testing.errors import ControllerError, WaitTimeoutError
 
 
 class MigrationControl(Explained):
-    """Pauses the migration before states of its driver, which have Kafka's names, and resumes it.
+    """Pauses and resumes the migration driver at chosen states, which have the same names as in Kafka.
 
-    The driver enters a held state but does no work in it. Held at `DUAL_WRITE`, the driver stops writing to ZooKeeper
-    and still sends metadata to the brokers, unless it behaves `like_kafka`.
+    The driver enters a held state but does no work in it. While held at `DUAL_WRITE`, it stops writing to ZooKeeper. It
+    still sends metadata to the brokers, unless the controller has the option `like_kafka`.
     """
 
     def __init__(

@@ -113,7 +113,9 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 
 @pytest.fixture
 def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
-    """A quorum of three controllers: the members of `kraft_controller`, and `.leader`, `.kill_leader()`."""
+    """A quorum of three controllers. It has the interface of `kraft_controller`, plus `.leader` and
+    `.kill_leader()`.
+    """
     _fail_unless(require_host)
     from pykraft.testing.quorum_handle import quorum
 
@@ -275,7 +277,10 @@ def zookeeper(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Gen
 
 @pytest.fixture
 def kafka_cluster(request: pytest.FixtureRequest, _shared_kafka: SharedKafka) -> Generator[KafkaCluster, None, None]:
-    """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`. Shared as `kafka_broker` is."""
+    """A running Kafka cluster: `.bootstrap_servers`, `.brokers`, `.controller`.
+
+    Tests share the cluster under the same conditions as for the fixture `kafka_broker`.
+    """
     from pykraft.testing import real_kafka
 
     options = _real_options(request, "kafka_cluster")
@@ -377,7 +382,10 @@ def _named(request: pytest.FixtureRequest) -> list[str]:
 
 
 def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the options in the mark of a cluster fixture. Fails a test that marks an unused fixture instead."""
+    """Return the options from the pytest mark for the cluster fixture `name`.
+
+    Fails the test if it instead has the mark of another cluster fixture, which it does not use.
+    """
     # A parametrized test can use the other fixture in another of its runs.
     is_exempt = hasattr(request.node, "callspec") or request.node.get_closest_marker(name) is not None
     if not is_exempt:
@@ -407,7 +415,10 @@ def _cluster_of(request: pytest.FixtureRequest) -> Handle | None:
 
 
 def _real_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the options for real brokers, which join the test's cluster unless their mark asks for another kind."""
+    """Return the options for a fixture with real Kafka brokers.
+
+    The brokers join the test's pykraft cluster, if it has one, unless the mark selects another `controller` or `mode`.
+    """
     options = _marked(request, name)
     if options.get("controller", "pykraft") != "pykraft" or options.get("mode", "kraft") != "kraft":
         return options
@@ -474,7 +485,10 @@ def pytest_runtest_teardown() -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
-    """Begin a failure report with what clients have done, and end it with the requests, events and logs of nodes."""
+    """Add sections to a failed test's report: client activity first, and the nodes' requests, events and logs last.
+
+    Also attaches avoided problems and unused marks to the report, for pytest's summary.
+    """
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
     if problems := avoided_problems.take():
@@ -497,7 +511,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Name the marks without effect, and the problems that Kafka's controller would have caused in migrations."""
+    """Report the marks that had no effect, and the migration problems that Kafka's controller would have caused."""
     from pykraft.testing import unused_marks
 
     marked = (report for group in terminalreporter.stats.values() for report in group if hasattr(report, _UNUSED_MARKS))
@@ -513,7 +527,9 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 _READ_MARKS: Final = pytest.StashKey[set[str]]()
-"""The names of the marks that a test's fixtures have read, also of fixtures that it has requested dynamically."""
+"""The stash key for the names of the marks that a test's fixtures have read, including dynamically requested
+fixtures.
+"""
 _UNUSED_MARKS: Final = "pykraft_unused_marks"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (

@@ -43,11 +43,13 @@ _SHARED: Final = frozenset({"_group", "_state", "broker_session_timeout_ms", "ru
 
 
 class Quorum(Handle):
-    """Several controllers that a test treats as one: rules, waits and set-up follow the active controller.
+    """Several controllers that a test treats as one: fault rules, waits and set-up apply to the active controller.
 
-    `controllers` has each by its node id. `voters` is the value of `controller.quorum.voters` for brokers.
-    Controllers that were started separately share no rules and no history: their quorum finds, kills and partitions
-    the leader, and raises FaultError for the rest.
+    `controllers` maps node ids to the individual handles. `voters` is the value of `controller.quorum.voters` for
+    brokers.
+
+    Controllers that were started separately share no rules or history. A `Quorum` built from them can find the leader,
+    kill it and partition the network, but raises FaultError for operations that need the shared state.
     """
 
     def __init__(self, controllers: Mapping[int, Controller], voters: str) -> None:
@@ -79,7 +81,7 @@ class Quorum(Handle):
         emit: Emit | None = None,
         on_start: Callable[[Node], None] | None = None,
     ) -> Quorum:
-        """Assemble a quorum without starting it, for commands. `emit` gets its events. Not a stable API."""
+        """Assemble a quorum without starting it. `emit` receives its events. This is for the CLI, not a stable API."""
         settings, config = nodes[0]
         history = History((each.node_id for _, each in nodes), journal)
         state = QuorumState(history, Rules(settings.seed) if rules is None else rules, emit)
@@ -160,7 +162,7 @@ class Quorum(Handle):
 
 
 def _latest(threads: Sequence[ControllerThread]) -> ControllerThread | None:
-    """Return the active controller. A partitioned leader stays active for a while, so the latest epoch counts."""
+    """Return the active controller with the highest epoch, since a partitioned old leader stays active for a while."""
     return max((each for each in threads if each.is_active), key=lambda each: each.leader_epoch, default=None)
 
 
@@ -176,12 +178,12 @@ def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, *
     Elections are quicker than with Kafka's defaults, unless the options say otherwise.
 
     Args:
-        controllers: Their number.
-        node_id: The id of the first one.
+        controllers: The number of controllers.
+        node_id: The node id of the first controller.
         seed: Makes random values repeatable.
-        **options: Those of `pykraft.testing.controller`. With `zookeeper` the controllers migrate that cluster and take
-            its id. A `data_directory` gets a directory for each node id, unless it already has the data of the quorum's
-            only controller.
+        **options: The options of `pykraft.testing.controller`. With `zookeeper`, the controllers migrate that cluster
+            and use its cluster id. `data_directory` gets a subdirectory for each node id, unless the quorum has a
+            single controller whose data is already there.
 
     Raises the errors of `controller`.
 

@@ -35,7 +35,7 @@ T = TypeVar("T", "KafkaCluster", ZooKeeperNode)
 Start: TypeAlias = Callable[..., AbstractContextManager[T]]
 START_TIMEOUT_S: Final = 120.0
 labs: Final[WeakSet[Lab]] = WeakSet()
-"""The labs of all clusters and ZooKeeper servers, for the report of a failed test."""
+"""The `Lab` (process manager) of each real cluster and ZooKeeper server, so a failed test can show their logs."""
 KAFKA_CONTROLLER_ID: Final = 1
 _LISTENER_KEYS: Final = ("listeners", "inter.broker.listener.name", "listener.security.protocol.map")
 
@@ -48,10 +48,10 @@ class NoKafkaError(PykraftError):
 
 @dataclass
 class KafkaCluster:
-    """Real Kafka brokers: `brokers[0].kill()`, `.start()`, `.stop()`, `.address`; `lab` starts more processes.
+    """A cluster of real Kafka brokers. Each item of `brokers` has `kill()`, `start()`, `stop()` and `address`.
 
-    `controller` is the handle of pykraft's controller, or the process of Apache Kafka's; None in ZooKeeper mode, where
-    `zookeeper` is the server.
+    `controller` is the handle of pykraft's controller, or the process of Apache Kafka's controller. In ZooKeeper mode
+    it is None, and `zookeeper` is the ZooKeeper server. Use `lab` to start more processes.
     """
 
     lab: Lab
@@ -113,9 +113,9 @@ def kafka_cluster(
         brokers: The number of brokers.
         release: Their Kafka release.
         mode: `kraft`, or `zk` or `zookeeper` for ZooKeeper mode.
-        controller: In KRaft mode, a running `Controller` or `Quorum`, `pykraft` for a new one, or `kafka` for Apache
-            Kafka's. The brokers of a `Replay` get the listener and the directories of its `broker_properties`, and
-            the setting `node_id` starts one under a recorded id.
+        controller: The controller for KRaft mode: a running `Controller` or `Quorum`, `pykraft` to start a pykraft
+            controller, or `kafka` to start Apache Kafka's. With a `Replay`, the brokers get their listener and
+            directories as in `Replay.broker_properties`, and the setting `node_id` selects a recorded broker id.
         **overrides: Broker settings with `_` for `.`.
 
     Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
@@ -191,7 +191,10 @@ def _add_brokers(cluster: KafkaCluster, ids: list[int], cluster_id: str, voters:
 
 
 def _broker_ids(handle: Controller | Quorum, brokers: int, extra: dict[str, object]) -> list[int]:
-    """Return free ids, or for a replay the node.id in the settings. Raises ValueError, FaultError."""
+    """Return unused ids for new brokers. For a `Replay`, use the node.id in `extra` if it is set.
+
+    Raises ValueError, FaultError.
+    """
     given = str(extra.get("node.id"))
     if not isinstance(handle, Replay) or not given.isdecimal():
         return free_broker_ids(handle, brokers)
@@ -210,7 +213,10 @@ def _warn_of_old_release(handle: Replay, version: str) -> None:
 
 
 def _broker_of_replay(lab: Lab, place: BrokerPlace, voters: str, extra: dict[str, object]) -> Node:
-    """Start a broker with the listener and the directories of `Replay.broker_properties`, unless `extra` has others."""
+    """Start a real broker that follows a `Replay`, with the listener and the log directories from `place`.
+
+    The settings in `extra` take precedence.
+    """
     data, shared = lab.folder / f"broker-{place.node_id}/data", dict[str, object]()
     if "log.dirs" in extra:
         _format(data, place.cluster_id, place.node_id)  # Or the lab would format the caller's directories.
@@ -252,7 +258,10 @@ class SharedKafka:
         self._stack = ExitStack()
 
     def get(self, start: Start[T], *, fresh: bool = False, **options: Any) -> T:
-        """Return an instance that runs until `close`; a new one with `fresh`, or if a test has stopped a process."""
+        """Return the shared cluster or ZooKeeper for these options, which runs until `close`.
+
+        Starts a new instance on first use, if `fresh` is true, or if a test has stopped one of the shared processes.
+        """
         if "mode" in options:  # Both spellings share an instance.
             options["mode"] = "zookeeper" if is_zookeeper_mode(options["mode"]) else "kraft"
         key = (start, *sorted(options.items()))

@@ -1,4 +1,4 @@
-"""The listener and the log directories with which a real broker takes its place in a replay."""
+"""Configures a real broker's listener and log directories to match a broker in a replayed metadata log."""
 
 from __future__ import annotations
 
@@ -38,9 +38,10 @@ class BrokerPlace(NamedTuple):
         }
 
     def format_directories(self, first: Path) -> str:
-        """Format `first`, and a directory beside it for each further recorded id, and return them as log.dirs.
+        """Format one log directory per recorded directory id, and return the paths as a log.dirs value.
 
-        A directory that is formatted already stays as it is. Raises LogError, OSError.
+        The paths are `first`, `first-2` and so on. Without recorded ids, only `first` is formatted. A directory that is
+        already formatted is left unchanged. Raises LogError, OSError.
         """
         paths = [first, *(first.with_name(f"{first.name}-{n}") for n in range(2, len(self.directory_ids) + 1))]
         formatted = {path: found.directory_id for path in paths if (found := read_meta_properties(path)) is not None}
@@ -53,9 +54,10 @@ class BrokerPlace(NamedTuple):
 
 
 def listener_name(own: BrokerRegistration | None, brokers: Iterable[BrokerRegistration]) -> str:
-    """Return the name of the listener that most recorded brokers have, among those of a broker's `own` registration.
+    """Choose a broker's listener name: of the names in its `own` registration, the most common among `brokers`.
 
-    A broker's Metadata lists only the brokers and leaders that have the listener at which the request has arrived.
+    This matters because a Metadata response lists only the brokers and leaders that have the listener on which the
+    request arrived.
     """
     counts = Counter(listener.name for broker in brokers for listener in broker.listeners)
     names = [*counts] if own is None else [each.name for each in own.listeners]

@@ -1,4 +1,4 @@
-"""The handle of a replay: a recorded log that brokers follow, which a test releases step by step."""
+"""The test handle of a replay, which serves a recorded metadata log to brokers step by step."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ from pykraft.testing.start import directory_or_temporary, node_of, running
 
 WAIT_TIMEOUT_S: Final = 30.0
 HEARTBEAT_INTERVAL_MS: Final = 100
-"""The heartbeat interval of a replay's brokers. It is short, as each step waits for a heartbeat's applied offset."""
+"""The heartbeat interval of a replay's brokers.
+
+It is short because each replay step waits for a heartbeat that reports the new offset as applied.
+"""
 LISTED_CHANGES_MAX: Final = 10
 NO_ZOOKEEPER_MODE: Final = (
     "a ZooKeeper-mode broker does not fetch the metadata log, and a replay sends it no metadata: use a KRaft broker"
@@ -60,19 +63,23 @@ _KINDS_OF_THE_DIAGNOSIS: Final = {"offline-partition": "partition-offline", "fen
 _SUBJECTS: Final = (*Selection._fields, "kind")
 
 Until: TypeAlias = Point | Mapping[str, Any] | Callable[[Change], object]
-"""An offset or a time; or the first change with a `topic`, `partition`, `broker`, `config` and `kind`, or for which a
-function is true."""
+"""The point up to which a replay advances: an offset, a time, or the first matching metadata change.
+
+A change is selected by a predicate, or by a mapping with `topic`, `partition`, `broker`, `config` or `kind`.
+"""
 Brokers: TypeAlias = int | Iterable[int]
 
 
 class Replay(Controller):
-    """A recorded log that looks like an active controller. `pykraft.testing.replay` starts one.
+    """Acts as an active controller that serves a recorded metadata log. `pykraft.testing.replay` starts one.
 
-    Rules, the journal, `read`, `wait` and `ui` are those of a controller, for the part of the log that is released.
-    Set-up methods raise RejectedError. `step`, `advance` and `play` release whole batches and transactions, and return
-    their changes as `log history` words them. With `wait_for`, a broker id or several, they return only when these
-    brokers have fetched and applied the records, and raise WaitTimeoutError after `timeout_s`, as for a broker that
-    the records have killed.
+    Brokers see only the part of the log that the test has released so far. `step`, `advance` and `play` release whole
+    batches and transactions, and return the changes as `log history` describes them. With `wait_for` (one or more
+    broker ids), they block until these brokers have fetched and applied the records. They raise WaitTimeoutError after
+    `timeout_s`, for example if the records have crashed a broker.
+
+    Fault rules, the journal, `read`, `wait` and `ui` work as for a controller, on the released part of the log. Set-up
+    methods raise RejectedError.
     """
 
     def __init__(
@@ -107,12 +114,12 @@ class Replay(Controller):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The address for admin clients and Kafka's tools. They see the released metadata, and cannot change it."""
+        """The address for admin clients and Kafka's tools, which get read-only access to the replayed metadata."""
         return str(self._server.clients_address)
 
     @property
     def offset(self) -> int:
-        """The last offset that is released."""
+        """The last offset that the replay has made visible to brokers."""
         return self._server.cursor.offset
 
     @property
@@ -121,17 +128,20 @@ class Replay(Controller):
         return self._server.cursor.last_offset
 
     def step(self, *, wait_for: Brokers = (), timeout_s: float = WAIT_TIMEOUT_S) -> list[Change]:
-        """Release the next batch or transaction that changes something. After the last one, the result is empty."""
+        """Advance the replay through the next batch or transaction that changes the metadata, and return its changes.
+
+        Returns an empty list if no change is left.
+        """
         return self._release(lambda: self._server.cursor.next_change_offset, math.inf, wait_for, timeout_s)
 
     def advance(
         self, until: Until | None = None, *, wait_for: Brokers = (), timeout_s: float = WAIT_TIMEOUT_S, **subject: Any
     ) -> list[Change]:
-        """Release the log at once through an offset, a time, or the first change that matches; by default to its end.
+        """Make the log visible to brokers up to an offset, a time or the first matching change; by default all of it.
 
-        A change is selected by `topic`, `partition`, `broker` and `config` as in `log history`, and by its `kind`:
-        as keywords, or as a dictionary in `until`. A function in `until` gets each change. Raises LogError, and
-        releases nothing, if the point is past or the log does not have it.
+        Select a change by `topic`, `partition`, `broker` and `config` as in `log history`, and by `kind`. Pass these as
+        keywords, or as a dictionary in `until`. `until` can also be a predicate on changes. Raises LogError, without
+        advancing, if the replay has already passed the target or the log does not contain it.
 
         >>> r.advance(topic="orders", kind="partition-offline", wait_for=1)
         """
@@ -206,11 +216,11 @@ class Replay(Controller):
     def broker_properties(
         self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object
     ) -> BrokerProperties:
-        """Return the properties of a broker that follows the replay, as for a controller.
+        """Return the properties for a broker that follows the replay; see `Handle.broker_properties`.
 
-        Its listener has the name that the recorded brokers have, so that its Metadata lists them. A broker with a
-        recorded id gets a log directory for each recorded one, and in an isolated replay it listens where the log
-        places that node. Raises ConfigError for ZooKeeper mode.
+        The broker uses the recorded brokers' listener name, so that its Metadata responses list them. If the log has a
+        broker with `node_id`, the new broker gets the same log directory ids. With `isolate`, it listens on the local
+        port to which the replay maps that node. Raises ConfigError for ZooKeeper mode.
         """
         check_broker_id(node_id, "node_id")
         if is_zookeeper_mode(mode):
@@ -257,13 +267,19 @@ def last_image(handle: Replay) -> MetadataImage:
 
 
 def excluded_broker(handle: Replay, option: str) -> FaultError | None:
-    """Return the error for a recorded broker that has the replay's node id, if there is one. `option` sets that id."""
+    """Return an error if a broker in the recorded log has the same node id as the replay, or else None.
+
+    The error's message suggests changing the replay's id with `option`.
+    """
     last = last_image(handle)
     return _id_conflict(last, handle.node_id, option=option) if handle.node_id in last.brokers else None
 
 
 def _id_conflict(last: MetadataImage, node_id: int, *, option: str) -> FaultError:
-    """Return the error for a broker with the replay's node id. `option` sets that id, and `last` is the last image."""
+    """Build the error for a broker that has the same node id as the replay.
+
+    The message suggests passing `option` an id that is unused in `last`, the log's final image.
+    """
     also = " and of a recorded broker, as in the log of a combined node" if node_id in last.brokers else ""
     free_id = first_controller_id([node_id, *last.brokers, *last.controllers])
     return FaultError(
@@ -283,7 +299,7 @@ def _listing(changes: Sequence[Change]) -> str:
 
 
 def offset_of(log: StoredLog, point: Point, name: str) -> int:
-    """Convert `point`, an offset or a time, to an offset of the log; a time gives the last offset until then.
+    """Convert `point`, an offset or a time, to a log offset. A time selects the last offset written by that time.
 
     Raises FaultError, LogError, OSError.
     """
@@ -309,13 +325,13 @@ def replay(
 ) -> Iterator[Replay]:
     """Serve a recorded log to brokers until the end of the block. The replay begins paused.
 
-    A broker connects to the addresses in the log, which may be production's. So the voters are mapped to the replay,
-    and all other nodes to local ports at which nothing listens.
+    Brokers connect to the addresses in the log, which may belong to a production cluster. So the voters' addresses are
+    replaced with the replay's, and those of all other nodes with local ports at which nothing listens.
 
     Args:
         log: A path as for `pykraft.open_log`, or the `HOST:PORT` of a running controller, whose log is copied.
         start: The offset or time at which the replay begins; by default the first state of the log.
-        until: The offset or time with whose batch it ends; by default the end of the log.
+        until: The replay ends with the batch at this offset or time; by default the end of the log.
         isolate: With False, the addresses that `hosts` does not map stay as recorded.
         hosts: Maps a recorded host or `host:port` to another.
         node_id: The controller's id; by default that of the log's last leader. No broker can have the same id, so
@@ -325,7 +341,8 @@ def replay(
         port: Its port, or 0 for a free one.
         skip_unknown: Whether to leave out record types that Apache Kafka does not define.
 
-    Raises LogError for the log and its points, and UnmetRuleError at the end for a rule that never applied.
+    Raises LogError if the log, `start` or `until` is invalid. Raises UnmetRuleError at the end of the block for a rule
+    that never applied.
 
     >>> with pykraft.testing.replay("incident.tgz") as r, pykraft.testing.simulated_brokers(r, [1]):
     ...     changes = r.step(wait_for=1)

@@ -1,4 +1,4 @@
-"""The conditions that a test waits for: requests, events and states of the image, each with its timeout's error."""
+"""Finds the requests, events and metadata states that a test waits for, and builds the errors for timeouts."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class RequestSearch:
         return found
 
     def handled(self, count: int) -> list[Request]:
-        """Return the first `count` matches that have been handled, or none while there are fewer."""
+        """Return the first `count` matching requests that have been handled, or an empty list if there are fewer."""
         found = self._handled(count)
         return found if len(found) == count else []
 
@@ -127,7 +127,7 @@ class EventSearch:
         return self._matches()
 
     def first(self, count: int) -> list[dict[str, object]]:
-        """Return the first `count` matches, or none while there are fewer."""
+        """Return the first `count` matching events, or an empty list if there are fewer."""
         found = self._matches()
         return found[:count] if len(found) >= count else []
 

@@ -15,7 +15,9 @@ T = TypeVar("T")
 
 
 class SetUpCalls(Explained, ABC):
-    """Turns each call into an admin request, which a handle delivers in its own way."""
+    """The methods that set up topics and configs for a test. Each builds an admin request, which a subclass
+    delivers.
+    """
 
     @abstractmethod
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
@@ -37,7 +39,7 @@ class SetUpCalls(Explained, ABC):
         """Create a topic; the defaults are `num.partitions` and `default.replication.factor`.
 
         `assignments` lists the broker ids of each partition, and `configs` has Kafka's keys. Like all set-up methods,
-        this one runs the controller's own checks, but passes neither the rules nor the journal. Raises RejectedError.
+        this one runs the controller's own checks, but bypasses fault rules and the journal. Raises RejectedError.
 
         >>> c.create_topic("orders", assignments=[[2, 3], [3, 2]], configs={"min.insync.replicas": 2})
         """

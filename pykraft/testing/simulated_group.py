@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
-"""The time added to the start timeout for each broker. Hundreds take seconds, and much longer on a loaded machine."""
+"""The extra start timeout per broker. Starting hundreds of brokers takes seconds, or much longer under load."""
 HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
 """The seconds that each broker of a group adds to the heartbeat interval.
 
@@ -37,7 +37,7 @@ _running: Final[Counter[tuple[str, int]]] = Counter()
 
 
 class StartBrokers(Protocol):
-    """The type of the fixture `simulated_brokers`, whose options are those of the function of that name."""
+    """The type of the `simulated_brokers` fixture, which takes the options of `pykraft.testing.simulated_brokers`."""
 
     def __call__(self, *controller_and_brokers: Handle | int | Iterable[int], **options: Any) -> list[SimulatedBroker]:
         """Start brokers that run until the end of the test."""
@@ -56,11 +56,11 @@ def simulated_brokers(
     mode: BrokerMode | None = None,
     **settings: Any,
 ) -> Iterator[list[SimulatedBroker]]:
-    """Run simulated brokers until the end of the block, which begins when all are unfenced and know each other.
+    """Run simulated brokers during a `with` block, which is entered once all are unfenced and know each other.
 
     Args:
         controller: The controller or quorum to register with. The brokers of a quorum follow its active controller.
-        brokers: Their ids, or their number, which takes the free ids after the controllers'.
+        brokers: The broker ids, or a number of brokers, which get the free ids above the controllers' ids.
         release: Their Kafka release, such as `3.9.1`; by default that of the cluster's metadata.version.
         kind: Another name for `mode`.
         racks: Their racks, assigned round-robin.
@@ -153,7 +153,10 @@ def _checked_ids(ids: list[int], history: History, *, fetches: bool) -> list[int
 
 
 def _end_sessions(controller: Handle, keys: Iterable[tuple[str, int]]) -> None:
-    """Fence brokers with these ids that an earlier test left behind, so that new ones need not wait for the timeout."""
+    """Fence brokers left over from an earlier test, so that their ids can be reused without a session timeout.
+
+    `keys` has (cluster id, broker id) pairs.
+    """
     ids = [broker_id for _, broker_id in keys]
     unfenced = controller.read(
         lambda image: [each for each in ids if each in image.brokers and not image.brokers[each].fenced]

@@ -93,7 +93,10 @@ def controller(
 
 @contextmanager
 def running(handle: HandleT, *members: Controller, timeout_s: float | None = START_TIMEOUT_S) -> Iterator[HandleT]:
-    """Run the controllers of a handle until the end of the block, and then check its rules and those of `members`."""
+    """Run a handle's controllers during a `with` block, then check that the required fault rules have fired.
+
+    The check covers the rules of `handle` and of `members`.
+    """
     started.update((handle, *members))
     try:
         handle.start(timeout_s=timeout_s)

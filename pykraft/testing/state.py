@@ -20,7 +20,7 @@ STOPPED: Final = "has stopped; start() starts it again"
 
 
 class HandleState:
-    """The rules, requests, events and held brokers of one controller, or of a whole quorum."""
+    """The fault rules, requests, events and forcibly fenced brokers of one controller, or of a whole quorum."""
 
     def __init__(self, history: History, rules: Rules, emit: Emit | None = None) -> None:
         self.history = history
@@ -61,13 +61,13 @@ class HandleState:
             return self._brokers / str(broker_id)
 
     def remove_broker_directories(self) -> None:
-        """Remove what real brokers have stored."""
+        """Delete the temporary log directories of real brokers."""
         self._brokers = None
         self._brokers_lifetime.close()
 
 
 class QuorumState(HandleState):
-    """The state of a quorum, whose controllers report to its `feed`."""
+    """The state that a quorum's controllers share. `feed` merges their events and commits into one timeline."""
 
     def __init__(self, history: History, rules: Rules, emit: Emit | None = None) -> None:
         super().__init__(history, rules, emit)

@@ -1,6 +1,6 @@
-"""Finds the options in a test's own marks that have had no effect, for pytest's summary.
+"""Finds options in a test's pytest marks that had no effect, and reports them in pytest's summary.
 
-A Python warning would fail the tests of users who turn warnings into errors.
+They are not reported as Python warnings, which would fail the tests of users who turn warnings into errors.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def notes_on(
 
 
 def _notes_on_words(mark: pytest.Mark, subject: str) -> Iterator[str]:
-    """Yield a note for each one-word keyword of a mark that is neither an option nor a Kafka setting.
+    """Yield a note for each single-word keyword argument of a mark that is neither an option nor a Kafka setting.
 
-    Longer keywords pass, since real brokers may have plugins with settings of their own.
+    Keywords with underscores are not checked, since they may be settings of a real broker's plugins.
     """
     from pykraft.controller.known_keys import KNOWN
     from pykraft.testing import kafka_cluster, kafka_migration
@@ -60,7 +60,11 @@ def _remedy(name: str, used: list[str], marks: Collection[str]) -> str:
 
 
 def summary(notes_by_run: Iterable[tuple[str, list[str]]]) -> list[str]:
-    """Return a line for each note that all parametrized runs of a test share, since runs may use different fixtures."""
+    """Return the summary lines about marks without effect.
+
+    For a parametrized test, a note is reported only if it applies to every case, since cases may use different
+    fixtures.
+    """
     common: dict[str, set[str]] = {}
     for node_id, notes in notes_by_run:
         common.setdefault(node_id.partition("[")[0], set(notes)).intersection_update(notes)

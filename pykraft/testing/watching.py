@@ -56,7 +56,10 @@ def begin_set_up() -> None:
 
 
 def note_fixture(name: str, started_before: Collection[Handle], *, is_shared: bool) -> None:
-    """Attribute the new handles to a fixture that has just been set up. A shared fixture's rules belong to no test."""
+    """Record that the fixture `name` has started all handles that are not in `started_before`.
+
+    If several tests share the fixture, the existing fault rules are not attributed to the current test.
+    """
     for handle in started:
         if handle not in started_before:
             _started_by.setdefault(handle, name)
@@ -87,9 +90,10 @@ def end_call() -> None:
 
 
 def end_test() -> None:
-    """Remove and check the rules of the test function, and check all rules of the test that `reset` or `stop` dropped.
+    """Remove the fault rules that the test function has added, and check that they have fired.
 
-    Raises UnmetRuleError, or the error of a rule's function, as stopping a controller does.
+    The test's rules that `reset` or `stop` has already removed are checked too. Raises UnmetRuleError, or the error of
+    a rule's function, as stopping a controller does.
     """
     with ExitStack() as cleanup:
         for handle, test_rules in _test_rules.items():
@@ -110,7 +114,10 @@ def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
 
 
 def clusters_with_clients(handles: Iterable[object]) -> list[Any]:
-    """Return the handles that are a `Cluster`, this test's first, without importing the module of `Cluster`."""
+    """Return the `Cluster` instances among `handles`, beginning with those started for the current test.
+
+    Does not import the module that defines `Cluster`.
+    """
     module = sys.modules.get(_CLUSTER_MODULE)
     return sorted(
         (each for each in handles if module and isinstance(each, module.Cluster)),

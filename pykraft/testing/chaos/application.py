@@ -15,11 +15,11 @@ from pykraft.faults.errors import FaultError
 
 INSTANCE_VARIABLE: Final = "PYKRAFT_INSTANCE"
 KILL_TIMEOUT_S: Final = 2.0
-"""The limit of the wait for a killed process group, which unreaped children would keep alive forever."""
+"""How long to wait for a killed process group to disappear. Unreaped children could keep it alive forever."""
 
 
 class Instance:
-    """One instance of the command. It runs in a session of its own, so that signals reach all its processes."""
+    """One instance of the application under test. It has its own session, so signals reach all its processes."""
 
     def __init__(self, name: str, command: Sequence[str], environment: Mapping[str, str], stdout: int | None) -> None:
         self.name = name
@@ -77,7 +77,8 @@ class Instance:
 class Application:
     """The instances of the command under test.
 
-    Each of `values` replaces `{name}` in the arguments, and is also set as the environment variable KAFKA_NAME.
+    Each entry `name: value` of `values` replaces `{name}` in the command's arguments, and sets the environment variable
+    `KAFKA_<NAME>`.
     """
 
     def __init__(self, words: Sequence[str], values: Mapping[str, str], stdout: int | None, instances: int = 1) -> None:
@@ -102,7 +103,7 @@ class Application:
 
     @property
     def exited(self) -> Instance | None:
-        """An instance that has ended by itself, if any; a failed one first."""
+        """An instance that has exited by itself, or None. An instance with a non-zero exit code is preferred."""
         ended = (instance for instance in self.instances if instance.exit_code is not None)
         return max(ended, key=lambda instance: instance.exit_code != 0, default=None)
 

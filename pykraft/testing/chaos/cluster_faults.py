@@ -1,6 +1,6 @@
-"""The faults and chaos runs of a cluster, for its handle and for commands.
+"""Manages a test cluster's injected faults and chaos runs, on behalf of `Cluster` and the CLI.
 
-Chaos runs and the clients' page are imported on use, which saves `pykraft cluster` about 30 ms and 2 MB.
+The modules for chaos runs and the web UI are imported lazily, which saves `pykraft cluster` about 30 ms and 2 MB.
 """
 
 from __future__ import annotations

@@ -27,7 +27,10 @@ from pykraft.ui.record_text import SHOWN_BYTES_MAX
 ROWS_MAX: Final = 200
 """The maximum number of rows shown for each of partitions, groups and faults."""
 LATEST_RECORDS_MAX: Final = 30
-"""The number of partitions, fullest first, that show their latest record. Each costs the read of a whole batch."""
+"""The web UI shows the latest record of at most this many partitions, since each requires reading a whole batch.
+
+The fullest partitions are chosen.
+"""
 _LANES: Final = {
     "on": ["requests"],
     "restart_application": ["application"],

@@ -1,4 +1,4 @@
-"""Kills a transaction coordinator between its decision to commit and the markers."""
+"""Kills a transaction coordinator after it decides to commit, but before it writes the transaction markers."""
 
 from __future__ import annotations
 

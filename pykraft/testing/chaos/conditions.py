@@ -14,7 +14,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 
 
 class BrokerConditions:
-    """The active faults (impairments) of running brokers. Call its methods from any thread but the brokers'."""
+    """Tracks the active faults (impairments) of running brokers. Do not call it from the brokers' thread."""
 
     def __init__(self, brokers: ClusterBrokers) -> None:
         self._brokers = brokers

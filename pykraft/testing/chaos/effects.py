@@ -46,9 +46,10 @@ NO_APPLICATION: Final = "{} is a step for `pykraft chaos`, which starts the appl
 
 
 class Effect(NamedTuple):
-    """A validated fault with its targets chosen. `begin` and `end` carry it out, and may return a note for the report.
+    """A validated fault whose target brokers or partitions have been chosen. `subject` describes these targets.
 
-    `subject` names the brokers or partitions. With `waits_for_controller`, `end` returns only once brokers register.
+    `begin` starts the fault and `end` stops it. Both may return a note for the report. `waits_for_controller` means
+    that `end` needs a working cluster, for example because it waits for restarted brokers to register.
     """
 
     subject: str
@@ -69,7 +70,7 @@ def _subject(fault: f.OfPartitions, found: Sequence[Found]) -> str:
 
 
 class FaultEffects:
-    """Plans the effect of each kind of fault. Any method may be called from any thread but a node's."""
+    """Implements each kind of fault as an `Effect`. Call it from any thread except a broker's or a controller's."""
 
     def __init__(self, handle: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None]) -> None:
         """Prepare to inject faults. `wait_for_metadata` blocks until the brokers know all committed changes."""
@@ -94,12 +95,14 @@ class FaultEffects:
 
     @property
     def rules(self) -> Rules:
-        """The cluster's rules for requests."""
+        """The cluster's fault injection rules for requests."""
         return self._handle.rules
 
     def heal(self) -> None:
-        """Once all faults have ended, start the brokers that are down for another reason, let all replicas fetch, and
-        wait until they are in sync. Raises WaitTimeoutError."""
+        """Start and reconnect all brokers, resume replication, and wait until all replicas are in sync.
+
+        Call this after all injected faults have ended. Raises WaitTimeoutError.
+        """
         for each in self._brokers:
             each.reconnect()
             each.resume_replication()
@@ -165,9 +168,10 @@ class FaultEffects:
         return self._watched(fault, Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end))
 
     def _watched(self, fault: f.OfBroker, effect: Effect) -> Effect:
-        """Wrap an effect so that its `end` returns the note `fault.without_effect` if it had nothing to act on.
+        """Wrap `effect` to detect a fault that affects nothing, such as one at a broker that is not in use.
 
-        The brokers are checked now and when the fault ends.
+        The brokers are checked now and when the fault ends. If neither check shows an effect, `end` returns the note
+        `fault.without_effect`.
         """
         brokers = [self._brokers[broker_id] for broker_id in effect.brokers]
 

@@ -26,12 +26,12 @@ def _now_ms() -> int:
 
 
 class InjectedFault:
-    """A fault that `Cluster.inject` or a schedule has begun. As a context manager it ends with the block.
+    """A fault started by `Cluster.inject` or by a schedule. As a context manager, it ends the fault on exit.
 
-    `number` counts a cluster's faults from 1. `name` and `options` are as given; `brokers` are the ids that it hit, and
-    `description` is a sentence such as "broker 2 is killed". `began_ms` and `ended_ms` are in ms since 1970; the latter
-    is None while the fault lasts. `skipped` is the reason if a schedule's step could not be carried out, and `note`
-    says what went otherwise than the options ask.
+    `number` counts a cluster's faults from 1. `name` and `options` are as given, `brokers` has the ids of the affected
+    brokers, and `description` is a sentence such as "broker 2 is killed". `began_ms` and `ended_ms` are in ms since
+    1970, and `ended_ms` is None while the fault lasts. If a schedule's step could not be carried out, `skipped` has the
+    reason. `note` describes any difference between the requested and the actual effect.
     """
 
     def __init__(self, number: int, fault: Fault, on_end: Callable[[InjectedFault], None]) -> None:
@@ -59,7 +59,7 @@ class InjectedFault:
         self.end()
 
     def end(self) -> None:
-        """End the fault unless it has ended. Returns when the brokers that it had stopped serve again."""
+        """End the fault if it is still active, and wait until any brokers that it stopped are serving again."""
         with self._changing:
             effect = self._abandon()
             if effect is not None and effect.end is not None:
@@ -84,7 +84,7 @@ class InjectedFault:
 
 
 class FaultInjector:
-    """The faults of one cluster. `watchers` are called with a fault at its beginning and its end, from any thread."""
+    """Injects and tracks a cluster's faults. Calls `watchers`, from any thread, when a fault begins or ends."""
 
     def __init__(self, effects: FaultEffects) -> None:
         self.effects = effects
@@ -103,9 +103,9 @@ class FaultInjector:
     def inject(
         self, fault: Fault, *, may_skip: bool = False, plan: Callable[[Fault], Effect] | None = None
     ) -> InjectedFault:
-        """Begin a fault. With `may_skip`, a PykraftError becomes the result's `skipped` instead of being raised.
+        """Start a fault. With `may_skip`, a PykraftError is stored in the result's `skipped` instead of being raised.
 
-        `plan` gives the effect of a fault that is not the cluster's.
+        `plan` replaces `FaultEffects.plan`, for a fault that acts on the application rather than on the cluster.
         """
         with self._lock:
             self._count += 1
@@ -162,7 +162,9 @@ class FaultInjector:
         self.effects.end_aftermath()
 
     def close(self) -> None:
-        """Forget the faults of a cluster that stops, and wait for those that are ending."""
+        """Abandon the active faults because the cluster is stopping. Waits for any fault that is already being
+        ended.
+        """
         self.effects.close()
         with self._lock:
             active, self._active = list(self._active.values()), {}

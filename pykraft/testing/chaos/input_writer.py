@@ -28,13 +28,16 @@ FIRST_RECORD_S: Final = 0.1
 THREADS_MAX: Final = 150
 PENDING_S: Final = 0.3
 PENDING_MIN: Final = 3
-"""A partition is skipped while it has this many unacknowledged records, or `PENDING_S` worth if that is more."""
+"""The lowest limit on a partition's unacknowledged input records. A partition at its limit gets no new records.
+
+The limit is `PENDING_S` times the input rate if that is higher.
+"""
 WRITE_S: Final = 15.0
 """The timeout for writing an input record. A record that times out is not expected in the application's output."""
 POSITIONING_S: Final = 10.0
-"""For this long after the first Fetch, only fetched partitions get records.
+"""For this long after the first Fetch, input is written only to partitions that a consumer has fetched.
 
-A consumer may still be looking up the end offsets of the others.
+The consumer may still be looking up the end offsets of the other partitions.
 """
 
 

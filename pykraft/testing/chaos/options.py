@@ -22,7 +22,7 @@ OutputFunction: TypeAlias = Callable[[], str | bytes | Iterable[object]]
 
 @dataclass(frozen=True, kw_only=True)
 class ChaosOptions:
-    """`Cluster.chaos` describes the options. Raises FaultError if they do not fit together."""
+    """The options of a chaos run, documented at `Cluster.chaos`. Raises FaultError if they are invalid or conflict."""
 
     seed: int | None
     schedule: str | os.PathLike[str] | Schedule | None

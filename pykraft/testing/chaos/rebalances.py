@@ -39,7 +39,7 @@ CLIENT_ID: Final = "pykraft-rebalance"
 HEARTBEAT_INTERVAL_S: Final = 0.1
 RESPONSE_TIMEOUT_S: Final = 5.0
 LEAVE_TIMEOUT_S: Final = 20.0
-"""A member that cannot leave in this time stays until its session expires."""
+"""How long to keep trying to remove a group member. After that, the member stays until its session expires."""
 _VERSIONS: Final = {
     ApiKey.JOIN_GROUP: 5,
     ApiKey.SYNC_GROUP: 3,
@@ -62,10 +62,11 @@ class _AllowedContext(ClientContext):
 
 
 class Rebalancer:
-    """One rebalance of a group with members. Make it in the brokers' thread, and start `run` there.
+    """Forces a non-empty consumer group to rebalance. Create it and start `run` in the brokers' thread.
 
-    Another member joins with the same subscription, consumes nothing, and leaves at `stop`. If it could get no
-    partition, or if the group's assignor needs data that only the application has, a member is removed instead.
+    An extra member joins with the same subscription, consumes nothing, and leaves when `stop` is called. An existing
+    member is removed instead if there is no partition for an extra member, or if the group's assignor needs data that
+    only the application has.
     """
 
     def __init__(self, brokers: ClusterBrokers, group: AnyGroup, offsets_partition: TopicPartition) -> None:
@@ -184,7 +185,7 @@ def _join_like(group: AnyGroup, member_id: str) -> JoinGroupRequestData | Consum
         )
     member = group.members[member_id]
     protocol = group.protocol or ""
-    with suppress(KeyError, ProtocolError):  # Every version begins as version 0 does.
+    with suppress(KeyError, ProtocolError):  # Every version starts with the fields of version 0.
         member_metadata = member.protocols[protocol]
         subscription, end = ConsumerProtocolSubscription.decode_prefix(member_metadata, 0, _VERSION_BYTES)
         if not subscription.user_data or protocol in _STICKY_ASSIGNORS:
@@ -204,11 +205,11 @@ def _join_like(group: AnyGroup, member_id: str) -> JoinGroupRequestData | Consum
 
 
 def application_members(brokers: ClusterBrokers) -> set[str]:
-    """Return the member ids of all groups, without those of a `Rebalancer`; in the brokers' thread."""
+    """Return the member ids of all groups, except members added by a `Rebalancer`. Runs in the brokers' thread."""
     groups = (group for group, _ in brokers.groups())
     return {key for group in groups for key, member in group.members.items() if member.client_id != CLIENT_ID}
 
 
 def are_groups_stable(brokers: ClusterBrokers) -> bool:
-    """Return whether no group with members is in a rebalance; in the brokers' thread."""
+    """Return whether all non-empty consumer groups are stable. Runs in the brokers' thread."""
     return all(group.state_name == STABLE for group, _ in brokers.groups() if group.members)

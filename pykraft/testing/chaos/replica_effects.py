@@ -1,4 +1,4 @@
-"""Carries out the faults that name single replicas and partitions, as those of a recorded incident do."""
+"""Helpers for faults that target listed replicas or partitions, as used to reproduce a recorded incident."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ def named(found: Sequence[Found]) -> str:
 
 
 def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[TopicPartition]) -> bool:
-    """Make leaders drop a follower that no longer fetches from their ISRs, without waiting for it to lag.
+    """Make leaders remove a follower from the ISR once it has stopped fetching, without waiting for the lag timeout.
 
-    Returns whether all running, connected leaders have done so. Call this in the brokers' thread.
+    Returns whether all running, connected leaders have removed it. Call this in the brokers' thread.
     """
     is_done = True
     for broker in (each for each in brokers if each.running and not each.is_cut_off):

@@ -1,7 +1,7 @@
-"""Restarts and pauses the instances of a chaos run's application, one at a time, and waits for their return.
+"""Restarts and pauses the instances of the application under test, one at a time, and waits until they recover.
 
-Requests do not say which instance has sent them. The connections that close with a process were its own, and a group's
-members show whether all instances are there.
+A request does not identify the instance that sent it. So a connection is attributed to an instance if it closes when
+that instance exits, and consumer group membership shows whether all instances are running.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from pykraft.testing.chaos.signals import POLL_INTERVAL_S, Signaller
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 SURVIVAL_S: Final = 3.0
-"""A client that sends a request this long after SIGKILL counts as having survived the kill.
+"""A client that still sends requests this long after SIGKILL counts as having survived the kill.
 
-Before that, the restarted instance may still end it.
+The delay gives the restarted application instance time to terminate a leftover client.
 """
 TAKEOVER_S: Final = 2.0
 """How long an application instance stays paused after its consumer group has removed it."""
@@ -67,7 +67,10 @@ class Restarter:
         self._starting = threading.Lock()
         self._usual_members = 0
         self._counts_connections = len(application.instances) > 1
-        """Whether to count connections to see that all instances work, if there is no group. False after a timeout."""
+        """Whether to wait for a busy connection from each instance, if the application has no consumer group.
+
+        Becomes false once such a wait has timed out.
+        """
         self._left_s: float | None = None
         """When an instance was last restarted or paused; None once the application has recovered."""
         self._peers: AbstractSet[str] = frozenset()
@@ -78,7 +81,7 @@ class Restarter:
         """
 
     def have_all_joined(self) -> bool:
-        """Return whether the groups are stable, with a member for each instance; in the brokers' thread."""
+        """Return whether the groups are stable and have a member for each instance. Runs in the brokers' thread."""
         self._usual_members = len(application_members(self._brokers))
         return self._usual_members >= len(self._application.instances) and are_groups_stable(self._brokers)
 
@@ -190,7 +193,7 @@ class Restarter:
         return None if has_moved else NoEffect.NO_REBALANCE
 
     def _are_all_connected(self) -> bool:
-        """Return whether a broker has a busy connection for each instance; in the brokers' thread."""
+        """Return whether some broker has a busy connection per application instance. Runs in the brokers' thread."""
         return any(len(self._busy_peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
 
     def _busy_peers_of(self, broker: SimulatedBroker) -> set[str]:

@@ -1,4 +1,4 @@
-"""A chaos run: waits for an application, takes its cluster through a schedule, and records the history."""
+"""Drives a chaos run: waits for the application, injects a schedule of faults, and records what the clients do."""
 
 from __future__ import annotations
 
@@ -88,29 +88,34 @@ def chosen_schedule(
 
 
 class ChaosRun:
-    """The run of a `Cluster.chaos` block."""
+    """The handle of a chaos run, which `with cluster.chaos() as run` yields."""
 
     def __init__(self, driver: ChaosDriver) -> None:
         self._driver = driver
 
     @property
     def report(self) -> ChaosReport | None:
-        """The verdict, once the block has ended."""
+        """The report of the chaos run, or None until the `with` block has ended."""
         return self._driver.report
 
     @property
     def is_running(self) -> bool:
-        """Whether the application should go on: the schedule, the healing or the catching up has not ended."""
+        """Whether the chaos run is still in progress, so the application should keep working.
+
+        The run covers the scheduled faults, the cluster's recovery, and the time in which the clients catch up.
+        """
         return not self._driver.done.is_set()
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait until the run has ended, for an application that runs in other threads or processes. Returns whether it
-        has, so `while not run.wait(0.01)` paces a loop."""
+        """Wait up to `timeout_s` for the chaos run to end, and return whether it has ended.
+
+        Use it while the application runs in other threads or processes, or to pace a loop: `while not run.wait(0.01)`.
+        """
         return self._driver.done.wait(timeout_s)
 
 
 class ChaosDriver:
-    """Drives one run from `begin` to `finish`. `done` is set when the application may end."""
+    """Drives a chaos run from `begin` to `finish`. The event `done` is set when the application may exit."""
 
     def __init__(
         self,
@@ -273,9 +278,9 @@ class ChaosDriver:
         return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
 
     def _first_fault_s(self) -> float:
-        """Return the time of the first scheduled fault, less `POLL_S_MAX`.
+        """Return the time of the first scheduled fault, minus `POLL_S_MAX`.
 
-        A consumer that was polling when the fault began has had a response since then.
+        With this margin, a consumer that was polling when the fault began has a Fetch response after the returned time.
         """
         steps = self.runner.schedule.steps
         return self.history.begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
@@ -290,7 +295,7 @@ class ChaosDriver:
                 self.history.lacks_instance = not self._brokers.call(restarter.is_back)
 
     def _catch_up(self) -> None:
-        """Wait until each client has caught up or stalled, and then for the output."""
+        """Wait until each client has caught up or stalled, and then wait for the application's output."""
         history = self.history
         patience_s = self._options.catch_up_s
         if self._restarter is not None:
@@ -316,7 +321,10 @@ class ChaosDriver:
         history.catch_up = clients
 
     def _is_decided(self, clients: CatchUp) -> bool:
-        """Update the clients' progress, and return whether each has caught up or stalled; in the brokers' thread."""
+        """Update the clients' progress, and return whether each has caught up or stalled.
+
+        Runs in the brokers' thread.
+        """
         recorder = self.recorder
         stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
         recorder.follow_bounds(self._topic_ids())
@@ -329,7 +337,7 @@ class ChaosDriver:
         return self._brokers.call(lambda: clients.has_caught_up)
 
     def _wait_for_clients(self, clients: CatchUp, output_interval_s: float) -> bool:
-        """Return whether each client has caught up or stalled before the run was interrupted."""
+        """Wait until each client has caught up or stalled. Return False if the chaos run is interrupted first."""
         while True:
             has_verdict = self._sleep_until(partial(self._is_decided, clients), output_interval_s)
             if not has_verdict and self.runner.interrupted.is_set():
@@ -377,9 +385,11 @@ class ChaosDriver:
     def finish(
         self, crash: str | None = None, exited_s: float | None = None, directory: Path | None = None
     ) -> ChaosReport:
-        """End the run. `exited_s` is the time at which the application has ended by itself, and `crash` says how it has
-        failed. The schedule of a run with a finding is saved in `directory`, by default a temporary one. Raises the
-        error that has ended the run, if any."""
+        """End the chaos run and return its report. If an error has aborted the run, raise that error.
+
+        `exited_s` is the time at which the application exited by itself, and `crash` describes its failure. If the
+        report has findings, the schedule is saved in `directory`, by default a temporary directory.
+        """
         self.runner.interrupted.set()
         if self._restarter is not None:
             self._restarter.end_application()
@@ -414,7 +424,10 @@ class ChaosDriver:
         self.update_history()
 
     def update_history(self) -> History:
-        """Return the history with the faults until now. While the run lasts, call this in the brokers' thread."""
+        """Update the history with the faults injected so far, and return it.
+
+        During the chaos run, call this in the brokers' thread.
+        """
         self.history.ended_s = self.recorder.now_s()
         self.history.faults = [Cause.of(fault) for fault in self._injector.faults if fault.number > self._faults_before]
         return self.history

@@ -1,4 +1,4 @@
-"""Takes a cluster through a schedule in real time, and heals it."""
+"""Injects a schedule's faults into a cluster in real time, and restores the cluster's health afterwards."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _IN_ORDER = (
 
 
 class ApplicationSteps(Protocol):
-    """Carries out the steps that concern the application's process."""
+    """Carries out the schedule steps that restart or pause the application under test."""
 
     def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault: ...
 
@@ -35,11 +35,13 @@ class ApplicationSteps(Protocol):
 
 
 class ScheduleRunner:
-    """Injects each fault of a schedule at its time, in its own thread because shutdowns and restarts are slow.
+    """Injects each fault of a schedule when it is due. Each gets a thread, because shutdowns and restarts are slow.
 
-    A step that does not fit the cluster's state at that moment is skipped. Setting `interrupted` ends `run` early. The
-    callback `aim` gets each fault when it is due, and returns the fault to inject, which `schedule` then records, or
-    None to leave the step out. Steps that act on the `application` run one after the other.
+    A step that does not fit the cluster's current state is skipped. Setting `interrupted` ends `run` early. Steps that
+    act on the `application` run one after the other.
+
+    The callback `aim` can adjust a fault just before it is injected, or return None to omit the step. The attribute
+    `schedule` is updated with the adjusted fault.
     """
 
     def __init__(

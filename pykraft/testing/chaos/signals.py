@@ -21,12 +21,15 @@ from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 IN_FAULT_S: Final = 0.3
-"""How long a SIGTERM during a fault is put off for the application to do some work, which the fault may prevent."""
+"""How long to wait for application activity before sending SIGTERM while a fault is active.
+
+The wait is short because the fault may keep the application from doing any work.
+"""
 POLL_INTERVAL_S: Final = 0.05
 
 
 class Signaller:
-    """Watches the application's requests to time a signal.
+    """Watches the application's requests to choose the moment for a signal such as SIGKILL.
 
     Except for `wait_fired` and its wait conditions, all methods run in the brokers' thread.
     """
@@ -76,18 +79,18 @@ class Signaller:
         return trap.fired_at
 
     def _may_commits_fail(self) -> bool:
-        """Return whether a timed fault is active that could fail commits.
+        """Return whether a fault with a duration is active, which could make the application's commits fail.
 
-        Request rules can be overridden, so they do not count.
+        Faults of the kind `on` do not count, because the request rules of this class take precedence over them.
         """
         lasting = (fault for fault in self._injector.faults if fault.ended_ms is None)
         return any(fault.name != On.name and fault.options.get("for_s") for fault in lasting)
 
     def _set_trap(self, trap: Trap) -> list[Rule[Any]]:
-        """Add and return the rules that intercept Produce and OffsetCommit requests for `trap`.
+        """Add and return the fault rules that intercept Produce and OffsetCommit requests for `trap`.
 
-        They come first, so that no rule of the schedule delivers a held write, or fails the commit at which the
-        application gets its signal.
+        They take precedence over the schedule's rules. Those could otherwise deliver a write that must be held back, or
+        fail the commit that triggers the signal.
         """
         self._trap = trap
         cluster_rules = self._injector.effects.rules
@@ -121,9 +124,7 @@ class Signaller:
         self._on_moment(moment)
 
     def _holds_results(self, topic: str) -> bool:
-        """Return whether a topic holds the application's output or intermediate results, as a
-        repartition topic does.
-        """
+        """Return whether a topic holds the application's output, or intermediate results (a repartition topic)."""
         if not self._options.has_output or topic in self._options.output_topics:
             return True
         return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)

@@ -24,7 +24,7 @@ def _shares_a_partition(broker: SimulatedBroker, brokers: ClusterBrokers) -> boo
 
 
 def _lacks_metadata(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
-    """Return whether a broker's metadata is behind another broker's, or no broker is current to compare it with."""
+    """Return whether a broker's metadata lags another broker's. Also true if all brokers are stale or down."""
     offset = server_of(broker).state.metadata_log.image.offset
     return offset < brokers.image().offset or all(other.is_metadata_stale or not other.running for other in brokers)
 
@@ -37,4 +37,4 @@ SIGNS: Final[Mapping[NoEffect, Callable[[SimulatedBroker, ClusterBrokers], bool]
     NoEffect.NO_CONSUMER: lambda broker, _: clients_of(broker).listener.faults.has_held_fetch,
     NoEffect.NO_METADATA_REQUEST: lambda broker, _: clients_of(broker).listener.faults.has_sent_empty_metadata,
 }
-"""Maps each reason why a fault may have no effect to a check that is true if the fault did affect a running broker."""
+"""For each `NoEffect` reason, a predicate that rules the reason out: true if the fault affected the running broker."""

@@ -103,7 +103,7 @@ class Targets:
         return found[partition_for(transactional_id, len(found))]
 
     def brokers(self, fault: OfBroker) -> list[int]:
-        """Return the ids that the option `broker` selects. Raises FaultError."""
+        """Return the ids of the brokers that the fault's `broker` option selects. Raises FaultError."""
         if isinstance(fault.broker, int):
             return [self._brokers[fault.broker].broker_id]
         if fault.broker == "all":

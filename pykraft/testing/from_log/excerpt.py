@@ -24,16 +24,17 @@ PARTITIONS_ASSUMED_MAX: Final = 10_000
 
 
 class RecordedState(NamedTuple):
-    """The metadata to start a cluster with, and a sentence for each thing that is assumed and not recorded."""
+    """The metadata to start a cluster with, and descriptions of the assumptions made to fill gaps in the log."""
 
     image: MetadataImage
     assumed: Sequence[str] = ()
 
 
 def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
-    """Return the image with brokers unfenced and partitions added where a partial log dump may lack their records.
+    """Fill the gaps in an image from a partial log dump: unfence brokers and add partitions whose records may be
+    missing.
 
-    `coverage` is None for a complete log, whose image stays as it is.
+    `coverage` is None for a complete log, whose image is returned unchanged.
     """
     if coverage is None or not coverage.may_lack_changes(0, image.offset):
         return RecordedState(image)
@@ -85,7 +86,7 @@ def _partitions_min(topic: TopicImage) -> int:
 
 
 def _filled(topic: TopicImage, running: Sequence[int]) -> TopicImage:
-    """Return the topic with its missing partitions added, fully in sync and with the others' replica count."""
+    """Return the topic with its missing partitions added. They get the topic's replication factor and a full ISR."""
     size = max((len(state.replicas) for state in topic.partitions.values()), default=1)
     partitions = {}
     for index in range(_partitions_min(topic)):

@@ -67,7 +67,7 @@ def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:
 
 
 def _bootstrap_undone(image: MetadataImage, wanted: MetadataImage) -> Iterator[ApiMessageAndVersion]:
-    """Yield the records that remove the features and configs that a new cluster has, and the recorded one had not."""
+    """Yield records that remove the bootstrap features and configs that the recorded cluster did not have."""
     for name in image.features.keys() - wanted.features.keys():
         yield ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=0), 0)
     if not wanted.features.get(ELR_VERSION):
@@ -82,7 +82,7 @@ def _adapted(state: PartitionRegistration, wanted: MetadataImage) -> PartitionRe
     if (state.elr or state.last_known_elr) and not wanted.is_elr_enabled:
         # Without the feature, the last replicas that had all committed records stay in the ISR.
         state = replace(state, isr=state.isr or state.elr or state.last_known_elr, elr=(), last_known_elr=())
-    if state.leader_epoch < 0:  # An excerpt does not tell it.
+    if state.leader_epoch < 0:  # A partial log dump may lack the leader epoch.
         state = replace(state, leader_epoch=0)
     if state.directories and not wanted.metadata_version.is_directory_assignment_supported:
         state = replace(state, directories=())

@@ -1,4 +1,4 @@
-"""Chooses what a cluster takes over from a recorded image, and says what it leaves out."""
+"""Selects the recorded metadata that `cluster(from_log=...)` copies, and describes what it leaves out."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerPlace, brok
 log = logging.getLogger(__name__)
 
 REPLICAS_PER_MS: Final = 3
-"""The brokers share one thread, which loads at least this many replicas in a millisecond, also on a busy machine."""
+"""A lower bound on the replicas that the brokers' shared thread loads per millisecond, even on a busy machine."""
 LOAD_PATIENCE: Final = 20
 """The timeout for loading the metadata, as a multiple of the estimated loading time."""
 IMAGE_BYTES_PER_RECORD: Final = 500
@@ -54,18 +54,19 @@ _CLUSTER_ACTION: Final = (AclOperation.CLUSTER_ACTION, AclOperation.ALL)
 
 
 class Shape:
-    """The part of a recorded cluster that a cluster of pykraft's starts with.
+    """The brokers and metadata that a test cluster copies from a recorded cluster.
 
-    `release` is the Kafka release to behave like, and `fenced` are the ids of the brokers that are down. `left_out` has
-    a sentence for each thing that differs from the recorded cluster.
+    `release` is the Kafka release to behave like, and `fenced` has the ids of the brokers that are down. `left_out`
+    describes each difference from the recorded cluster.
     """
 
     def __init__(
         self, image: MetadataImage, release: str | None = None, *, authorizer: bool = False, assumed: Sequence[str] = ()
     ) -> None:
-        """Select what to take over from `image`. With a `release`, its features replace the recorded ones.
+        """Select the metadata to copy from `image`. Raises ConfigError.
 
-        `assumed` lists the assumptions that were made to complete a partial log dump. Raises ConfigError.
+        If `release` is given, its default feature levels replace the recorded levels. `assumed` lists the assumptions
+        that were made to complete a partial log dump.
         """
         if not image.brokers and assumed:
             raise ConfigError(f"the excerpt names no broker up to offset {image.offset}: give the whole dump")
@@ -82,7 +83,7 @@ class Shape:
         self.configs = self._configs(release_named(self.release))
         self.acls = dict(image.acls)
         self.adds_broker_acl = False
-        """Whether the brokers need an ACL that the log lacks."""
+        """Whether to add an ACL, beyond the recorded ACLs, that allows ClusterAction to the brokers."""
         if authorizer:
             self._let_brokers_in()
         elif image.acls:
@@ -129,7 +130,10 @@ class Shape:
             )
 
     def _out_of_sync(self) -> dict[int, set[TopicPartition]]:
-        """Return the replicas outside the ISR of each running broker. A fenced broker catches up when it starts."""
+        """Return the partitions in which each unfenced broker is out of the ISR, by broker id.
+
+        Fenced brokers are omitted, so they catch up when they are started.
+        """
         by_broker = defaultdict[int, set[TopicPartition]](set)
         for topic in self.image.topics_by_id.values():
             for number, state in topic.partitions.items():

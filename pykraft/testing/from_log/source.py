@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
 
 LogSource: TypeAlias = "str | os.PathLike[str] | RecordedLog"
-"""A path as for `pykraft.open_log`, its result, or the `HOST:PORT,…` of running controllers."""
+"""A path that `pykraft.open_log` accepts, an already opened log, or the `HOST:PORT,…` of running controllers."""
 
 _HEAD_BYTES: Final = 1024
 _GZIP_ONLY: Final = 16 + zlib.MAX_WBITS
@@ -42,10 +42,10 @@ def recorded_state(
     security: ClientSecurity | None = None,
     progress: Progress | None = None,
 ) -> RecordedState:
-    """Return the metadata at the end of a log or at `until`, without an open transaction; or that of a ZooKeeper dump.
+    """Return the metadata of a log at `until` (by default at its end), or the metadata in a ZooKeeper dump.
 
-    A topic that is being created at `until` has all its partitions.
-    Raises ConfigError, LogError, NodeRequestError, ZnodeError, OSError.
+    The records of an unfinished metadata transaction are excluded. A topic that is being created at `until` gets all
+    its partitions. Raises ConfigError, LogError, NodeRequestError, ZnodeError, OSError.
     """
     if isinstance(source, MetadataImage) or (isinstance(source, str | os.PathLike) and _is_dump(Path(source))):
         if until is not None:
@@ -74,7 +74,10 @@ def opened(
     skip_unknown: bool = False,
     security: ClientSecurity | None = None,
 ) -> StoredLog:
-    """Open a log. That of a running quorum is copied into the empty `directory`. Raises as `recorded_state` does."""
+    """Open a metadata log. If `source` is a running quorum, first copy its log into the empty `directory`.
+
+    Raises the same errors as `recorded_state`.
+    """
     if isinstance(source, StoredLog):
         return source
     if isinstance(source, RecordedLog):
@@ -92,7 +95,7 @@ def opened(
 
 
 def controller_addresses(text: str) -> list[str]:
-    """Return the addresses in a text that is `HOST:PORT,…` and names no file; otherwise none."""
+    """Parse `text` as `HOST:PORT,…`. Return an empty list if it has another form or is a file path."""
     try:
         return [] if "/" in text or Path(text).exists() else [str(HostPort.parse(each)) for each in text.split(",")]
     except AddressError:
@@ -100,7 +103,7 @@ def controller_addresses(text: str) -> list[str]:
 
 
 def _is_dump(path: Path) -> bool:
-    """Return whether a file is a JSON object whose first key is the path of a znode, or a line of a typed dump."""
+    """Return whether a file starts like a ZooKeeper dump, either raw (`{"/`) or typed (`{"path":"/`)."""
     if not path.is_file():
         return False
     with path.open("rb") as file:

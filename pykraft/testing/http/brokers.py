@@ -33,7 +33,7 @@ class BrokerProcess(TypedDict):
 
 
 class ClusterDescription(TypedDict):
-    """How clients connect, and the brokers."""
+    """The cluster's bootstrap servers, id and brokers."""
 
     bootstrap_servers: Annotated[str, about("the value of bootstrap.servers", "127.0.0.1:9092,127.0.0.1:9093")]
     cluster_id: responses.Id
@@ -87,7 +87,7 @@ def start_broker(cluster: Cluster, arguments: Start) -> BrokerProcess:
 
 @BROKERS.add("POST /brokers/{broker}/pause_replication", example={"broker": 2})
 def pause_replication(cluster: Cluster, arguments: OneBroker) -> BrokerProcess:
-    """Make a broker a follower that lags: it stops fetching from leaders."""
+    """Stop a broker from fetching from partition leaders, so that its follower replicas fall behind."""
     broker = _numbered(cluster, arguments)
     broker.pause_replication()
     return _state(broker)

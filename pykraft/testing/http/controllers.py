@@ -75,7 +75,7 @@ async def list_controllers(handle: Controller | Quorum, arguments: Waiting, give
 
 @CONTROLLERS.add("GET /leader", example={"wait_s": 10})
 def wait_leader(handle: Controller | Quorum, arguments: LeaderWait) -> responses.Controller:
-    """Return the active controller; with `other_than`, its successor."""
+    """Return the active controller. With `other_than`, wait until a different controller is active."""
     old = None if arguments.other_than is None else _numbered(handle, arguments.other_than)
     return _state(_quorum(handle).wait_leader(other_than=old, timeout_s=arguments.wait_s))
 
@@ -88,13 +88,15 @@ def kill_leader(handle: Handle, arguments: Arguments) -> responses.Controller:
 
 @CONTROLLERS.add("POST /controllers/{node_id}/kill", example={"node_id": 1})
 def kill_controller(handle: Controller | Quorum, arguments: OneController) -> None:
-    """Kill a controller as SIGKILL would. The process and the control interface stay."""
+    """Kill a controller as SIGKILL would. The pykraft process and its HTTP control interface keep running."""
     _numbered(handle, arguments.node_id).kill()
 
 
 @CONTROLLERS.add("POST /controllers/{node_id}/stop", example={"node_id": 1})
 def stop_controller(handle: Controller | Quorum, arguments: OneController) -> None:
-    """Shut a controller down as SIGTERM would: a leader resigns first. A single controller loses its rules."""
+    """Shut a controller down as SIGTERM would: a leader resigns first. A standalone controller loses its fault
+    rules.
+    """
     _numbered(handle, arguments.node_id).stop()
 
 
@@ -145,7 +147,9 @@ def _quorum(handle: Handle) -> Quorum:
 
 @MIGRATION.add("GET /migration")
 def wait_migration(handle: Handle, arguments: StateWait) -> responses.Migration:
-    """Return the state of the migration; with `wait_s`, once it is in a `state` or `held`."""
+    """Return the migration's state. With `wait_s`, first wait until it reaches `state`, or is paused if `held`
+    is set.
+    """
     if arguments.state is not None:
         handle.migration.wait(arguments.state, arguments.wait_s)
     elif not arguments.held and arguments.wait_s:

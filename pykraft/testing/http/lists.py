@@ -1,4 +1,4 @@
-"""Filters and waits that all lists of the control interface have."""
+"""Filtering and waiting, shared by the routes of the HTTP control interface that return lists."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def filters(item: type) -> type[Waiting]:
 
 
 def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], list[Item]]:
-    """Return a function that selects the items with the values of the `filters`. Raises FaultError."""
+    """Return a function that keeps the items whose fields match the request's query parameters. Raises FaultError."""
     wanted = {}
     for name, text in given.items():
         if name not in arguments.__struct_fields__:

@@ -53,7 +53,7 @@ class EventFilters(Since):
 
 @OBSERVATIONS.add("GET /mark", needs_start=False)
 async def mark(handle: Handle, arguments: Arguments) -> responses.Mark:
-    """Return a mark of this moment, for `since`."""
+    """Return a mark for the current moment. Pass it as `since` to ignore earlier requests and events."""
     return {"mark": str(handle.mark())}
 
 
@@ -79,7 +79,10 @@ def list_requests(handle: Handle, arguments: RequestFilters, given: Given) -> li
 
 
 def _latest(requests: Sequence[Request]) -> list[msgspec.Raw]:
-    """Encode the latest requests as JSON, up to the limits on count and size. One can have thousands of partitions."""
+    """Encode the latest requests as JSON, up to the limits on count and size.
+
+    The size limit is needed because a single request can have thousands of partitions.
+    """
     encoded: list[msgspec.Raw] = []
     size = 0
     for request in reversed(requests[-REQUESTS_SHOWN_MAX:]):

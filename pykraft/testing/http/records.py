@@ -104,7 +104,7 @@ def list_records(cluster: Cluster, arguments: OfTopic) -> list[TopicRecord]:
 
 @RECORDS.add("GET /groups/assigned", example={"group": "billing"})
 def wait_assigned(cluster: Cluster, arguments: OfGroup) -> list[AssignedPartition]:
-    """Wait until a group is stable and has partitions, and list them."""
+    """Wait until a consumer group is stable and has an assignment, then list the assigned partitions."""
     members = cluster.wait_assigned(arguments.group, timeout_s=arguments.wait_s).items()
     return [{"member_id": key, "topic": topic, "partition": index} for key, own in members for topic, index in own]
 
@@ -123,7 +123,8 @@ class Reset(Arguments):
 @RECORDS.add("POST /reset")
 def reset(cluster: Cluster, arguments: Reset) -> None:
     """Prepare for the next test: remove rules and faults, and start stopped nodes. With `data`, also remove topics,
-    groups and transactions, and create the topics of the start again. With `records`, only empty the topics."""
+    groups and transactions, and recreate the initial topics. With `records`, only empty the topics.
+    """
     cluster.reset(data=arguments.data, records=arguments.records)
 
 

@@ -1,4 +1,4 @@
-"""The routes of `pykraft log serve` that release the recorded log."""
+"""The HTTP routes of `pykraft log serve` that advance the replay of a recorded metadata log."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ REPLAY: Final = Routes("Replay of pykraft log serve")
 
 
 class Position(TypedDict):
-    """Where the replay is."""
+    """The replay's current offset and final offset."""
 
     offset: Annotated[int, about("the last offset that is released", 75)]
     last_offset: Annotated[int, about("the offset with which the replay ends", 434)]
 
 
 class Progress(Position):
-    """Where the replay is, and what was released."""
+    """The replay's position, and the metadata changes that the request has made visible to brokers."""
 
     changes: Annotated[
         list[dict[str, Any]], about("as `log history --json` prints them", [{"kind": "broker-fenced", "offset": 75}])
@@ -29,7 +29,7 @@ class Progress(Position):
 
 
 class Subject(msgspec.Struct, forbid_unknown_fields=True):
-    """The first change that matches all given fields."""
+    """Selects the metadata change at which to stop: the first that matches all given fields."""
 
     topic: str | None = None
     partition: Int32 | None = None
@@ -53,19 +53,19 @@ class Advance(Step):
 
 @REPLAY.add("GET /replay")
 def describe_replay(replay: Replay, arguments: Arguments) -> Position:
-    """Return the last `offset` that is released."""
+    """Return the replay's position. `offset` is the last offset that brokers can fetch."""
     return {"offset": replay.offset, "last_offset": replay.last_offset}
 
 
 @REPLAY.add("POST /replay/step")
 def step_replay(replay: Replay, arguments: Step) -> Progress:
-    """Release the next batch or transaction that changes something."""
+    """Advance the replay through the next batch or transaction that changes the metadata."""
     return _progress(replay, replay.step(wait_for=arguments.wait_for, timeout_s=arguments.wait_s))
 
 
 @REPLAY.add("POST /replay/advance", example={"until": {"topic": "orders"}})
 def advance_replay(replay: Replay, arguments: Advance) -> Progress:
-    """Release the log through `until`, or to its end."""
+    """Advance the replay through `until`, or to the end of the log."""
     until = msgspec.structs.asdict(arguments.until) if isinstance(arguments.until, Subject) else arguments.until
     pace = float("inf") if arguments.pace is None else arguments.pace
     return _progress(replay, replay.play(pace, until, wait_for=arguments.wait_for, timeout_s=arguments.wait_s))

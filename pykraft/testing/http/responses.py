@@ -19,7 +19,7 @@ class Error(TypedDict):
 
 
 class Identity(TypedDict):
-    """The cluster, and its controller; of several, the active controller."""
+    """Identifies the cluster and its controller. In a quorum, this is the active controller."""
 
     node_id: Annotated[int, about("the controller's node id", 1)]
     cluster_id: Id
@@ -50,7 +50,7 @@ class Rule(TypedDict):
 
 
 class Mark(TypedDict):
-    """A point in time."""
+    """A position in the history of requests and events, to pass as `since`."""
 
     mark: Annotated[str, about("the value for `since`; opaque, and safe in a URL", "4f1c-17")]
 

@@ -1,7 +1,7 @@
-"""Tables of routes, and their dispatch.
+"""Route tables and request dispatch for the HTTP control interface.
 
-A route is a function `(target, arguments) -> response`. Its annotations and its docstring are its only definition:
-the checks of a request, the OpenAPI document and the table in the documentation follow from them.
+A route is a function `(target, arguments) -> response`. Request validation, the OpenAPI document and the route table in
+the documentation are all derived from the function's annotations and docstring.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ WAIT_S_MAX: Final = 600.0
 Int32: TypeAlias = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=WAIT_S_MAX)]
 Given: TypeAlias = Mapping[str, Any]
-"""The query or the body as it was sent. A route with this third parameter accepts names beyond its `Arguments`."""
+"""The raw query parameters or JSON body of an HTTP request.
+
+A route function that takes this as its third parameter also accepts keys that its `Arguments` do not declare.
+"""
 Function = TypeVar("Function", bound=Callable[..., object])
 
 STATUSES: Final[Mapping[type[PykraftError], HTTPStatus]] = {
@@ -44,8 +47,11 @@ STATUSES: Final[Mapping[type[PykraftError], HTTPStatus]] = {
 
 
 class Arguments(msgspec.Struct):
-    """The input of a route. A field that the path names comes from there, any other from the JSON body of a POST, or
-    else from the query."""
+    """The base class for the input of an HTTP route.
+
+    Path parameters come from the URL's path. Other fields come from the JSON body of a POST, or from the query string
+    for other methods.
+    """
 
 
 def about(description: str, *examples: object, words: Iterable[str] = ()) -> Meta:
@@ -56,7 +62,7 @@ def about(description: str, *examples: object, words: Iterable[str] = ()) -> Met
 
 @dataclass(frozen=True)
 class Route:
-    """A method and a path such as `/rules/{rule}`, with its function. `example` has values of the arguments."""
+    """An HTTP method and a path such as `/rules/{rule}`, with the handler function. `example` has sample arguments."""
 
     method: str
     path: str
@@ -174,7 +180,10 @@ class Routes:
 
 
 class Dispatcher:
-    """Responds to HTTP requests by calling the routes of `tables` with a target. `started` is set once that runs."""
+    """Dispatches HTTP requests to the routes in `tables`, which get `target` as their first argument.
+
+    Routes that need a running target wait for the event `started`.
+    """
 
     def __init__(self, target: object, tables: Iterable[Routes], started: trio.Event | None = None) -> None:
         self._started = started

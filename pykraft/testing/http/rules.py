@@ -54,7 +54,7 @@ _EXAMPLES: Final[Mapping[str, Json]] = {
 
 
 def _add_kind(kind: Kind) -> None:
-    """Add the route of a kind of rule. Its body has the options of that kind."""
+    """Register the POST route that creates fault rules of this kind, with the rule's options as the JSON body."""
     parameters = inspect.signature(kind.add).parameters
     fields: list[Any] = []
     for name, (form, meaning) in kind.words.items():
@@ -104,7 +104,7 @@ async def clear_rules(handle: Handle, arguments: Arguments) -> None:
 
 @RULES.add("GET /rules/{rule}", example={"rule": 1, "wait_s": 10}, needs_start=False)
 async def wait_rule(handle: Handle, arguments: RuleWait) -> responses.Rule:
-    """Return a rule; with `wait_s`, once it has fired as often as `times` says."""
+    """Return a fault rule. With `wait_s`, first wait until it has fired as often as its `times` option specifies."""
     rule = _numbered(handle, arguments.rule)
     if arguments.wait_s is not None:
         await until(lambda: rule.is_done or rule.failure, arguments.wait_s)

@@ -1,4 +1,4 @@
-"""Runs the controllers of a command behind a handle, and serves the control interface for them."""
+"""Runs controllers for a CLI command through a test `Handle`, and serves their HTTP control interface."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ class ControlSettings:
 
 
 def all_tables(*more: Routes) -> list[Routes]:
-    """Return the routes of a handle, `more` routes, and the route that describes them all.
+    """Return the standard route tables, the tables in `more`, and a table with `GET /openapi.json`.
 
-    A route of a later table takes the place of an earlier one with its method and path.
+    If two routes have the same method and path, the later table wins.
     """
     own = Routes("Description")
     tables = [RULES, OBSERVATIONS, SET_UP, CONTROLLERS, MIGRATION, *more, own]
@@ -90,10 +90,11 @@ async def serve_handle(
     fault_plan: Path | None = None,
     tables: Sequence[Routes] = (),
 ) -> None:
-    """Start the handle that `make` returns, and stop it when cancelled. `tables` are routes besides a handle's.
+    """Run the handle that `make` returns until cancelled, with an HTTP control interface if `control` is given.
 
-    Raises ListenError, FaultError for the plan, and the error that ends a controller. In a quorum, a controller that
-    is killed or that a rule ends only stays down.
+    `tables` has additional routes. Raises ListenError, FaultError for an invalid `fault_plan`, and the error of a
+    failed controller. In a quorum, a controller that is killed, or crashed by a fault rule, stays down without raising
+    an error.
     """
     interface = None if control is None else await open_control(control)
     handle = make(emit if interface is None else with_ready(emit, **interface.reported))

@@ -1,4 +1,4 @@
-"""Rephrases the migration orchestrator's reasons to wait for the author of a test; no IO.
+"""Rewrites the orchestrator's explanations of a blocked migration so that they suit a test's author. Does no IO.
 
 The original messages address an operator, who has a plan file, shell commands and firewalls.
 """
@@ -23,7 +23,7 @@ _TEXTS: Final = {
     Wait.UNSEEN_CONTROLLER: "{sign}, although this migration has stopped its controllers",
     Wait.LOG_UNREADABLE: "the quorum does not serve its log, and a rollback may lose data: {error}",
 }
-"""The messages that a test gets instead of those for an operator, by reason to wait."""
+"""Maps a reason why the migration waits to the message that tests show instead of the message for operators."""
 
 _REMEDIES: Final = {
     Wait.NOT_RUNNING: _START_NODE,
@@ -45,7 +45,7 @@ _REMEDIES: Final = {
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
     Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
 }
-"""The advice for a test's author, by reason to wait. Reasons that are not listed get no advice."""
+"""Maps a reason why the migration waits to advice for a test's author. Unlisted reasons get no advice."""
 
 
 def step_for_test(step: Step) -> Step:
@@ -55,7 +55,7 @@ def step_for_test(step: Step) -> Step:
 
 
 def reason_for_test(reason: Reason) -> Reason:
-    """Return a reason to wait with its message and advice rephrased for the author of a test."""
+    """Rephrase the message and the advice of a `Reason` (why the migration waits) for the author of a test."""
     kind = reason.kind
     values = {
         name: reason_for_test(value) if isinstance(value, Reason) else value for name, value in reason.values.items()

@@ -24,10 +24,11 @@ _MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.
 
 
 class MigratingControllers(Explained):
-    """The controllers of a `KafkaMigration` as nodes to operate, pykraft's or Kafka's.
+    """Stops, starts and reconfigures the controllers of a `KafkaMigration`, whether pykraft's or Apache Kafka's.
 
-    `m.controllers` acts on all of them together. `m.controllers[3000]` and iteration give single ones, which have the
-    same members. Nothing checks that the cluster is ready for a step. Fault rules outlast every step.
+    `m.controllers` acts on all controllers together. `m.controllers[3000]` and iteration give the same interface for a
+    single controller. The methods do not check that the cluster is ready for the operation. Fault rules stay in place
+    across all operations.
     """
 
     def __init__(self, stages: Stages, node_ids: Iterable[int]) -> None:
@@ -74,11 +75,11 @@ class MigratingControllers(Explained):
         timeout_s: float = START_TIMEOUT_S,
         **overrides: object,
     ) -> None:
-        """Stop the controllers that run, and then start all in `mode`, by default each in its present mode.
+        """Stop the running controllers, then start all controllers in `mode`. By default, each keeps its mode.
 
-        `kraft` removes the migration settings, as finalizing does. A disk that is not formatted is formatted first.
-        From then on the controllers have the settings in `overrides`, with `_` for `.`. With `wait`, the call returns
-        when the controllers have started, or at once if no majority of the quorum runs.
+        The mode `kraft` removes the migration settings, as finalizing does. An unformatted disk is formatted first.
+        `overrides` are Kafka settings with `_` for `.`, which also apply to later starts. With `wait`, the call blocks
+        until the controllers have started, unless too few are running to form a majority.
 
         Raises FaultError for an unknown mode, and the error of a controller that does not start.
         """
@@ -98,7 +99,7 @@ class MigratingControllers(Explained):
     def replace(
         self, mode: ControllerMode | None = None, *, wait: bool = True, timeout_s: float = START_TIMEOUT_S
     ) -> None:
-        """Stop the controllers that run, and start all with newly formatted disks, as `restart` does."""
+        """Like `restart`, but erase and reformat the controllers' disks while they are stopped."""
         _check_mode(mode)
         self.stop()
         for node_id in self.node_ids:
@@ -111,7 +112,7 @@ class MigratingControllers(Explained):
         MigratingControllers(self._stages, stopped).restart(wait=wait, timeout_s=timeout_s)
 
     def stop(self) -> None:
-        """Shut the controllers down, as SIGTERM does. A controller that has exited no longer fails the test."""
+        """Shut the controllers down, as SIGTERM does. If a controller has already failed, discard its error."""
         for node_id in self.node_ids:
             if self._group.runs(node_id):
                 self._group.stop(node_id)

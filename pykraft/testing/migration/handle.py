@@ -181,36 +181,43 @@ class KafkaMigration(Explained):
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
         self._settled_nodes: list[object] | None = None
-        """The nodes that ran when the last stage or rollback ended. If they are unchanged, the next need not pause."""
+        """The nodes that were running at the end of the last `advance` or `rollback`.
+
+        If no node has stopped or started since, the next such call need not wait for the cluster to settle.
+        """
         self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
-        """The real server, whose `address` is its connect string, or the in-memory one. Both have `get`,
-        `get_children`, `create`, `set`, `delete`, `wait`, `stop`, `kill`, `start` and `is_running`."""
+        """The ZooKeeper server, real or in-memory. A real server's `address` is its connect string.
+
+        Both kinds have `get`, `get_children`, `create`, `set`, `delete`, `wait`, `stop`, `kill`, `start` and
+        `is_running`.
+        """
         self.brokers = [MigratingBroker(stages, each, self._wait_usable) for each in stages.nodes.groups[Kind.BROKER]]
         """The brokers, in the order of their ids."""
         self.controllers = MigratingControllers(stages, self._controllers)
-        """The controllers, to restart them in another mode or with new disks. `controller` takes rules and calls."""
+        """Restarts the controllers in another mode or with new disks. For fault rules and set-up, use `controller`."""
 
     def __repr__(self) -> str:
         return f"<migration of {', '.join(map(repr, self.brokers))}>"
 
     @property
     def controller(self) -> Controller | Quorum:
-        """The handle of pykraft's controller or quorum. It takes rules from the beginning, runs from the stage `quorum`
-        on, and keeps its rules and requests through restarts.
+        """The handle of pykraft's controller or quorum, which starts running at the migration stage `quorum`.
 
-        With `controller="kafka"` the handle has the set-up calls, `read`, `wait`, `migration.wait`, `stop`, `kill`,
-        `start` and `restart`. A member that needs pykraft's controller, such as a rule, raises FaultError.
+        Fault rules can be added before that stage. Rules and recorded requests survive restarts.
+
+        With `controller="kafka"`, the handle supports the set-up calls, `read`, `wait`, `migration.wait`, `stop`,
+        `kill`, `start` and `restart`. Features that need pykraft's controller, such as fault rules, raise FaultError.
         """
         if isinstance(self._controllers, ThreadControllers):
             return self._controllers.handle
         assert isinstance(self._controllers, Processes)
         security = None if self.lab.security is None else self.lab.security.at_controllers
-        return cast("Quorum", KafkaControllers(self._controllers, security))  # So one test has one type in all ways.
+        return cast("Quorum", KafkaControllers(self._controllers, security))  # One static type for both kinds.
 
     @property
     def lab(self) -> Lab:
-        """The lab with the real processes, which can start more. Raises FaultError for a simulated cluster."""
+        """The `Lab` that runs the real processes and can start more. Raises FaultError for a simulated cluster."""
         if self._lab is None:
             raise FaultError(_NEEDS_JAVA.format("lab"))
         return self._lab
@@ -235,10 +242,10 @@ class KafkaMigration(Explained):
         timeout_s: float = STEP_TIMEOUT_S,
         **overrides: object,
     ) -> MigratingBroker:
-        """Start a new broker without replicas, in the earliest mode that any broker is still in, and return it.
+        """Start and return a new broker without replicas, in the same mode as the least migrated existing broker.
 
-        By default it has the next id, and the release of the first broker. `overrides` are its own settings. Raises as
-        `MigratingBroker.restart` does, and FaultError for an id that is taken.
+        By default it gets the next id, and the release of the first broker. `overrides` are settings for this broker
+        only. Raises the errors of `MigratingBroker.restart`, and FaultError for an id that is taken.
         """
         nodes, ids = self._stages.nodes, [each.broker_id for each in self.brokers]
         broker_id = max(ids) + 1 if broker_id is None else broker_id
@@ -290,7 +297,10 @@ class KafkaMigration(Explained):
         return [f"{each.type.value} {each.subject}" for each in self._stages.missing(timeout_s)]
 
     def stop(self) -> None:
-        """Stop all nodes before the end of the block or session. Raises UnmetRuleError if a rule never applied."""
+        """Stop all nodes early, before the `with` block or the pytest session ends.
+
+        Raises UnmetRuleError if a fault rule never fired.
+        """
         self._stop()
 
     def _wait_usable(self, timeout_s: float, *, awaits_starts: bool = False) -> None:
@@ -319,7 +329,7 @@ class KafkaMigration(Explained):
         result = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class, is_settled=is_settled)
         outcome = result.outcome
         if outcome is Outcome.TIMED_OUT:
-            # The last lines have each reason to wait once more.
+            # The last lines repeat each reason for waiting.
             shown = "\n".join([line for line in lines if ": waiting (" not in line][-LINES_SHOWN_MAX:-1])
             if rules := InjectedFaults(self._controllers).fired_rules():
                 shown += f"\nThese rules of the test have fired: {some([repr(rule) for rule in rules])}"
@@ -345,5 +355,5 @@ def stages_of(migration: KafkaMigration) -> Stages:
 
 
 def stop_with(migration: KafkaMigration, stop: Callable[[], object]) -> None:
-    """Give a handle the function that its `stop` calls."""
+    """Set the function that `migration.stop()` calls."""
     migration._stop = stop  # noqa: SLF001 - hidden from users, not from this module

@@ -27,7 +27,7 @@ _QUORUM_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH
 
 
 class InjectedFaults:
-    """The faults that a test has injected into its controllers. Apache Kafka's controllers take none."""
+    """The faults that a test has injected into pykraft's controllers. Empty if the controllers are Apache Kafka's."""
 
     def __init__(self, controllers: NodeGroup) -> None:
         self._handle = controllers.handle if isinstance(controllers, ThreadControllers) else None
@@ -44,9 +44,10 @@ class InjectedFaults:
         return any(isinstance(rule, RequestRule) and rule.match.api in _QUORUM_APIS for rule in self._lasting_rules())
 
     def excuse_status(self, state: ClusterState) -> ClusterState:
-        """Return the state without two blockers that a test causes on purpose.
+        """Return a copy of `state` in which two conditions that tests cause on purpose do not block the migration.
 
-        These are a voter without the migration settings, and dual write that a rule or a hold has stalled.
+        One is a voter without the migration settings. The other is dual write stalled by a fault rule or by
+        `migration.hold`.
         """
         if state.status is None:
             return state
@@ -54,10 +55,10 @@ class InjectedFaults:
         return replace(state, status=replace(state.status, allows_unready_voters=True, stands_still=stands_still))
 
     def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:
-        """Return a state in which no step waits for a broker that a fault has cut off.
+        """Return a copy of `state` in which the migration does not wait for brokers that an injected fault has cut off.
 
-        A broker first gets the usual time to catch up, since the fault may be over. A rollback keeps the lags, because
-        they show which messages it would lose.
+        A broker first gets the usual time to catch up, since the fault may be over. For a rollback (`forward` is
+        false), the brokers' lag entries are kept, because they show which messages the rollback would lose.
         """
         if state.status is None or (forward and not any(lag_problems(state))):
             return state
@@ -82,7 +83,7 @@ class InjectedFaults:
         return is_paused or any(isinstance(rule, ZooKeeperRule) for rule in self._lasting_rules())
 
     def _disturbed_links(self) -> set[tuple[int | None, Link]]:
-        """Return the pairs of broker id and link direction on which a rule has fired, even one since removed."""
+        """Return (broker id, direction) for the requests on which a fault rule has fired, including removed rules."""
         rules = self._ever_fired.union(self.fired_rules())  # A test may have replaced `rules.on_change`.
         of_rules = (rule.requests for rule in rules if isinstance(rule, RequestRule))
         return {(request.broker, _link(request)) for request in chain(*of_rules)}

@@ -52,9 +52,12 @@ _OWN_KEYS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """A cluster to migrate. `versions` has the Kafka version of each broker by id, and `zookeeper` the znodes to begin
-    with. `settings` are the brokers'; `controller_settings` are options of `pykraft.testing.controller`. The other
-    fields are options of `kafka_migration`."""
+    """Describes the cluster that a test will migrate.
+
+    `versions` has each broker's Kafka version by id, and `zookeeper` has the initial znodes. `settings` are broker
+    settings, and `controller_settings` are options of `pykraft.testing.controller`. The other fields are options of
+    `kafka_migration`.
+    """
 
     versions: Mapping[int, str]
     controllers: Sequence[int]
@@ -75,7 +78,7 @@ class Layout:
 
     @property
     def pykraft_options(self) -> dict[str, Any]:
-        """The options of pykraft's controllers that are not in their files."""
+        """The options for pykraft's controllers that are not in server.properties: `like_kafka` and `release`."""
         release = {} if self.controller_version is None else {"release": self.controller_version}
         return {"like_kafka": self.like_kafka, **release}
 

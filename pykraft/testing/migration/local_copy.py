@@ -1,7 +1,8 @@
-"""Turns a cluster's files and znodes into those of a rehearsal on this machine, and records what it replaces. Pure.
+"""Adapts a real cluster's server.properties files and znodes for a local trial migration (a rehearsal).
 
-The copy has no address, directory, key store, login, config provider or plugin of the real cluster. All its listeners
-are PLAINTEXT, so every connection is User:ANONYMOUS, which becomes a super user.
+The copy has no address, directory, key store, login, config provider or plugin of the real cluster, and the replaced
+settings are recorded. All its listeners are PLAINTEXT, so every connection is User:ANONYMOUS, which becomes a super
+user. This module does no IO.
 """
 
 from __future__ import annotations
@@ -95,7 +96,10 @@ def is_replaced(key: str) -> bool:
 
 
 def default_files(brokers: Iterable[int], controllers: Iterable[int], facts: SurveyedCluster) -> dict[int, str]:
-    """Return the files of nodes whose real files are not at hand: Kafka's defaults, and what the znodes need."""
+    """Generate a server.properties text for each node id, for use when the real files are unavailable.
+
+    The texts rely on Kafka's defaults, and add the settings that the cluster's ACLs, tokens and secrets need.
+    """
     common = {TOKEN_KEYS[0]: OWN_SECRET} if facts.tokens else {}
     common |= {SECRET: HIDDEN} if facts.secrets else {}
     broker = common | ({AUTHORIZER: ACL_AUTHORIZER} if facts.has_acls else {})
@@ -116,10 +120,17 @@ def protocol_version(brokers: Iterable[KafkaConfig]) -> MetadataVersion | None:
 
 
 class LocalCopy:
-    """The files of a rehearsal, from the ZooKeeper-mode `texts` of the real nodes by id. Methods raise ConfigError."""
+    """Builds the server.properties files and znodes for a local copy of a real cluster. Methods raise ConfigError.
+
+    `texts` has the real nodes' server.properties from before the migration, by node id.
+    """
 
     def __init__(self, texts: Mapping[int, str], controllers: Iterable[int], *, are_real: bool = False) -> None:
-        """Parse the nodes' files. Replaced settings are recorded only with `are_real`, so not for `default_files`."""
+        """Parse the nodes' server.properties `texts`.
+
+        Set `are_real` if they come from a real cluster rather than from `default_files`. Only then does `file` record
+        the settings that it replaces.
+        """
         self._replaced: defaultdict[Reason, set[str]] = defaultdict(set)
         self._are_real = are_real
         self.controllers = list(controllers)
@@ -149,8 +160,10 @@ class LocalCopy:
         self.brokers.append(node_id)
 
     def file(self, node_id: int, zookeeper: str, data: Path, port_of: Callable[[int, str], int]) -> str:
-        """Return a node's server.properties. Its log directories are `data` and siblings of it, and `port_of` gives
-        the port of a node's listener."""
+        """Return the text of a node's local server.properties.
+
+        The log directories are `data`, `data-2` and so on. `port_of(node_id, listener_name)` returns a listener's port.
+        """
         real, file = self._configs[node_id], Properties(self._texts[node_id])
         kind = Kind.CONTROLLER if node_id in self.controllers else Kind.BROKER
         for key in real:
@@ -171,7 +184,11 @@ class LocalCopy:
         return str(file)
 
     def _stand_ins(self, real: KafkaConfig, node_id: int, kind: Kind) -> dict[str, str]:
-        """Return local substitutes for a node's unknown id and secrets, its custom authorizer and its super.users."""
+        """Return the settings that replace values which a local node cannot use.
+
+        They replace a node id or secrets whose values are unknown, replace a custom authorizer with Kafka's own, and
+        add User:ANONYMOUS to super.users.
+        """
         unknown = self._unknown.intersection(real)
         settings = {key: str(node_id) for key in unknown & {"broker.id", "node.id"}}
         settings |= dict.fromkeys(unknown & {SECRET, *TOKEN_KEYS}, OWN_SECRET)
@@ -186,7 +203,7 @@ class LocalCopy:
     def _addresses(
         self, real: KafkaConfig, node_id: int, kind: Kind, port_of: Callable[[int, str], int]
     ) -> dict[str, str]:
-        """Return the settings of local PLAINTEXT listeners, named as in the real file, and of a static quorum."""
+        """Return the settings for local PLAINTEXT listeners with the real listeners' names, and for a static quorum."""
         known = KafkaConfig.of({key: value for key, value in real.known.items() if value != HIDDEN})
         inter_broker, quorum = known.inter_broker_listener_name, self.controller_listener
         if kind is Kind.BROKER:
@@ -213,8 +230,11 @@ class LocalCopy:
         return names[0] if names else "CONTROLLER"
 
     def znodes(self, tree: TreeDump) -> TreeDump:
-        """Return the znodes to load: Kafka's, without registrations, and at version 0, so that loading them takes one
-        request each. Dynamic configs lose the same settings as files, except for secrets that can be decoded."""
+        """Return Kafka's znodes from `tree` for the local copy, without the broker and controller registrations.
+
+        Versions are reset to 0, so that each znode can be loaded with one request. Dynamic configs are filtered like
+        server.properties, except that secrets are kept if they can be decoded.
+        """
         copied = {}
         for path, node in subtrees(tree, paths.METADATA_ROOTS).items():
             if not f"{path}/".startswith(_NOT_COPIED) or path == paths.BROKER_IDS:
@@ -235,7 +255,7 @@ class LocalCopy:
 
 
 def log_directories(data: Path, count: int) -> str:
-    """Return a value of log.dirs: `data` and its siblings."""
+    """Return a log.dirs value with `count` directories: `data`, `data-2`, `data-3` and so on."""
     return ",".join([str(data), *(f"{data}-{number}" for number in range(2, count + 1))])
 
 

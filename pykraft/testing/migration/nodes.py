@@ -48,10 +48,10 @@ class NodeGroup(Protocol):
 
 
 class LocalNodes(ABC):
-    """Brokers and controllers with their files in `directory`, and their `zookeeper`.
+    """The brokers, controllers and ZooKeeper of a local migration, with their config files in `directory`.
 
-    `operate` executes the commands of `plan`, such as `restart 3`. `restarts` counts the restarts of each node.
-    `on_restart` gets the id of a node while the node is down.
+    `operate` executes the commands of the migration `plan`, such as `restart 3`. `restarts` counts each node's
+    restarts. `on_restart` is called with a node's id after the node has stopped and before it starts again.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class LocalNodes(ABC):
         return Kind.CONTROLLER if node_id in self.groups[Kind.CONTROLLER] else Kind.BROKER
 
     def group(self, node_id: int) -> NodeGroup:
-        """Return the group that runs a node."""
+        """Return the `NodeGroup`, brokers or controllers, that a node belongs to."""
         return self.groups[self.kind(node_id)]
 
     def path(self, node_id: int) -> Path:
@@ -83,21 +83,21 @@ class LocalNodes(ABC):
         return read_config(self.path(node_id))
 
     def mode(self, node_id: int) -> Mode:
-        """Return the mode that the server.properties of a node asks for."""
+        """Return the mode (ZooKeeper, migration or KRaft) that a node's server.properties configures."""
         return mode_of(self.config(node_id))
 
     def runs(self, node_id: int) -> bool:
         return self.group(node_id).runs(node_id)
 
     def add_broker(self, node_id: int) -> None:
-        """Add a stopped broker with an empty disk, and a file for ZooKeeper mode."""
+        """Add a stopped broker with an empty disk and a ZooKeeper-mode server.properties."""
         hosts = {**self.plan.brokers.hosts, node_id: HOST}
         self.plan = replace(self.plan, brokers=replace(self.plan.brokers, hosts=hosts))
         self._create_broker(node_id)
 
     @abstractmethod
     def _create_broker(self, node_id: int) -> None:
-        """Write the file of a broker that is in the plan, and add the broker to its group."""
+        """Write the server.properties of a broker that is already in `plan`, and add it to the brokers' `NodeGroup`."""
 
     @abstractmethod
     def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
@@ -149,7 +149,10 @@ def edit_config(path: Path, settings: Mapping[str, str | None]) -> None:
 
 
 def local_plan(zookeeper: str, path: str, brokers: list[int], controllers: list[int], settle_s: float) -> Plan:
-    """Return the plan of `LocalNodes`. `path` names a server.properties, with the placeholders {kind} and {id}."""
+    """Build the migration plan for `LocalNodes`.
+
+    `path` is the template for the server.properties paths, with the placeholders {kind} and {id}.
+    """
     common = {"restart": "restart {id}", "check": "check {id}"}
     return Plan(
         zookeeper=zookeeper,

@@ -1,4 +1,4 @@
-"""The ports of a rehearsal. Each stays bound while its node is down, so that no request reaches another process."""
+"""Reserves the ports of a local migration's nodes while they are down, so that no request reaches another process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pykraft.lab.ports import HOST, free_port
 
 
 class Ports:
-    """The port of each listener of each node. A bound port on which nothing listens refuses connections."""
+    """Allocates a port for each listener of each node. A reserved port is bound, but refuses connections."""
 
     def __init__(self) -> None:
         self._ports: defaultdict[int, dict[str, int]] = defaultdict(dict)

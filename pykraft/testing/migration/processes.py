@@ -26,11 +26,12 @@ _ENDED_ON_PURPOSE: Final = (None, 0, -signal.SIGKILL, -signal.SIGTERM, 128 + sig
 
 
 class Processes(dict[int, Node]):
-    """A `NodeGroup` of a lab's nodes by id. Methods raise LabError.
+    """A `NodeGroup` of real processes in a `Lab`, by node id. Methods raise LabError.
 
-    `zookeeper` is the address at which the lab reads ZooKeeper. `versions` has the Kafka version of each of Apache
-    Kafka's nodes, and `release` is the metadata.version with which they are formatted. With `repairs`, a broker
-    loses the metadata log of an earlier attempt, and is restarted if its AlterPartition thread has died.
+    `zookeeper` is the address for reading znodes. `versions` has the Kafka version of each Apache Kafka node, and
+    `release` is the metadata.version with which the nodes are formatted. `repairs` enables two workarounds: deleting a
+    broker's metadata log from an earlier migration attempt, and restarting a broker whose AlterPartition thread has
+    died.
     """
 
     def __init__(

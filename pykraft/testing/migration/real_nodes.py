@@ -31,7 +31,10 @@ ZOOKEEPER_FILE: Final = "zookeeper-client.properties"
 
 
 class RealNodes(LocalNodes):
-    """Running ZooKeeper-mode `brokers` and stopped `controllers` in a `lab`, each by id. Raises LabError."""
+    """The real processes of a local migration: initially, running ZooKeeper-mode brokers and stopped controllers.
+
+    `brokers` and `controllers` map node ids to the nodes in `lab`. Raises LabError.
+    """
 
     def __init__(
         self,
@@ -51,13 +54,13 @@ class RealNodes(LocalNodes):
     ) -> None:
         """Set up the brokers and the controllers in `lab`.
 
-        `zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if it is given. `pykraft` selects
-        the controllers that run pykraft: True for all, or their ids. The other nodes run their Kafka version in
-        `versions`, by default the lab's. `log_dirs` is the number of each broker's log directories.
+        `zookeeper` is the connect string. The nodes use `secure_zookeeper` instead if it is given. `pykraft` selects
+        the controllers that run pykraft: True for all, or their ids. The other nodes run the Kafka version given in
+        `versions`, by default `lab.version`. `log_dirs` is the number of log directories per broker.
 
-        The nodes get the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
-        settings. With `copy`, call `ports.close()` at the end. With `like_kafka`, pykraft's controllers have Kafka's
-        problems, and nothing is repaired at the brokers.
+        If `copy` is given, it supplies the server.properties files, and you must call `ports.close()` at the end.
+        Otherwise `lab` generates them, with the broker settings from `extra` and `racks`. With `like_kafka`, pykraft's
+        controllers reproduce Kafka's known problems, and the workarounds for broker bugs are off.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self.ports, self._log_dirs = Ports(), log_dirs
@@ -149,7 +152,7 @@ class RealNodes(LocalNodes):
         }
 
     def _copied(self, copy: LocalCopy, kind: Kind, node_id: int) -> Node:
-        """Write the file of a node, and return the node, which is not started."""
+        """Write a node's server.properties from `copy`, and return the node without starting it."""
         directory = self._lab.folder / f"{kind}-{node_id}"
         directory.mkdir()
         path, text = directory / FILE_NAME, copy.file(node_id, self._connect, directory / "data", self.ports.of)
@@ -160,7 +163,9 @@ class RealNodes(LocalNodes):
         return node
 
     def _start_copied_brokers(self) -> None:
-        """Write each broker's meta.properties, for files that have no broker.id, and start the brokers."""
+        """Write each broker's meta.properties, in case its server.properties has no broker.id, and start the
+        brokers.
+        """
         cluster_id = self.cluster_id
         for node_id in self.brokers:
             for directory in map(Path, self.config(node_id).log_directories):

@@ -27,7 +27,7 @@ from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperCon
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0
-"""How long a broker's start waits for it to join another ISR. A fault may keep it out of sync forever."""
+"""How long to wait for a starting broker to rejoin one more ISR. A fault may keep it out of sync forever."""
 LAG_MS_MAX: Final = 30_000
 """Kafka's default of replica.lag.time.max.ms."""
 FULL_REQUESTS_SINCE: Final = "3.6.1"

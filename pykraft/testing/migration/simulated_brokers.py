@@ -31,10 +31,11 @@ SHUTDOWN_TIMEOUT_S: Final = 120.0
 
 
 class SimulatedBrokers:
-    """A `NodeGroup` of running ZooKeeper-mode brokers, whose server.properties are at `paths`. Call `close` at the end.
+    """A `NodeGroup` of simulated brokers, which start out running in ZooKeeper mode. Call `close` at the end.
 
-    In ZooKeeper mode a broker is only its znodes. In the other modes it is also a `SimulatedBroker` with the `options`
-    for its id. `leader` returns the active controller, if there is one.
+    `paths` has their server.properties files. In ZooKeeper mode, a broker is represented only by its znodes. In the
+    other modes it also runs as a `SimulatedBroker` with `options[id]`. `leader` returns the active controller, if there
+    is one.
     """
 
     def __init__(
@@ -79,7 +80,7 @@ class SimulatedBrokers:
         self._paths = {**self._paths, node_id: path}
 
     def change_options(self, node_id: int, **options: object) -> None:
-        """Give a stopped broker other options. It reads its file again at its next start."""
+        """Update a stopped broker's `SimulatedBroker` options. Its next start also rereads its server.properties."""
         self._brokers.pop(node_id, None)
         self._options[node_id] = {**self._options[node_id], **options}
 

@@ -46,7 +46,7 @@ class SimulatedLeader:
 
     @property
     def replicas(self) -> _Replicas:
-        """The partitions that the broker leads or follows now, from any thread."""
+        """The partitions that the broker currently leads or follows. Safe to read from any thread."""
         revision, (known, replicas) = self.revision, self._known
         if revision != known:
             self._known = revision, (replicas := self._read_replicas())

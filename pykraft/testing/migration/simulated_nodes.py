@@ -30,7 +30,10 @@ CANNOT_OBEY: Final = "{}: simulated brokers cannot obey this setting, so leave o
 
 
 class SimulatedNodes(LocalNodes):
-    """Running ZooKeeper-mode brokers and stopped controllers with these ids, until the end of the block."""
+    """A context manager with the in-process nodes of a migration: simulated brokers and pykraft's controllers.
+
+    Initially, the brokers run in ZooKeeper mode and the controllers are stopped.
+    """
 
     def __init__(
         self,
@@ -128,7 +131,7 @@ def _cluster_id(zookeeper: FakeZooKeeper) -> str | None:
 
 
 def options_of(settings: Mapping[str, str | None]) -> dict[str, Any]:
-    """Return the options of a `SimulatedBroker` that stand for Kafka's settings. Raises ValueError."""
+    """Convert Kafka broker settings to the equivalent `SimulatedBroker` options. Raises ValueError."""
     options: dict[str, Any] = {}
     if interval_ms := settings.get("broker.heartbeat.interval.ms"):
         options["heartbeat_interval_s"] = int(interval_ms) / 1000

@@ -37,8 +37,9 @@ WATCH_INTERVAL_S: Final = 0.1
 class Stages:
     """Runs migration stages and restarts on `nodes`. The methods block, so call them outside trio.
 
-    `accept` has the ids of findings to ignore, as in a plan. With `is_compared`, the cluster's behaviour is compared
-    between restarts. `adapt` gets each new `PlannedCluster`, and may replace its readers.
+    `accept` has the ids of findings to ignore, as in a migration plan. With `is_compared`, the cluster's behaviour is
+    compared between restarts. `adapt` is called with each new `PlannedCluster`, and may change how it reads the
+    cluster's state.
     """
 
     def __init__(
@@ -89,8 +90,10 @@ class Stages:
         return self._with_cluster(run, accept, cluster_class)
 
     def restart(self, node_id: int, mode: Mode, *, is_new: bool = False) -> None:
-        """Give one node its file for `mode` and restart it, without checks and without waiting for it. A controller
-        that `is_new` is formatted first. Raises SettingsError."""
+        """Rewrite a node's server.properties for `mode` and restart the node, without health checks or waiting.
+
+        With `is_new`, a controller's disk is formatted first. Raises SettingsError.
+        """
 
         async def restart(cluster: PlannedCluster) -> None:
             await cluster.nodes[node_id].change(cluster.text_for(node_id, mode), mode, is_new=is_new)
@@ -98,8 +101,11 @@ class Stages:
         self._with_cluster(restart)
 
     def wait_registered(self, node_id: int, timeout_s: float) -> None:
-        """Wait until a node has started and is registered in the mode of its file. Raises WaitTimeoutError, or the
-        error of the node. Only the registration is read, since a test may have broken other znodes."""
+        """Wait until a node has started and has registered in the mode that its server.properties configures.
+
+        Only the registration is read, since a test may have broken other znodes. Raises WaitTimeoutError, or the error
+        with which the node has failed.
+        """
         self.nodes.group(node_id).wait_started(node_id, timeout_s)
         node = NodeState(node_id, self.nodes.kind(node_id), self.nodes.mode(node_id))
 

@@ -1,4 +1,4 @@
-"""pykraft's controllers of a local migration, in threads, behind one handle that outlasts their changes of mode."""
+"""Runs pykraft's controllers in threads for a local migration. Their test handle stays valid across mode changes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _SET_BY_ARGUMENT: Final = frozenset(
         MIGRATION_FLAG,
     }
 )
-"""The settings of a controller's file that `controller()` takes as arguments."""
+"""The server.properties keys that are passed to `controller()` through its own arguments, not as overrides."""
 _NOT_STARTED: Final = (
     'has not started yet: advance("quorum") starts it, and it accepts changes after advance("dual-write"). For topics'
     " before that, give topics= to kafka_migration"
@@ -47,10 +47,11 @@ _NOT_STARTED: Final = (
 
 
 class ThreadControllers:
-    """A `NodeGroup` of stopped controllers, whose server.properties are at `paths`. Call `close` at the end.
+    """A `NodeGroup` of pykraft controllers that run in threads and are initially stopped. Call `close` at the end.
 
-    `version` is the brokers' inter.broker.protocol.version. `options` are those of `pykraft.testing.controller`, and
-    take precedence over the files. `cluster_id` is for a new disk in KRaft mode. Raises ConfigError.
+    `paths` has their server.properties files. `version` is the brokers' inter.broker.protocol.version. `options` are
+    options of `pykraft.testing.controller`, and take precedence over the files. `cluster_id` is used to format an empty
+    disk in KRaft mode. Raises ConfigError.
     """
 
     def __init__(
@@ -68,14 +69,16 @@ class ThreadControllers:
         self.renew(options)
 
     def renew(self, options: Mapping[str, Any]) -> None:
-        """Give the stopped controllers other options, and a new `handle`."""
+        """Recreate the stopped controllers with new `options`. This replaces `handle`."""
         self._options = options
         nodes = [self._node(node_id, Mode.MIGRATION) for node_id in self._paths]
         self.handle: Controller | Quorum = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
             self._thread(node_id).address = f"{settings.host}:{settings.port}"
         self.rules_ever_fired: set[Rule[Any]] = set()
-        """All fault rules that have fired. Removed ones count, since a broker still lacks what they blocked."""
+        """All fault rules that have fired, including removed rules: a broker may still lack the metadata they
+        blocked.
+        """
         for handle in (self.handle, *self.handle.controllers.values()):
             handle.rules.on_change = partial(self._remember_fired, handle.rules)
             group_of(handle).state.why_not_running = _NOT_STARTED
@@ -91,7 +94,10 @@ class ThreadControllers:
         return self.handle.controllers[thread.config.node_id] if thread is not None and thread.is_active else None
 
     def start(self, node_id: int) -> None:
-        """Start a controller in the mode of its file, without waiting. Raises ConfigError for invalid settings."""
+        """Start a controller in the mode that its server.properties configures, without waiting until it is ready.
+
+        Raises ConfigError for invalid settings.
+        """
         try:
             node = self._node(node_id, mode_of(read_config(self._paths[node_id])))
         except ConfigError as error:

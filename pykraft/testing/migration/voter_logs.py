@@ -15,10 +15,10 @@ from pykraft.testing.errors import ControllerError
 
 
 def most_advanced_image(directories: Mapping[int, Path], written_offset: int) -> MetadataImage:
-    """Return an image with every committed change, from the directories of all voters.
+    """Read the metadata log in each voter's directory, and return the image with the highest epoch and offset.
 
-    A committed record is on a majority of the disks, so it may be lost if a majority is wiped. `written_offset` is the
-    offset up to which ZooKeeper has the log. Raises ControllerError if the disks leave doubt.
+    Raises ControllerError if committed records may be missing: either a majority of the disks is wiped, or the log ends
+    before `written_offset`, the last offset written to ZooKeeper. Also raises it if the migration is finalized.
     """
     images = {}
     for node_id, directory in directories.items():

@@ -1,7 +1,8 @@
-"""What ZooKeeper's controller and the partition leaders do to the partitions, before the copy and after a rollback.
+"""Simulates how a ZooKeeper-mode controller and the partition leaders update partition state.
 
-Leaders move, ISRs follow the registered brokers, and reassignments end. No topic is created or deleted.
-Source: KafkaController.scala, PartitionStateMachine.scala and ReplicaStateMachine.scala (Kafka 3.9).
+This applies before a migration copies the metadata, and after a rollback. Leaders are elected, ISRs follow the
+registered brokers, and reassignments complete. No topic is created or deleted. Source: KafkaController.scala,
+PartitionStateMachine.scala and ReplicaStateMachine.scala (Kafka 3.9).
 """
 
 from __future__ import annotations
