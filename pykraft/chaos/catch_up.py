@@ -1,17 +1,19 @@
-"""Decides after the healing whether clients have caught up, are on their way, or have stalled; no IO.
+"""Decides, after a chaos run's faults have ended, whether clients have caught up, are progressing, or have stalled.
 
-Once its input has ended, a service that waits for a full batch looks like one that hangs. So the clients first get
-their time to catch up by themselves. If a service is still behind then, it gets further input and that time again. It
-owes only the input up to the healing.
+Once the input stops, an application that is waiting for a full batch looks the same as one that hangs. So the clients
+first get time to catch up by themselves. An application that is still behind then gets extra input and the same time
+again. It only has to process the input that was written before the cluster recovered.
 
-A service has caught up once that input is committed or in the output, but output does not make up for a failed commit.
-While new tokens arrive in the output, no group counts as stopped. In a run without input, a group has stalled if it
-stops with a lag of more than twice what it usually commits at once.
+The application has caught up once it has committed that input, or the results are in its output. Output does not make
+up for a failed commit. While new results arrive in the output, no consumer group counts as stalled. In a run without
+input, a group has stalled if it stops with a lag of more than twice the records that it usually commits at once.
 
-A stall cannot be decided for a service that works only when it gets SIGTERM. Output outside Kafka is assumed to be
-written that way if all its tokens belong to input from before such a restart. A producer that is silent after an error
-may have nothing to send, as behind a filter. That is assumed if its topic has never had a successful write, or has gone
-without writes for as much input before.
+Two cases are inconclusive. First, an application may store its results only when it gets SIGTERM. This is assumed for
+output outside Kafka if all results belong to input from before a SIGTERM restart. Second, a producer that is silent
+after an error may have nothing to send, for example behind a filter. This is assumed if its topic has never had a
+successful write, or if the same amount of input has caused no write at an earlier time.
+
+This module does no IO.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from pykraft.chaos.service import Service
 from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
-"""How long to wait after the faults for a silent producer without a failure, which may have nothing more to send."""
+"""How long to wait for a silent producer to resume after the faults. If it had no failure, it may simply be done."""
 CATCH_UPS_MAX: Final = 5
 """Lagging consumers that still make progress get up to this multiple of `patience_s` to catch up."""
 
@@ -57,8 +59,8 @@ class Conclusion(NamedTuple):
 class CatchUp:
     """Tracks whether clients recover after the faults end. A client without progress for `patience_s` has stalled.
 
-    A consumer that was at the log end before `first_fault_s` and has not fetched since is done. With an `input_topic`,
-    a producer that is silent after the faults has run out of work.
+    A consumer counts as finished if it reached the log end before `first_fault_s` and has not fetched since. If the run
+    writes to an `input_topic`, a producer that is silent after the faults is assumed to have no more work.
     """
 
     def __init__(
@@ -108,9 +110,11 @@ class CatchUp:
         return has_grown
 
     def offer_further_input(self, now_s: float) -> None:
-        """Extend the wait for clients that may only lack input, unless a consumer is still making progress.
+        """Start a second waiting period with extra input, for clients that may be idle only because the input has
+        stopped.
 
-        The caller then writes input records until `advance` returns DECIDED.
+        Does nothing while a consumer is still making progress. The caller then writes input records until `advance`
+        returns DECIDED.
         """
         if not self._slow:
             self._further_input_s = now_s
@@ -168,7 +172,7 @@ class CatchUp:
         self._never_fetched = list(ledger.consumers.never_fetched(filled))
         if self._service:
             self._never_fetched += self._service.left_out_by_groups()
-        if tested is None:  # A transaction that only further input ends has held up its readers all the same.
+        if tested is None:  # Keep reporting a transaction that ends only after extra input: it blocked consumers.
             self._left_open = ledger.left_open(healed_s)
         self._retrying = [
             *recent(self._failed_producers, max(healed_s, self._further_input_s)),
@@ -183,7 +187,7 @@ class CatchUp:
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
-        """The stalls, open transactions and doubts as of the last call of `advance`."""
+        """The stalls, open transactions and inconclusive cases (`Doubt`) as of the last call of `advance`."""
         return [
             *(self._stalled_producer(failure) for failure in self._failed_producers if failure not in self._retrying),
             *(failure for failure in self._never_fetched + self._left_open if failure not in self._retrying),
@@ -204,9 +208,11 @@ class CatchUp:
         return len(self._ledger.consumers.commits) + len(self._ledger.consumers.without_commits()) == 1
 
     def _owed(self, group: GroupCommits, lags: list[Lag]) -> list[Lag]:
-        """Return a group's lags, except where the uncommitted records' results are known to be in the output.
+        """Filter a group's `lags`, dropping the partitions whose uncommitted records are known to have reached the
+        output.
 
-        After a failed commit, all lags count.
+        Nothing is dropped after a failed commit, before extra input is offered, or if there are several consumer groups
+        or standalone consumers.
         """
         tested = self._tested_service
         if tested is None or group.failed_s or not self._has_one_consumer:
@@ -260,7 +266,9 @@ class CatchUp:
     def _unless_habit(
         self, stalls: Sequence[Evidence | Doubt], group: GroupCommits | None = None
     ) -> Sequence[Evidence | Doubt]:
-        """Return the stalls, or a doubt in their place if the application pauses that long even without faults."""
+        """Return `stalls`, or a `Doubt` (inconclusive result) if the application pauses this long even without
+        faults.
+        """
         return (self._habits(group) or stalls) if stalls else stalls
 
     def _habits(self, group: GroupCommits | None) -> list[Doubt]:

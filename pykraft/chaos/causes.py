@@ -1,4 +1,4 @@
-"""Tells which faults took effect, and which of those can have led to a finding; no IO."""
+"""Attributes a problem found in a chaos run to the injected fault that most likely caused it. Does no IO."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ _CONSUMER_APIS: Final = frozenset(
     }
 )
 _ELSEWHERE_S: Final = 5.0
-"""When faults are ranked as causes by their distance in time, a fault of another broker or API gets this penalty."""
+"""When ranking faults as causes, the seconds added to the time distance of a fault at a different broker or API."""
 _AFTERMATH_S: Final = 10.0
-"""A fault has no effect on a request that comes this long after its end."""
+"""How long after its end a fault can still be blamed for a failed Produce request, a rebalance or a crash."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -89,12 +89,15 @@ def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
 
 
 def faults_before(time_s: float, faults: Sequence[Cause]) -> list[Cause]:
-    """Return the faults that were in effect at a time or shortly before it, or else the last one before it."""
+    """Return the faults active at `time_s` or shortly before. If there are none, return the last earlier fault."""
     return _in_effect(time_s, faults, _AFTERMATH_S) or _in_effect(time_s, faults, math.inf)[-1:]
 
 
 def _only_fault_at(time_s: float, faults: Sequence[Cause]) -> Cause | None:
-    """Return the only fault that was active at `time_s` or, failing that, shortly before; else None."""
+    """Return the fault that was active at `time_s`, or None if there were several.
+
+    If none was active, the faults that ended shortly before are considered instead.
+    """
     candidates = _in_effect(time_s, faults, 0) or _in_effect(time_s, faults, _AFTERMATH_S)
     return candidates[0] if len(candidates) == 1 else None
 

@@ -20,9 +20,10 @@ class Check(msgspec.Struct, frozen=True):
 
 
 def checks_of(findings: Iterable[Finding], allowed: Iterable[Finding], doubts: Sequence[Doubt]) -> list[Check]:
-    """Return for each kind of finding whether it passed, failed or was not checked.
+    """Return a result for each kind of finding: passed, failed or not checked.
 
-    A finding makes its kind fail. Otherwise a doubt leaves it unchecked, with the most serious doubt as the reason.
+    A kind fails if it has a finding. Otherwise it is not checked if a `Doubt` (a reason why the check is inconclusive)
+    or an `allowed` finding applies to it. The most serious reason is reported.
     """
     checks = {kind: Check(kind, "passed") for kind in KINDS}
     accepted = Doubt(tuple({each.kind for each in allowed}), "allowed")

@@ -1,7 +1,7 @@
-"""Follows the offsets that consumer groups commit; no IO.
+"""Tracks the offsets that consumer groups commit during a chaos run. Does no IO.
 
-A client may fetch in the background long after its application has died, and consumers may share a client id. Only its
-commits show that a group gets its work done.
+Commits show that a group makes progress, but fetches do not. A client may fetch in the background long after its
+application has died, and consumers may share a client id.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pykraft.image.model import TopicPartition
 STEPS_KEPT_MAX: Final = 64
 TIMES_KEPT_MAX: Final = 100_000
 STEPS_BEHIND_MAX: Final = 2
-"""A group may lag by this many times the records that it usually commits at once, since one commit may fail."""
+"""The tolerated lag of a consumer group, as a multiple of its usual records per commit. One commit may fail."""
 _ADVICE: Final = "keep polling and committing after errors, and end the process when its consumer thread dies"
 _OWN_PARTITIONS: Final = "commit only the offsets of partitions that the consumer still owns"
 
@@ -78,7 +78,7 @@ class GroupCommits:
         self._partitions.setdefault(key, _Committed(topic, start))
 
     def begin_again(self, key: TopicPartition, offset: int) -> None:
-        """Record that the group had no commit for a partition and has restarted it at a later offset."""
+        """Record that the group, having no committed offset for a partition, has reset its position to `offset`."""
         if key in self._partitions:
             self._partitions[key].offset = offset
 
@@ -99,14 +99,19 @@ class GroupCommits:
         return step > 0
 
     def adopt(self, stored: Mapping[tuple[str, int], int], now_s: float) -> None:
-        """Take over the coordinator's offsets, since a commit whose response was lost may have taken effect."""
+        """Advance the tracked offsets to those `stored` at the coordinator. A commit may succeed but lose its
+        response.
+        """
         for key, each in self._partitions.items():
             if (offset := stored.get((each.topic, key.partition), -1)) > each.offset:
                 self.add(key, offset, now_s)
 
     def lags(self, wanted: Mapping[TopicPartition, int], count: Callable[[TopicPartition, int], int]) -> list[Lag]:
-        """Return the partitions with uncommitted records before the `wanted` offsets. `count` returns the number of
-        records that a consumer has to read from an offset on."""
+        """Return a `Lag` for each partition in which the group has not committed all records before the `wanted`
+        offset.
+
+        `count(partition, offset)` returns the number of consumable records from that offset on.
+        """
         behind = (
             Lag(known.topic, key, known.offset, count(key, known.offset), count(key, wanted[key]))
             for key, known in self._partitions.items()
@@ -115,18 +120,19 @@ class GroupCommits:
         return [lag for lag in behind if lag.records > lag.further]
 
     def _got_a_batch(self, lags: list[Lag]) -> bool:
-        """Return whether the lagging partitions got as many records after the faults as the group usually commits at
-        once.
+        """Return whether enough extra input has arrived since the faults that the group should have committed again.
 
-        The input's rate is constant, so a group that commits by a timer has then had its usual time too.
+        The threshold is the group's median number of records per commit in the lagging partitions. Input arrives at a
+        constant rate, so this also covers the usual interval of a group that commits on a timer.
         """
         all_steps = [step for known in self._partitions.values() for step in known.steps]
         batch = sum(median_high(self._partitions[lag.key].steps or all_steps or [1]) for lag in lags)
         return sum(lag.further for lag in lags) >= batch
 
     def stalled(self, lags: list[Lag], *, had_further_input: bool) -> Iterator[Evidence | Doubt]:
-        """Yield evidence of a stall for lags that have stopped shrinking, or a doubt if they are small enough to be
-        normal.
+        """Yield `Evidence` of a stall for `lags` that have stopped shrinking.
+
+        If the lag is small enough to be normal for this group, yield a `Doubt` (an inconclusive result) instead.
         """
         has_ignored_a_batch = had_further_input and self._got_a_batch(lags)
         if had_further_input:

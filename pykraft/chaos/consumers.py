@@ -1,4 +1,4 @@
-"""Follows what consumers are sent, where they fetch, and what their groups commit; no IO."""
+"""Tracks the records delivered to consumers, their fetch positions, and their groups' commits. Does no IO."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _KEEP_POLLING: Final = "keep polling after errors; if the application does, try 
 _FOLLOWER_RESPONSES: Final = 10
 """A consumer without a group counts as tailing a partition once this many responses have brought it to the log end."""
 _RESTORE_CONSUMER: Final = "-restore-consumer"
-"""The end of the client id with which Kafka Streams restores a store. Its changelog may be one of the input topics."""
+"""The client id suffix of Kafka Streams' restore consumer, which may read an input topic as a store's changelog."""
 
 
 class Bounds(NamedTuple):
@@ -39,8 +39,11 @@ class Bounds(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """A partition in a consumer's Fetch. `offset` is None if the fetch session has it; `sent` are the headers of the
-    whole batches in the response; `error` is None if no response has the partition."""
+    """One partition of a consumer's Fetch request and its response.
+
+    `offset` is the fetch offset, or None if an incremental fetch omits it. `sent` has the headers of the complete
+    batches in the response. `error` is the partition's error code, or None if there is no response for the partition.
+    """
 
     client: str
     broker: int
@@ -80,7 +83,7 @@ class _Joined(NamedTuple):
 
 
 class LateStart(NamedTuple):
-    """A consumer found no commit, and began a partition at its end."""
+    """Records that a consumer found no committed offset for a partition, and started at the log end."""
 
     key: TopicPartition
     offset: int
@@ -105,11 +108,12 @@ class Behind(NamedTuple):
 
 
 class Consumers:
-    """The consumers by client id. A Fetch names no group, so a client's groups are those in its other requests.
+    """Tracks the consumers of a chaos run by client id.
 
-    `commits` has the groups that have tried to commit. `reread` has the topics of the redelivered records.
-    `latest_client` was the last to be sent records. `written` has the topics that the application writes, apart from
-    the input of the run.
+    A Fetch request has no group id, so a client's groups are inferred from its other requests. `commits` has the groups
+    that have tried to commit. `reread` has the topics from which records were redelivered. `latest_client` is the
+    client id that most recently received records. `written` has the topics that the application writes, except the
+    input topic.
     """
 
     def __init__(self) -> None:
@@ -181,7 +185,10 @@ class Consumers:
                 yield Evidence("stalled", what, _KEEP_POLLING, time_s, time_s + 1, client, group, topic, broker=broker)
 
     def left_out(self, topic: str, partitions: int) -> Iterator[Evidence]:
-        """Yield evidence of a stall for each never-fetched partition of a subscribed topic that is partly consumed."""
+        """Yield stall evidence for each partition of `topic` that no member of a subscribed group has ever fetched.
+
+        Yields nothing if no partition of the topic has been fetched at all.
+        """
         unread = [partition for partition in range(partitions) if (topic, partition) not in self._positions]
         if len(unread) == partitions:
             return
@@ -201,9 +208,10 @@ class Consumers:
         return ", ".join(self._groups_of(client, topic)) or None
 
     def committing(self) -> list[GroupCommits]:
-        """Return the groups that commit their progress, after adding to each the fetched partitions of its topics.
+        """Return the consumer groups that commit their progress.
 
-        A single commit from outside a group does not count, since admin tools set offsets that way.
+        A single commit from outside a group does not count, since admin tools set offsets that way. As a side effect,
+        each group starts tracking all partitions that it has fetched in the topics for which it commits.
         """
         for (topic, partition), positions in self._positions.items():
             for client, each in positions.items():
@@ -243,9 +251,9 @@ class Consumers:
     def on_start_at_end(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
     ) -> None:
-        """Record that a group without a commit starts at the log end.
+        """Record that a group without a committed offset starts reading a partition at the log end.
 
-        If it read the partition before, it skips records.
+        If the group has read the partition before, the undelivered records up to `offset` are recorded as skipped.
         """
         key = TopicPartition(bounds.topic_id, name[1])
         self.late_starts.append(LateStart(key, offset, now_s))
@@ -260,7 +268,7 @@ class Consumers:
             self.commits[group].begin_again(key, offset)
 
     def on_fetch(self, name: PartitionName, bounds: Bounds, fetched: Fetched) -> None:
-        """Note one partition of a Fetch that has ended."""
+        """Update a consumer's position and delivered records from one partition of a completed Fetch request."""
         client, now_s, key = fetched.client, fetched.time_s, (bounds.topic_id, name[1])
         position = self._positions[name].get(client)
         if position is None or position.topic_id != bounds.topic_id:

@@ -36,10 +36,11 @@ class Doubt(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """Records, or a client, that came to harm between two times in seconds since 1970.
+    """An observed problem with some records or a client, between `from_s` and `until_s` (seconds since 1970).
 
-    `what` is the finding's sentence, with `{records}` for "12 records of orders-1" and `{were}` for the verb. `start`
-    is the first offset, or -1 if the records have none. `api`, `broker` and `error` are those of the failed request.
+    `what` is the template of the finding's message: `{records}` becomes text such as "12 records of orders-1", and
+    `{were}` becomes "was" or "were". `start` is the first affected offset, or -1 if the records have no offset. `api`,
+    `broker` and `error` describe the failed request.
     """
 
     kind: Kind

@@ -1,7 +1,8 @@
-"""The faults of a cluster, by name; no IO.
+"""Defines the named faults that can be injected into a cluster. Does no IO.
 
-A class is the only definition of its fault. `Cluster.inject`, the HTTP routes, `pykraft faults inject`, schedules and
-the manual take the name, the options and the description from it. `pykraft.testing.chaos.effects` carries them out.
+Each fault is defined once, as a class. `Cluster.inject`, the HTTP routes, `pykraft faults inject`, schedules and the
+manual all take its name, options and description from that class. `pykraft.testing.chaos.effects` carries the faults
+out.
 """
 
 from __future__ import annotations
@@ -90,9 +91,9 @@ class Lasting(Fault, frozen=True, kw_only=True):
 
 
 class OfBroker(Fault, frozen=True, kw_only=True):
-    """A fault of the brokers that `broker` selects at the moment of the fault.
+    """The base of faults that target brokers. The option `broker` is resolved when the fault is injected.
 
-    It gets the note `without_effect` unless one of those brokers shows otherwise at the fault's beginning or end.
+    `without_effect` is the note for the report if none of these brokers is affected at the fault's start or end.
     """
 
     without_effect: ClassVar[NoEffect] = NoEffect.NOT_IN_USE
@@ -116,7 +117,7 @@ class OfBroker(Fault, frozen=True, kw_only=True):
 
 
 class Condition(OfBroker, frozen=True, kw_only=True):
-    """A state of running brokers that lasts until it is ended."""
+    """The base of faults that impair running brokers until the fault is ended."""
 
     harms = FAILED_WRITES
     for_s: ForSeconds = None
@@ -209,14 +210,17 @@ class KillInCommit(Lasting, frozen=True, kw_only=True):
 
 
 class ShutDown(Outage, frozen=True):
-    """The broker hands over its leaders and ends, and starts again at the fault's end. It is killed if the controlled
-    shutdown takes over 10 s."""
+    """The broker does a controlled shutdown, and starts again when the fault ends. It is killed if the shutdown takes
+    over 10 s.
+    """
 
     sentence = "{subject} shuts down"
 
 
 class PowerOff(Outage, frozen=True, kw_only=True):
-    """As `kill`, and the broker loses its unflushed records: all since its start that it has not compacted."""
+    """Like `kill`, but the broker also loses its unflushed records: those written since it started, unless it has
+    compacted them.
+    """
 
     sentence = "{subject} loses power"
     unflushed_records: Annotated[Number | None, _about("lose only about this many of each partition")] = None
@@ -235,7 +239,9 @@ class Start(Comeback, frozen=True):
 
 
 class RollingRestart(Fault, frozen=True, kw_only=True):
-    """Each broker restarts, once the one before it is in its ISRs again. With `release`, a rolling upgrade."""
+    """The brokers restart one by one, each after the previous one has rejoined its ISRs. With `release`, this is a
+    rolling upgrade.
+    """
 
     sentence = "each broker restarts in turn"
     harms = LOST_LEADERS
@@ -280,8 +286,9 @@ class KillController(Lasting, frozen=True):
 
 
 class FailLogDir(Condition, frozen=True, kw_only=True):
-    """A log directory fails, and its replicas go offline. A broker without another directory ends. At the fault's end
-    the broker restarts with the directory repaired."""
+    """A log directory fails, and its replicas go offline. If it was the broker's last directory, the broker exits. When
+    the fault ends, the broker restarts with the directory repaired.
+    """
 
     sentence = "a log directory of {subject} fails"
     harms = LOST_LEADERS
@@ -312,7 +319,9 @@ class Slow(Condition, frozen=True, kw_only=True):
 
 
 class StaleMetadata(Condition, frozen=True):
-    """The broker stops following the metadata log, and stays unfenced. Set-up does not wait for it."""
+    """The broker stops following the metadata log, and stays unfenced. Set-up calls such as `create_topic` do not wait
+    for it to see their change.
+    """
 
     sentence = "{subject} has stale metadata"
     harms = LOST_LEADERS
@@ -344,8 +353,10 @@ class CloseIdleConnections(Condition, frozen=True, kw_only=True):
 
 
 class ExpireSessions(Condition, frozen=True, kw_only=True):
-    """SASL sessions expire, as with a short `connections.max.reauth.ms`. Open connections are closed once; later ones
-    at the first request after their session, unless the client has authenticated again (KIP-368)."""
+    """SASL sessions expire, as with a short `connections.max.reauth.ms`. Existing connections are closed once. A new
+    connection is closed at its first request after its session expires, unless the client has re-authenticated
+    (KIP-368).
+    """
 
     sentence = "SASL sessions at {subject} expire after {session_s:g} s"
     session_s: Annotated[Annotated[float, Meta(ge=0.001, le=SECONDS_MAX)], _about("the lifetime of a session")] = 2.0
@@ -376,7 +387,7 @@ class PauseReplication(Condition, frozen=True):
 
 
 class CutOff(Condition, frozen=True):
-    """The broker cannot reach the controller. It is fenced without knowing, and goes on as a leader."""
+    """The broker cannot reach the controller. It does not learn that it is fenced, and keeps acting as a leader."""
 
     sentence = "{subject} is cut off from the controller"
     harms = LOST_LEADERS
@@ -414,7 +425,9 @@ class Isolate(Condition, frozen=True):
 
 
 class MoveLeader(OfPartitions, frozen=True, kw_only=True):
-    """A broker becomes the preferred replica and the leader. If it has no replica, it takes over the last one first."""
+    """A broker becomes a partition's preferred replica and leader. If it is not a replica yet, it first replaces the
+    last broker in the replica list.
+    """
 
     sentence = "the leader of {subject} moves"
     harms = LOST_LEADERS
@@ -467,7 +480,7 @@ class HoldReplicas(OfReplicas, frozen=True):
 
 
 class ReleaseReplicas(OfReplicas, frozen=True):
-    """Followers that are held, or were out of sync in a recorded log, catch up."""
+    """Followers catch up again, after `hold_replicas` or after starting out of sync from a recorded log."""
 
     sentence = "broker {broker} catches up in {subject}"
 
@@ -535,18 +548,18 @@ class AlterConfigs(Fault, frozen=True, kw_only=True):
 
 
 class OfApplication(Fault, frozen=True, kw_only=True):
-    """A step that `pykraft chaos` takes with the process of its application; with several instances, each in turn."""
+    """The base of steps in which `pykraft chaos` signals the application under test. Several instances take turns."""
 
 
 class PauseApplication(OfApplication, frozen=True):
-    """`pykraft chaos` stops its application with SIGSTOP while it works, until its group has gone on without it."""
+    """`pykraft chaos` pauses the busy application with SIGSTOP until its consumer group has rebalanced without it."""
 
     sentence = "{subject} is paused beyond its session"
     harms = DISTURBANCE | Harm.MOVES_PARTITIONS
 
 
 class RestartApplication(OfApplication, frozen=True, kw_only=True):
-    """`pykraft chaos` ends its application at the next moment when that has work in hand, and starts it again."""
+    """`pykraft chaos` terminates the application the next time it has work in progress, and starts it again."""
 
     sentence = "{subject}, and starts again"
     harms = DISTURBANCE | Harm.ENDS_APPLICATION | Harm.MOVES_PARTITIONS
@@ -577,7 +590,7 @@ _RULE_LIMITS: Final = {"probability": "{:.0%} of them", "every": "one in {}", "n
 
 
 class On(Lasting, frozen=True, kw_only=True):
-    """A rule for requests, with the options of `on`, as a step of a schedule."""
+    """A schedule step that adds a fault rule for requests. It takes the options of `on`."""
 
     sentence = "{subject}"
     harms = FAILED_WRITES | Harm.MOVES_PARTITIONS
@@ -618,7 +631,7 @@ STEPS: Final[Mapping[str, type[Fault]]] = MappingProxyType(
 
 
 def is_lasting(fault: Fault | type[Fault]) -> bool:
-    """Return whether a fault has an end, and the option `for_s`."""
+    """Return whether a fault stays active until it is ended, in which case it has the option `for_s`."""
     return "for_s" in fault.__struct_fields__
 
 

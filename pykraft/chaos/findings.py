@@ -19,14 +19,16 @@ RANGES_KEPT_MAX: Final = 1_000
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
-    """Harm that an application has come to in a chaos run. `message` says it all in one line.
+    """A problem that a chaos run has found in an application. `message` is the complete description in one line.
 
-    `kind` is `lost`, `duplicated`, `reordered`, `skipped`, `stalled`, `crashed`, `left_open`, `abandoned`, `missing`
-    or `repeated`. `client` is a client id. `offsets` has the first and last offset of each run of the `records`, for at
-    most 1,000 runs. `fault` describes the fault that most likely led to it, and `fault_number` is its number. `advice`
-    is the setting or habit that prevents it. `at_s` counts from the schedule's start. `tokens` are the first few of the
-    inputs concerned, to look for in the application's log. `context` has the time and the description of the restarts
-    and rebalances near missing records, or of the faults before a crash, since the requests do not show the cause.
+    `kind` is `lost`, `duplicated`, `reordered`, `skipped`, `stalled`, `crashed`, `left_open`, `abandoned`, `missing` or
+    `repeated`. `client` is a client id. `records` counts the affected records, and `offsets` has up to 1,000 (first,
+    last) ranges of their offsets. `tokens` has the ids of the first few affected input records, to search for in the
+    application's log. `at_s` is the time since the schedule's start.
+
+    `fault` and `fault_number` identify the most likely cause. `advice` is the setting or practice that prevents the
+    problem. Where the requests do not show a cause, `context` lists nearby events as (time, description): restarts and
+    rebalances for missing records, or the preceding faults for a crash.
     """
 
     kind: Kind
@@ -47,7 +49,10 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float) -> list[Finding]:
-    """Return a finding for each client, partition, effect and fault; the gravest kinds and the largest first."""
+    """Group the evidence into one finding per client, partition, symptom and causing fault.
+
+    The findings are sorted by the severity of their kind, and then by their number of records, highest first.
+    """
     groups = defaultdict[tuple[object, ...], list[Evidence]](list)
     causes: dict[Evidence, Cause | None] = {}
     for each in evidence:

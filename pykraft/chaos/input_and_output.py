@@ -21,7 +21,7 @@ class WrittenInput:
     acknowledged: list[Input] = field(default_factory=list)
     failure: str | None = None
     further: list[Input] = field(default_factory=list)
-    """The records written after the faults ended, only to make the application work. They are not in `acknowledged`."""
+    """Extra records written after the faults, to test whether the application still works. Not in `acknowledged`."""
     initial_partitions: int = 0
     """The topic's partition count when the run began.
 

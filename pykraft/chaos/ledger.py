@@ -31,8 +31,8 @@ class Occasion(Enum):
 class Handover:
     """A moment at which a consumer gave up its partitions, with the input topic's committed and fetched offsets.
 
-    Records in progress may then be dropped or repeated. `killed_after_s` is the grace period after SIGTERM, if that ran
-    out.
+    Records in progress at that moment may be dropped or processed twice. If the process did not exit on SIGTERM in time
+    and was killed, `killed_after_s` is the grace period that it had.
     """
 
     occasion: Occasion
@@ -71,7 +71,7 @@ class Ledger:
         self.handovers: list[Handover] = []
         self.restarts: list[Handover] = []
         self.absences: list[tuple[float, float]] = []
-        """The periods from each restart until the application fetched again, or produced if it has no consumer."""
+        """The application's downtimes: from each restart to its next fetch, or its next write if it has no consumer."""
 
     @property
     def is_restarting(self) -> bool:
@@ -101,9 +101,10 @@ class Ledger:
         self.handovers.append(Handover(occasion, now_s, committed, fetched, killed_after_s))
 
     def on_restart(self, open_peers: Container[str]) -> None:
-        """Record that an application process ended at the last `on_handover`.
+        """Record that an application process was terminated for a restart. Call `on_handover` first, which sets the
+        time.
 
-        `open_peers` are other processes' connections.
+        `open_peers` has the peer addresses of the surviving instances' connections.
         """
         restart = self.handovers[-1]
         self.on_return(restart.time_s)
@@ -137,7 +138,9 @@ class Ledger:
         }
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield the evidence and doubts about produced records that were lost, duplicated, reordered or abandoned."""
+        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for inconclusive
+        cases.
+        """
         topics = defaultdict[str, list[PartitionWrites]](list)
         for writes in self.writes.values():
             topics[writes.topic].append(writes)
@@ -147,7 +150,7 @@ class Ledger:
             yield from TopicWrites(partitions, len(self.restarts), rebalances_s, may_reprocess=may_reprocess).evidence()
 
     def unused(self) -> Iterator[Doubt]:
-        """Yield a doubt for the checks that do not apply because the application never produced, committed or used a
+        """Yield a `Doubt` that marks checks as not applicable if the application used no producer, commit or
         transaction.
         """
         if not self.attempts:
@@ -170,8 +173,9 @@ class Ledger:
         return self.transactions.has_orphans(lambda key: self.bounds_of(key).stable)
 
     def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:
-        """Narrow the offset ranges in (topic id, evidence) pairs to committed data records, which a
-        consumer must read.
+        """Trim each evidence's offset range to the records that a consumer must read, that is, committed data records.
+
+        `found` has (topic id, evidence) pairs. A range with gaps is split into several pieces of evidence.
         """
         narrowed = []
         for topic_id, evidence in found:

@@ -57,8 +57,10 @@ def transaction_of(header: BatchHeader) -> int | None:
 
 
 class Contents(NamedTuple):
-    """The offsets of a log's records: those that a consumer has to read, and those of aborted transactions. Markers,
-    the records of open transactions and the gaps that compaction has left are in neither."""
+    """A log's offsets, split into records that consumers must read (`due`) and records of `aborted` transactions.
+
+    Neither set includes transaction markers, records of open transactions, or gaps left by compaction.
+    """
 
     due: Ranges
     aborted: Ranges

@@ -1,15 +1,16 @@
-"""Follows whether producers get their requests through; no IO.
+"""Tracks the successful and failed requests of producers, to detect stalls and dropped records. Does no IO.
 
-A producer is identified by its transactional id, or by its client id and producer id, and a new producer may take its
-place. If it falls silent without a failed request, `stalled` and `abandoned` are not checked. Nor is `abandoned` if the
-producer may have dropped records that no broker has read. There are three signs of that:
+A producer is identified by its transactional id, or by its client id and producer id. A new producer may replace it. If
+a producer stops sending without a failed request, the checks `stalled` and `abandoned` are inconclusive. The check
+`abandoned` is also inconclusive if the producer may have dropped records before any broker read them. There are three
+signs of such drops:
 
 - The producer was silent for a while, and no record from that time arrived later.
 - It does not retry a failed request.
 - It has no idempotence, changes its connection, and has had no failure that would show whether it retries.
 
-A complete output rules out the first and the third sign, unless the service also writes batches without an input's
-token, such as heartbeats.
+If every input record has reached the application's output, the first and third signs are ignored, unless the
+application also writes batches that carry no input record's id, such as heartbeats.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ FAILURES_MIN: Final = 3
 """After this many failures at one partition, a producer counts as stalled there even if it succeeds elsewhere."""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
-"""A producer's unusually long pause may hide dropped records if it exceeds the longest send latency by this much."""
+"""The margin by which a producer's pause must exceed its longest send latency to suggest that it dropped records."""
 _OWN_ERRORS: Final = frozenset(
     {
         "MESSAGE_TOO_LARGE",
@@ -70,9 +71,9 @@ class _Progress:
 class _Producer:
     """The successes and failures of one producer.
 
-    `failed_steps` are its first and latest failed requests other than Produce since it last made progress.
-    `has_reconnected` means that it wrote to a partition on a new connection without idempotence. `has_failed` means
-    that a Produce request is known to have failed, which shows whether the producer retries.
+    `failed_steps` has its first and latest failed non-Produce requests since it last made progress. `has_reconnected`
+    means that the producer is not idempotent and has switched connections while writing to a partition. `has_failed`
+    means that one of its Produce requests has failed, so its retry behaviour could be observed.
     """
 
     client: str

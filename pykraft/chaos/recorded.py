@@ -1,8 +1,10 @@
-"""Turns the incident in a recorded log into a schedule for the cluster from that log.
+"""Builds a fault schedule that reproduces the incident in a recorded metadata log, on a cluster started from it.
 
-The log has effects, not causes. A broker that is fenced and returns without a new registration was frozen, and any
-other was killed, unless it began a controlled shutdown. A replica is held if the log shows it out of sync while it
-could have caught up: on pykraft's brokers, with their empty partitions, it would do so at once.
+The log records effects, so the causes are inferred. A broker that began a controlled shutdown was shut down. A broker
+that was fenced and returned without registering again was frozen. Any other fenced broker was killed.
+
+A replica that stayed out of sync although it could have caught up gets a `hold_replicas` step. Without that step it
+would catch up at once, because the test cluster's partitions are empty.
 """
 
 from __future__ import annotations
@@ -30,7 +32,10 @@ CATCH_UP_MS: Final = 5_000
 TOGETHER_MS: Final = 1_000
 """Partition changes up to this long before a broker's fencing record count as effects of that fencing."""
 _SETTLE_S: Final = {"start": 2.5, "shut_down": 2.0, "add_broker": 2.0, "fail_log_dir": 2.0}
-"""The seconds that a fault needs to take effect. Others get one second, plus a broker session for `_STOPS`."""
+"""The seconds that a fault needs to take effect, by fault name.
+
+Unlisted faults get one second. `kill` and `freeze` get one second plus the broker session timeout.
+"""
 _STOPS: Final = ("kill", "freeze")
 _IN_BULK: Final = ("reassign", "create_topic", "create_partitions", "delete_topic", "alter_configs", "hold_replicas")
 """The faults that need no pause between consecutive steps of the same kind."""
@@ -89,9 +94,9 @@ def recorded_schedule(
 ) -> Schedule:
     """Return a schedule that reproduces the log's events after offset `first`, up to and including `last`.
 
-    The schedule is for a cluster with the state at `first` and a broker session timeout of `session_s`. Steps keep
-    their recorded distance up to `gap_s`, and get the time that they need to take effect. Raises FaultError for too
-    many steps, LogError or OSError.
+    The schedule is for a cluster with the state at `first` and a broker session timeout of `session_s`. The time
+    between two steps is as recorded, capped at `gap_s`, but long enough for the earlier step to take effect. Raises
+    FaultError if there are too many steps, and LogError or OSError.
     """
     playback = Playback(log, Window(first + 1, last), progress, is_whole=False)
     incident = _Incident(log.image(first))
@@ -291,7 +296,7 @@ def _without_secrets(configs: dict[str, str]) -> dict[str, str]:
 
 
 def _merged(events: list[_Event]) -> list[_Event]:
-    """Join the events that differ only in their partitions, and follow each other within a moment."""
+    """Merge consecutive events that differ only in their partitions and are at most `TOGETHER_MS` apart."""
     merged: list[_Event] = []
     recent: dict[tuple[object, ...], _Event] = {}
     for event in events:

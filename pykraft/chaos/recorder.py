@@ -44,9 +44,10 @@ _OFFSET_MAX: Final = 2**63 - 1
 
 
 class Recorder:
-    """An observer for the brokers' listeners. All methods run in the brokers' thread; times are seconds since 1970.
+    """Records the client requests that the brokers complete during a chaos run. Times are seconds since 1970.
 
-    `leader_of` returns the current leader of a partition. `written` is the run's input, if it has one.
+    All methods run in the brokers' thread. `leader_of` returns the current leader of a partition. `written` has the
+    records that the run writes to the application's input topic, if there is one.
     """
 
     def __init__(
@@ -55,14 +56,16 @@ class Recorder:
         self.ledger = Ledger()
         self.expects_consumer = False
         self.requests = Counter[str]()
-        """The requests that were read, by API."""
+        """The number of recorded client requests, by API name."""
         self.on_work: Callable[[Moment, str], None] = lambda moment, topic: None
         """Called when records are acknowledged, delivered or committed, before the client has the response."""
         self.session_s = 0.0
         self.transaction_s = 0.0
         """The longest transaction timeout that a client requested. `session_s` is the longest group session timeout."""
         self.heard_s: dict[str, float] = {}
-        """The arrival time of the latest request, by a connection's peer address and by a group member's id."""
+        """Maps each connection's peer address, and each group member's id, to the arrival time of its latest
+        request.
+        """
         self.first_records_s: dict[str, float] = {}
         """By peer address, the time at which a connection first produced or fetched."""
         self._input = written
@@ -72,7 +75,9 @@ class Recorder:
         self._incarnations: dict[tuple[int, str], int] = {}
         """For each connection (broker id, peer address), how often the application had restarted before it opened."""
         self._owned: dict[str, object] = {}
-        """By member id, the partitions that a member of KIP-848 has last reported."""
+        """The owned partitions that each group member last reported in ConsumerGroupHeartbeat (KIP-848), by
+        member id.
+        """
         self._leader_of = leader_of
         self._begin_offsets: dict[TopicPartition, int] = {}
         self._epoch_s = real_time.time() - real_time.monotonic()
@@ -135,11 +140,11 @@ class Recorder:
         return self._incarnations[key]
 
     def _is_current(self, exchange: Exchange) -> bool:
-        """Return whether a request is from the application's latest start."""
+        """Return whether a request belongs to the period after the application's most recent restart."""
         return self._incarnation(exchange) == len(self.ledger.restarts)
 
     def __call__(self, exchange: Exchange) -> None:
-        """Read a request and its response."""
+        """Decode and record a client's request and its response. Untracked APIs and follower requests are ignored."""
         if (read := self._readers.get(int.from_bytes(exchange.request[:2]))) is None:
             return
         try:
@@ -150,7 +155,7 @@ class Recorder:
             if exchange.response is not None:
                 response = decode_response(exchange.response, header.request_api_key, header.request_api_version).body
         except ProtocolError:
-            return  # Its client cannot have meant or read anything by it.
+            return  # An undecodable request or response shows nothing about the client.
         self.requests[api_name(header.request_api_key)] += 1
         self._hear(exchange.peer, exchange)
         read(exchange, header.client_id or "", request, response)
@@ -338,7 +343,7 @@ class Recorder:
         topics: list[str] = []
         self.session_s = max(self.session_s, request.session_timeout_ms / 1000)
         if request.protocol_type == "consumer" and request.protocols:
-            with suppress(ProtocolError):  # Every version begins as version 0 does.
+            with suppress(ProtocolError):  # Every version starts with the fields of version 0.
                 topics = ConsumerProtocolSubscription.decode_prefix(request.protocols[0].metadata, 0, 2)[0].topics
         self.ledger.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
 
@@ -440,7 +445,7 @@ class Recorder:
                 writes.replicas, writes.min_isr = len(leader.state.replicas), leader.config.min_insync_replicas
 
     def follow_bounds(self, topic_ids: Mapping[str, bytes]) -> None:
-        """Read the offsets of the partitions that clients use, also in a topic that was created again."""
+        """Refresh the start and end offsets of the partitions that clients use, including those of recreated topics."""
         read = (TopicPartition(topic_ids[t], index) for t, index in self.ledger.consumers.partitions if t in topic_ids)
         for key in {*self.ledger.bounds, *self.ledger.writes, *read}:
             self.bounds(key)
@@ -464,7 +469,7 @@ class Recorder:
             self.ledger.contents[key] = contents
 
     def close(self, topic_ids: Mapping[str, bytes]) -> None:
-        """Read the logs for the last time. From then on the ledger needs no broker."""
+        """Take a final reading of the partition logs, so that `ledger` can be evaluated without running brokers."""
         self.follow_logs()
         self.follow_bounds(topic_ids)
         self.read_contents()

@@ -1,8 +1,9 @@
-"""Tells which results an application may write twice because it was sent their input twice; no IO.
+"""Identifies output that an application may legitimately write twice because its input was redelivered.
 
-A rebalance need not lie between the two writes: a consumer may first finish the records that it had fetched before.
+Both writes can come after the rebalance, because a consumer may first finish the records that it had already fetched.
 
-A result without a token cannot be matched with its input, so any redelivery in the last 10 seconds counts for it.
+An output record is matched to its input by the input's unique id (token). If it has no token, any redelivery in the
+last 10 seconds is accepted as the explanation. This module does no IO.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 AFTERMATH_S: Final = 10.0
-"""An output record without an input's id may stem from any record that was redelivered within this time."""
+"""For this long after a redelivery, an output record that carries no input record's id may be a result of it."""
 
 
 class Redeliveries:

@@ -1,13 +1,14 @@
-"""Tells a retry of one record from records that an application repeats on purpose; no IO.
+"""Distinguishes retries of one record from equal records that an application sends on purpose. Does no IO.
 
-No broker can tell the two apart without idempotence, and idempotence does not cover an application's own retry. A retry
-may also have a new timestamp and go to another partition (kafkajs, kafka-go). So all sends of one content, which is a
-key and a value, are compared, and one question decides: did the application know of a success when it sent again?
+A broker cannot distinguish them without idempotence, and idempotence does not cover an application's own retries. A
+retry may also have a new timestamp and go to another partition (kafkajs, kafka-go). So all sends with the same key and
+value are compared, and the test is whether the application already knew of a success when it sent again.
 
-`RULES` answer that for one content, in their order. `logical_records` then applies two rules about the whole topic.
+The predicates in `RULES` apply this test, in order, to one key and value. `logical_records` then applies two rules
+about the whole topic.
 
 If a topic's records are otherwise unique, a record that the application sends again after its own timeout counts as a
-retry. Records that are repeated on purpose, such as heartbeats, are told apart by their timestamps.
+retry. Records that are repeated on purpose, such as heartbeats, are distinguished by their timestamps.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ BACKOFF_S_MAX: Final = 1.0
 
 
 class Send(NamedTuple):
-    """One record in a produced batch. `turn` changes with each restart or rebalance, which may redeliver input."""
+    """One record in a produced batch. `turn` identifies the period between restarts or rebalances in which it
+    was sent.
+    """
 
     writes: PartitionWrites
     attempt: Attempt
@@ -60,7 +63,10 @@ class Habits(NamedTuple):
 
     @classmethod
     def of(cls, stored: Iterable[Attempt], *, may_reprocess: bool) -> Habits:
-        """Estimate the send timeout from the stored batches' latency. Faults delay many, so use the 10th percentile."""
+        """Estimate the producers' send timeout from the acknowledgement latency of the `stored` batches.
+
+        It uses the 10th percentile, because injected faults delay many batches.
+        """
         waits_s = sorted(attempt.ended_s - attempt.made_s(0) for attempt in stored) or [0.0]
         return cls(max(TIMEOUT_S_MIN, USUAL_WAITS * waits_s[len(waits_s) // 10]), may_reprocess)
 
@@ -98,9 +104,9 @@ def acknowledged_to_two_producers(sends: Sequence[Send], habits: Habits) -> bool
 def made_after_the_acknowledgement(sends: Sequence[Send], habits: Habits) -> bool:
     """Return whether an equal record was created after the first was acknowledged, and so is not a retry.
 
-    Two behaviours blur that moment. An application with a timeout of its own does not see a late acknowledgement, and
-    sends again after a backoff. And kafkajs and kafka-go stamp records as they send them, so that queued retries follow
-    the acknowledgement without a pause.
+    Extra time is allowed in two cases. An application with its own timeout misses a late acknowledgement, and resends
+    after a backoff. Also, kafkajs and kafka-go set timestamps when they send, so their queued retries appear to be
+    created right after the acknowledgement.
     """
     if not (succeeded := successes(sends)):
         return False
@@ -132,10 +138,11 @@ def _may_be_one(sends: Sequence[Send], habits: Habits) -> bool:
 def logical_records(
     sends: Mapping[Hashable, list[Send]], stored: Counter[int], habits: Habits
 ) -> tuple[set[Hashable], bool]:
-    """Return the records that the application meant to send once, and whether any other repetition may be a retry.
+    """Return the set of records that the application meant to send only once, and a flag for ambiguity.
 
-    A record is identified by the hash of its key and value. `sends` covers the records that failed or were stored
-    several times, and `stored` counts the copies of every record.
+    The flag is true if other repeated records might be retries too. A record is identified by the hash of its key and
+    value. `sends` covers the records that failed or were stored several times, and `stored` counts the copies of every
+    record.
     """
     single = {content for content, own in sends.items() if _may_be_one(own, habits)}
     repeated = {content for content, own in sends.items() if len(successes(own)) > 1 and len(by_turn(own)) == 1}
@@ -150,7 +157,7 @@ def logical_records(
 def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: int) -> bool:
     """Return whether equal records are normal in a topic, as when a sensor reports the same few values.
 
-    Without a failure, a repetition stands out only in a topic whose contents otherwise occur once.
+    If no send has failed, a repeated record suggests a retry only in a topic whose other records are unique.
     """
     unique = sum(copies == 1 for copies in stored.values())
     return unique < SINGLES_MIN or on_purpose > unique or on_purpose > like_retries
@@ -171,7 +178,7 @@ def repeated_only_by_redelivery(sends: Sequence[Send]) -> bool:
 
 
 def successes(sends: Iterable[Send]) -> list[Send]:
-    """Return the successful sends. An idempotent producer that missed an acknowledgement gets the same offset again."""
+    """Return the successful sends. Those acknowledged at the same offset, as idempotent retries are, count once."""
     succeeded = (send for send in sends if send.attempt.error is None)
     return [*{(send.writes, send.offset) if send.offset >= 0 else send: send for send in succeeded}.values()]
 

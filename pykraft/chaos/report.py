@@ -1,4 +1,4 @@
-"""The report of a chaos run, and its forms for people and for CI systems; no IO."""
+"""The report of a chaos run, and its rendering as text and as JUnit XML. Does no IO."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _SCOPES: Final[Mapping[Kind, str]] = {
     "missing": "from the output",
     "repeated": "in the output",
 }
-"""The words that distinguish kinds of findings with similar names."""
+"""A qualifier that the report prints after a kind of finding to explain it, as in "lost (by brokers)"."""
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 Line: TypeAlias = list[tuple[str, str]]
@@ -65,12 +65,17 @@ class FaultRow(msgspec.Struct, frozen=True):
 
 
 class Figures(msgspec.Struct, frozen=True):
-    """What the clients did. `records_redelivered` were sent to a group again, as after a rebalance. The longest pause
-    is between two acknowledgements at a partition; in the longest stall a consumer got none of the waiting records.
+    """Statistics about the clients in a chaos run.
 
-    `records_abandoned` were sent and never stored. Of the acknowledged `inputs`, `inputs_found` are in the output, and
-    `inputs_repeated` are there more than once; each is None without an input or an output. `inputs_by_topic` says how
-    many of them each output topic has. `further_inputs` were written after the healing, and are not among `inputs`.
+    `records_redelivered` counts the records that a group received again, for example after a rebalance.
+    `records_abandoned` counts the records that were sent but never stored. `longest_pause_s` is the longest time
+    between two acknowledged writes to a partition. `longest_stall_s` is the longest time in which a consumer received
+    nothing although records were available.
+
+    `inputs` counts the acknowledged input records. Of these, `inputs_found` reached the output, and `inputs_repeated`
+    reached it more than once. `inputs_by_topic` has the number found in each output topic. `further_inputs` counts the
+    extra records written after the cluster recovered, which are not part of `inputs`. These fields are None if the run
+    lacks the input or output that they need.
     """
 
     producers: list[str]
@@ -92,10 +97,13 @@ class Figures(msgspec.Struct, frozen=True):
 class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     """The verdict on a chaos run. `str()` is the text that `pykraft chaos` prints.
 
-    `findings` lacks the `allowed` ones. `was_used` is false if no client produced or consumed. `schedule` is its name
-    and `seed` its seed, if any; `schedule_file` repeats the run. `notes` say what limits the verdict.
-    `checks` has for each `kind` the `result` `passed`, `failed` or `not_checked`, the last with a `reason`.
-    `no_verdict` is the reason if a run without a finding has not passed either.
+    `findings` has the problems that fail the run, and `allowed` has those of kinds that the user tolerates. `checks`
+    has a `result` for each `kind` of finding: `passed`, `failed`, or `not_checked` with a `reason`. If the run is
+    inconclusive, `no_verdict` has the reason. `notes` describe the limits of the verdict. `was_used` is false if no
+    client produced or consumed.
+
+    `schedule` is the fault schedule's name, and `seed` is its seed, if any. `schedule_file` is the path of the saved
+    schedule, with which the run can be repeated.
     """
 
     findings: list[Finding]
@@ -158,7 +166,7 @@ def blind_spots(report: ChaosReport) -> list[str]:
 
 
 def figure_lines(figures: Figures) -> list[str]:
-    """Return a sentence each about the producers, the consumers and the input, and about several output topics."""
+    """Format the statistics as report lines: producers, consumers, input, and output topics if there are several."""
     batches = counted(figures.failed_batches, "batch", "batches")
     produced = (
         f"Producers: {counted(figures.records_acknowledged, 'record')} acknowledged, {batches} failed;"

@@ -1,4 +1,4 @@
-"""Schedules of timed faults, their TOML format, and those that ship with pykraft."""
+"""Schedules of timed faults: their types, their TOML format, and the loading of built-in schedules."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STEPS_MAX: Final = 5_000
 SHIPPED: Final = Path(__file__).with_name("schedules")
 _KEYS: Final = ("format", "description", "duration_s", "wait_for_application", "step")
 SIGTERM_SHARE: Final = 0.7
-"""The fraction of a fault's duration after which the application gets SIGTERM, so that it meets the fault first."""
+"""How far into a fault, as a fraction of its duration, SIGTERM is sent. The application should hit the fault first."""
 
 
 class Step(NamedTuple):
@@ -44,10 +44,11 @@ class Step(NamedTuple):
 
 
 class Schedule(NamedTuple):
-    """Steps in the order of their times. The cluster is healed after `duration_s`. `name` is for reports.
+    """A sequence of timed fault steps. After `duration_s`, all faults end and the cluster is restored to health.
 
-    `was_cut`: a shorter duration has left out steps. With `wait_for_application`, the schedule's clock stops from
-    each restart or pause of the application until that is back.
+    `name` appears in reports. `was_cut` is true if steps were dropped to fit a shorter duration. With
+    `wait_for_application`, the schedule's clock stops at each restart or pause of the application, and resumes when the
+    application has recovered.
     """
 
     name: str
@@ -75,8 +76,8 @@ class Schedule(NamedTuple):
     def with_restarts(self, count: int) -> Schedule:
         """Return the schedule with `count` application restarts added, alternating between SIGKILL and SIGTERM.
 
-        The schedule waits for each restart. They are evenly spread, but each SIGTERM moves into the nearest lasting
-        fault between the neighbouring restarts.
+        The restarts are evenly spaced, and the schedule waits for each. A SIGTERM is shifted to occur during the
+        nearest fault that has a duration, if that keeps it between the neighbouring restarts.
         """
         if not count:
             return self

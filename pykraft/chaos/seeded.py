@@ -1,11 +1,12 @@
-"""Makes a schedule from a seed; no IO.
+"""Generates a random fault schedule from a seed. Does no IO.
 
-These tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
-slow or stale; requests and responses get lost; and groups rebalance. With three replicas and `min.insync.replicas=2`,
-Kafka promises to survive all of it. Records are dropped only from a broker that is in no ISR by then.
+Four sequences of faults run concurrently. In the first, one broker at a time is down or unreachable. In the second,
+leaders and coordinators move, and brokers are slow or have stale metadata. The third loses requests and responses, and
+the fourth rebalances groups. With three replicas and `min.insync.replicas=2`, Kafka promises to survive all of this. A
+broker loses its records only if it is no longer in any ISR.
 
-Some steps have another fault for an application with transactions. Those draw no random number, so that they do not
-change what a seed means to other applications.
+Some steps have an alternative fault for applications that use transactions. The alternatives consume no random numbers,
+so they do not affect the schedule that a seed gives other applications.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def seeded_schedule(
     recreate_topics: bool = False,
     instances: int = 1,
 ) -> Schedule:
-    """Return the schedule of a seed for a cluster of this shape. Raises FaultError."""
+    """Generate a reproducible fault schedule from `seed` for a cluster with these nodes. Raises FaultError."""
     if type(seed) is not int or seed < 0:
         raise FaultError(f"seed={seed!r}: give a whole number from 0")
     if not DURATION_S_MIN <= f.converted("duration", duration_s, float) <= DURATION_S_MAX:
@@ -74,9 +75,10 @@ def seeded_schedule(
 def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault | None:
     """Adapt a generated fault to the application's traffic. `rates` has the requests per second for each API.
 
-    A rule for an unused API moves to a used one. If chance might spare all requests, the rule hits the next one.
-    Followers fetch too, so a rule for Fetch names the client id `consumer`. Return None for a rebalance or pause if
-    there is no consumer group.
+    A fault rule for an API that the application does not use is redirected to an API that it does use. If requests are
+    so rare that a probabilistic rule might never fire, the rule fires on the next request instead. A rule for Fetch is
+    limited to the client id `consumer`, so that it spares followers. Returns None for a rebalance or pause if there is
+    no consumer group.
     """
     if isinstance(fault, f.Rebalance | f.PauseApplication):
         return fault if any(map(rates.get, ("JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat"))) else None
@@ -113,7 +115,7 @@ def _track(
 
 
 def _rebalances(random: Random, duration_s: float) -> Iterator[Step]:
-    """Yield rebalances with time for the group to work before each, and between them."""
+    """Yield rebalance steps at random times, far enough apart that the group can make progress before each."""
     at_s = random.uniform(2.0, 6.0)
     while at_s + _REBALANCE_S <= duration_s:
         yield Step(round(at_s, 1), f.Rebalance(for_s=_REBALANCE_S))

@@ -56,8 +56,9 @@ class Service:
         return [record for record in uncommitted if consumers.was_sent(record.key, record.offset)]
 
     def stalls_in_output(self) -> Iterator[Evidence]:
-        """Yield stall evidence for fetched records without output, where later input to the partition gave no output
-        either.
+        """Yield stall evidence for input records that were fetched but have no result in the output.
+
+        A partition counts as stalled only if the extra input written to it after the faults has no result either.
         """
         output = self._output
         if output is None or not output.inputs_with(1) or self._ledger.shrunk_topics.intersection(output.topics):
@@ -88,7 +89,8 @@ class Service:
     def works_only_at_its_end(self) -> bool:
         """Whether the application has committed offsets or written results only while shutting down on SIGTERM.
 
-        It is unknown when a result outside Kafka was stored, so any SIGTERM restart after its input record counts.
+        For a result outside Kafka the time of the write is unknown. It is assumed to have been written during a
+        shutdown if any SIGTERM restart followed its input record.
         """
         restarts = [
             fault
@@ -108,9 +110,9 @@ class Service:
         return self._ledger.consumers.left_out(self._input.topic, self._input.initial_partitions)
 
     def unread_partitions(self, *, may_stall: bool) -> Iterator[Doubt]:
-        """Yield a doubt for each of the input's partitions that no consumer has tried to fetch.
+        """Yield a `Doubt` (an inconclusive stall check) for each input partition that no consumer has tried to fetch.
 
-        Without a subscription, a consumer that hangs looks like one that leaves a partition out on purpose.
+        With manual assignment, a consumer that hangs looks the same as one that omits a partition on purpose.
         """
         topic = self._input.topic
         initial = range(self._input.initial_partitions)
@@ -124,10 +126,10 @@ class Service:
                 yield Doubt(("stalled",), reason)
 
     def had_further_work(self, failure: Evidence, since_s: float) -> bool:
-        """Return whether a failed producer had something to write after additional input began at `since_s`.
+        """Return whether a failed producer had something to write after extra input began at `since_s`.
 
-        That is assumed if it tried to write, or if the application never before got so much input without writing to
-        that topic.
+        This is assumed if it tried to write. It is also assumed if there are more extra input records than ever arrived
+        between two earlier writes to the producer's topic.
         """
         partitions = (writes for writes in self._ledger.writes.values() if failure.topic in (None, writes.topic))
         attempts = [attempt for writes in partitions for attempt in writes.attempts]
@@ -142,7 +144,7 @@ class Service:
 
 
 def _overlaps(faults: Sequence[Cause], from_s: float, until_s: float) -> bool:
-    """Return whether one of the faults was in effect at some time between two times."""
+    """Return whether any of the faults was active at some point between `from_s` and `until_s`."""
     return any(
         fault.began_ms <= until_s * 1000 and from_s * 1000 <= (math.inf if fault.ended_ms is None else fault.ended_ms)
         for fault in faults

@@ -1,11 +1,11 @@
-"""Chooses the moment at which an application gets its signal; no IO.
+"""Chooses the moment at which a chaos run kills, terminates or pauses the application under test. Does no IO.
 
-A service stores a result and commits an offset. Whichever it does first, an end between the two shows a missing or a
-repeated record. So a trap sees each request before its client has the response, and may keep it from the broker, as if
-the process had died just before sending it.
+An application stores a result and commits an offset. Killing it between the two steps causes a missing or a repeated
+record, depending on their order. To hit that window, `Trap` sees each request before the client gets the response. It
+can also withhold a request from the broker, as if the process had died just before sending it.
 
-A request is held back only if the application has a single instance, and no fault rule overrides that hold. A kill that
-needs a commit waits up to 8 seconds for other faults to end.
+Requests are withheld only if the application has a single instance, and this takes precedence over other fault rules. A
+kill that depends on a successful commit first waits up to 8 seconds for other faults to end.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Behaviour:
             # Right after a commit, work that is only queued is at stake too.
             return Aim((Moment.COMMITTED, Moment.WRITTEN))
         may_hold = is_kill and self.is_alone
-        if may_hold and seeks_repeat:  # The wire does not show when a result is stored elsewhere.
+        if may_hold and seeks_repeat:  # Requests do not show when a result is stored outside Kafka.
             return Aim((Moment.FETCHED, Moment.COMMITTING), held=Moment.COMMITTING)
         if may_hold and self.writes_output:  # A commit by a timer overtakes a write that takes long.
             return Aim((Moment.WRITING, Moment.COMMITTED), held=Moment.WRITING)
@@ -79,10 +79,10 @@ class Behaviour:
 
 
 class Trap:
-    """Watches the application's requests and calls `fire` once, at the best moment to send it a signal.
+    """Watches the application's requests and calls `fire` once, at the best moment to send the application a signal.
 
-    If that moment does not come, any activity triggers it. With `in_fault_s`, it fires at the first activity, or at
-    that time at the latest.
+    If that moment does not come in time, `fire` is called at the next activity. If the deadline `in_fault_s` is given,
+    `fire` is called at the first activity or at the deadline, whichever comes first.
     """
 
     def __init__(
@@ -122,9 +122,7 @@ class Trap:
         return True
 
     def on_time(self, now_s: float) -> None:
-        """Send the signal after a timeout, when a fault or a held request keeps the application from the intended
-        moment.
-        """
+        """Send the signal if a deadline has passed. A fault or a withheld request may prevent the intended trigger."""
         if self.fired_at is None and now_s >= self._held_since_s + self._hold_s:
             self._fire_at(Moment.WRITING)
         elif self.fired_at is None and self._in_fault_s is not None and now_s >= self._in_fault_s:
@@ -133,7 +131,7 @@ class Trap:
     def _is_due(self, moment: Moment, waited_s: float) -> bool:
         if self._in_fault_s is not None or waited_s > 2 * AIM_S:
             return moment is not Moment.WRITING
-        if self._aim is None and moment is not Moment.FETCHED:  # It has shown what it does with a record.
+        if self._aim is None and moment is not Moment.FETCHED:  # The application has begun to process records.
             self._aim = self._behaviour.aim(is_kill=self._is_kill)
             self._awaited = list(self._aim.moments)
         if waited_s > AIM_S:

@@ -1,7 +1,8 @@
-"""Recognizes a consumer that begins a partition at its end, as with auto.offset.reset=latest; no IO.
+"""Detects a consumer that starts reading a partition at the log end, as with auto.offset.reset=latest.
 
-Its OffsetFetch finds no commit, its ListOffsets asks for the latest offset, and its next Fetch begins there. A
-framework that only queries the watermarks sends the same requests, but lists the earliest offset too.
+The pattern is an OffsetFetch that finds no committed offset, a ListOffsets for the latest offset, and a Fetch from that
+offset. A framework that only queries the watermarks sends the same requests, but also requests the earliest offset.
+This module does no IO.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class _Search:
 
 
 class Starts:
-    """The clients that look for their first offset in a partition."""
+    """Tracks clients that have no committed offset for a partition, and are looking up where to start."""
 
     def __init__(self) -> None:
         self._searches: dict[tuple[str, str, int], _Search] = {}

@@ -12,9 +12,9 @@ from pykraft.image.model import TopicPartition
 AS_NUMBER: Final = b"{id}"
 AS_UUID: Final = b"{uuid}"
 PREFIXES: Final = range(20_000_000, 90_000_000)
-"""The possible first 8 digits of a token.
+"""The possible first 8 digits of a token, the unique id in an input record.
 
-With 15 digits, a token survives case changes and is exact as a JSON number.
+A token has 15 decimal digits, so case conversion does not alter it, and it is exact as a JSON number.
 """
 TOKENS_MAX: Final = 10_000_000
 
@@ -31,8 +31,9 @@ class Input(NamedTuple):
 class Tally(NamedTuple):
     """Counts in how many output records or lines each token (an input record's id) occurs.
 
-    One result may name its token twice, as in a key and a value. So `may_hide_repeats` is set if an item with several
-    results, such as a JSON array, has a token twice.
+    A token counts once per record or line, because one result may contain it twice, for example in the key and the
+    value. This can hide duplicates in an item with several results, such as a JSON array. `may_hide_repeats` is true if
+    such an item has a token twice.
     """
 
     copies: Counter[int]
@@ -42,9 +43,10 @@ class Tally(NamedTuple):
 
 
 class Tokens:
-    """Creates and finds the ids in one run's input records. A prefix separates them from the output of earlier runs.
+    """Creates the unique ids (tokens) for a chaos run's input records, and finds them in the application's output.
 
-    A report shows an id in the form of the placeholder `shown`.
+    `prefix` distinguishes them from the tokens of earlier runs. `shown` is `{id}` or `{uuid}`, and selects whether
+    reports print a token as a number or as a UUID.
     """
 
     def __init__(self, prefix: int, shown: bytes = AS_NUMBER) -> None:

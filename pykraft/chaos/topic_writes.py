@@ -1,9 +1,9 @@
-"""Compares what producers have sent to a topic with what its partitions hold; no IO.
+"""Compares the records that producers have sent to a topic with the records in its partitions. Does no IO.
 
-A record is known by its content, which is a hash of its key and value, because a retry may have a new timestamp and go
-to another partition. A content that the application sends again and again, such as a heartbeat, tells nothing: those
-records are known by their partition and timestamp too, and equal ones are counted. The records of a transaction count
-only once it has committed.
+A record is identified by a hash of its key and value, because a retry may have a new timestamp and go to another
+partition. The hash is not enough for records that the application repeats on purpose, such as heartbeats. Those are
+also identified by partition and timestamp, and are compared by their counts. Transactional records count only once
+their transaction has committed.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class _Place(NamedTuple):
 class TopicWrites:
     """Compares the records that were sent to one topic with the records that its partitions hold.
 
-    `restarts` is the number of application restarts. With `may_reprocess`, a consumer was sent records of another topic
-    again, so the application may rightly have repeated its output, also after a rebalance at one of the times
-    `rebalances_s`.
+    `restarts` is the number of application restarts, and `rebalances_s` has the times of rebalances. `may_reprocess`
+    means that records of another topic were redelivered to a consumer. In that case the application may legitimately
+    repeat its output after a rebalance, as well as after a restart.
     """
 
     def __init__(
@@ -76,8 +76,9 @@ class TopicWrites:
         return sends
 
     def _turn(self, attempt: Attempt, position: int) -> tuple[int, ...]:
-        """Return the number of restarts before a record, and of rebalances before its creation and
-        before its arrival.
+        """Identify the period in which a record was sent.
+
+        Returns (restarts before the record, rebalances before its creation, rebalances before its arrival).
         """
         times_s = attempt.made_s(position), attempt.arrived_s
         return attempt.incarnation, *(bisect_right(self._rebalances_s, time_s) for time_s in times_s)
@@ -94,8 +95,8 @@ class TopicWrites:
             yield content if content in self._once else (writes, content, 0 if writes.has_append_time else timestamp)
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield the evidence for lost, duplicated, reordered or abandoned records, and doubts where requests are
-        inconclusive.
+        """Yield `Evidence` for lost, duplicated, reordered or abandoned records, and a `Doubt` for inconclusive
+        cases.
         """
         yield from self._aborted()
         if self._is_ambiguous:
@@ -186,9 +187,10 @@ class TopicWrites:
 
 
 def _interrupted(failed: Attempt) -> Iterator[Doubt]:
-    """Yield a doubt for a failed send whose retry a restart may have prevented.
+    """Yield a `Doubt` (an inconclusive result) for a failed send that a restart may have kept from being retried.
 
-    A batch with an input's token needs none, since the output shows whether its result is missing.
+    Yields nothing if the batch contains an input record's id, since the output then shows whether the result is
+    missing.
     """
     if not failed.tokens:
         reason = "had a failed send before a restart; only its log can show whether it had given the record up"
@@ -244,8 +246,10 @@ def _retried(
 def _retried_beside_reprocessing(
     sends: list[Send], copies: list[_Place], order: Callable[[PartitionWrites], _Order], *, is_once: bool
 ) -> Iterator[Evidence | Doubt]:
-    """Yield evidence or a doubt for a record with more copies than reprocessing after restarts and
-    rebalances explains.
+    """Check whether a retry has duplicated a record that was also reprocessed after a restart or rebalance.
+
+    Yields `Evidence` for the copies that reprocessing does not explain, or a `Doubt` if the two causes cannot be
+    separated.
     """
     retrying = [turn for turn in by_turn(sends) if len(turn) > 1]
     if not is_once or len(retrying) != 1 or len(successes(retrying[0])) > 1:
@@ -283,7 +287,7 @@ def _evidence(kind: Kind, what: str, advice: str, harm: Harm, attempt: Attempt, 
 
 
 def _explain_loss(send: Send) -> tuple[str, Harm]:
-    """Return the advice for a lost record, and the effect that a fault needs in order to have caused the loss."""
+    """Return advice on how to prevent the loss of this record, and the kind of `Harm` that could have caused it."""
     if send.writes.has_sequence_of(send.attempt):
         return (
             "the client gave them the sequence numbers of other records, so the broker took them for a retry; kafkajs"
@@ -297,8 +301,9 @@ def _explain_loss(send: Send) -> tuple[str, Harm]:
 
 
 def _explain_duplicate(first: BatchSequence, again: BatchSequence) -> tuple[str, str | None]:
-    """Return a phrase about the producer epochs of two copies, and advice if the application did not cause the
-    duplicate.
+    """Describe the producer epochs of a record's two copies for the report, and return (description, advice).
+
+    The advice is None unless an epoch bump or a broker bug explains the duplicate.
     """
     if first.producer_id < 0 or first.producer_id != again.producer_id:
         return "", None
@@ -337,9 +342,10 @@ class _Order:
         """For each batch that may be a retry, the time at which its last record first arrived."""
 
     def was_overtaken(self, first: Send, peers: set[str], offset: int) -> bool:
-        """Return whether a record that its producer made later is stored before `offset`.
+        """Return whether the retried record at `offset` is stored after a record that its producer created later.
 
-        A broker that died may have left an earlier record unread, so the timestamp has to agree with the arrival.
+        A record counts as later only if both its timestamp and its arrival time say so. Arrival alone is not enough,
+        because a broker that died may have left an earlier request unread.
         """
         failed = first.attempt
         timestamp = failed.records.timestamps[first.position]

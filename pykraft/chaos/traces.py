@@ -1,8 +1,9 @@
-"""Follows each input that is absent from the output, or repeated there, through a run's history; no IO.
+"""Explains why an input record is missing from the application's output, or appears there repeatedly. Does no IO.
 
-An absent input was never fetched, was fetched and never written, or was written and lost. The rules of `Tracer` stand
-in the order in which they are tried. The requests do not show why a service wrote no result, so that evidence names no
-cause, and only lists the restarts and rebalances nearby.
+Either a missing record was never fetched, or its result was never written, or its result was written and then lost. The
+methods of `Tracer` that test the explanations are defined in the order in which they are tried. Requests do not show
+why an application wrote no result, so in that case the evidence lists nearby restarts and rebalances instead of a
+cause.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pykraft.chaos.tokens import Input
 from pykraft.chaos.writes import Attempt, PartitionWrites
 
 NEARBY_S: Final = 10.0
-"""A restart or rebalance is listed as context if it lies between a record's fetch and this long after its commit."""
+"""How long after a missing record's offset commit a restart or rebalance is still reported as possibly related."""
 _HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Harm.MOVES_PARTITIONS}
 
 
@@ -49,15 +50,16 @@ class Tracer:
                         self._attempts[number].append((writes, attempt))
 
     def is_finished(self, record: Input) -> bool:
-        """Return whether the application is done with an input: it has committed it, and no result is on its way.
+        """Return whether the application has committed an input record's offset, and no result for it is still pending.
 
-        A stored result may wait for its transaction's marker, or for the next stage of the application.
+        A stored result is pending while it waits for a transaction marker, or for the application's next processing
+        stage.
         """
         is_on_its_way = any(writes.may_be_delivered(attempt) for writes, attempt in self._attempts[record.number])
         return self._is_committed(record) and not is_on_its_way
 
     def missing(self, records: Sequence[Input]) -> Iterator[Evidence]:
-        """Yield the evidence for each absent input."""
+        """Yield evidence that explains why each of these input records is missing from the output."""
         rules = (
             self._written_and_lost,
             self._behind_a_start,

@@ -21,8 +21,11 @@ _OFFSETS_NEVER_SENT: Final = (
 
 @dataclass(slots=True)
 class _Open:
-    """A transaction that has written records or offsets. `first` is the topic, partition and offset of its first
-    record. `was_told_to_end`: its producer has sent an EndTxn that got no final response."""
+    """An open transaction that has written records or offsets.
+
+    `first` is the topic, partition and offset of its first record. `was_told_to_end` means that it may have ended
+    unobserved: an EndTxn got no final response, or the application was paused.
+    """
 
     client: str
     began_s: float
@@ -50,7 +53,9 @@ class Transactions:
                 self._orphans.append(first)
 
     def on_pause(self) -> None:
-        """Excuse all open transactions when the application is paused, because the coordinator may abort them."""
+        """Mark all open transactions as possibly ended: the coordinator may abort them while the application is
+        paused.
+        """
         for transaction in self._open.values():
             transaction.was_told_to_end = True
 
@@ -59,8 +64,9 @@ class Transactions:
         return any(stable_offset(key) <= offset for _, key, offset in self._orphans)
 
     def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:
-        """Return the open transaction of a successful write; None if the transaction ended before the response was
-        sent.
+        """Get or create the open transaction to which a successful write belongs.
+
+        Returns None if the transaction has ended since the write arrived.
         """
         if arrived_s < self._ended_s.get(transactional_id, -math.inf):
             return None
@@ -99,8 +105,10 @@ class Transactions:
         return {} if found is None else found.offsets
 
     def left_open(self, since_s: float, stable_offset: Callable[[TopicPartition], int]) -> Iterator[Evidence]:
-        """Yield the transactions from before `since_s` that their producers have not ended. Those that the coordinator
-        has aborted after their timeout are among them."""
+        """Yield evidence for each transaction that began before `since_s` and that its producer has not ended.
+
+        This includes transactions that the coordinator has aborted after a timeout.
+        """
         for transactional_id, transaction in self._open.items():
             is_blocking = transaction.first is not None and stable_offset(transaction.first[1]) <= transaction.first[2]
             if transaction.began_s >= since_s or (transaction.was_told_to_end and not is_blocking):

@@ -34,7 +34,7 @@ def verdict(history: History) -> ChaosReport:
     report = report_so_far(history)
     observed = [*_doubts_of_the_course(history), *_observed(history)]
     doubts = [item for item in observed if isinstance(item, Doubt)]
-    # A process that outlives its kill runs beside its successor, for which the application need not be made.
+    # A process that survives SIGKILL runs alongside its replacement, which the application need not support.
     is_valid = report.was_used and not history.has_survived_kill
     evidence = [item for item in observed if isinstance(item, Evidence) and is_valid]
     abandoned = sum(item.records for item in evidence if item.kind == "abandoned")
@@ -123,7 +123,9 @@ def fault_row(fault: Cause, begun_s: float, absences: Sequence[tuple[float, floa
 
 
 def _doubts_of_the_course(history: History) -> Iterator[Doubt]:
-    """Yield the doubts that arise from how the run went, such as an early end, with the most serious first."""
+    """Yield the reasons why the chaos run itself leaves checks inconclusive, such as an early end, most serious
+    first.
+    """
     yield from (Doubt(KINDS, reason, voids_run=True) for reason in _reasons_against_any_verdict(history))
     yield from history.ledger.unused()
     if history.ledger.is_restarting:
@@ -161,7 +163,9 @@ def _reasons_against_any_verdict(history: History) -> Iterator[str]:
 
 
 def _observed(history: History) -> Iterator[Evidence | Doubt]:
-    """Yield all evidence and doubts from the requests, the logs, the output and the application's exit."""
+    """Yield each problem (`Evidence`) and inconclusive check (`Doubt`) from the requests, logs, output and exit
+    status.
+    """
     ledger = history.ledger
     on_the_wire = [*ledger.evidence(), *ledger.skipped()]
     yield from on_the_wire
@@ -213,9 +217,9 @@ def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iter
 
 
 def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
-    """Yield the evidence and doubts for input records that are missing from the output.
+    """Yield `Evidence` for input records that are missing from the output, and a `Doubt` where that is inconclusive.
 
-    If the application has not caught up, only the records that it has finished count as missing.
+    If the application has not caught up, only the records that it has finished processing count as missing.
     """
     if output.gone:
         reason = f"{len(output.gone):,} input record(s) without an output are gone from the input topic too"

@@ -54,10 +54,13 @@ _NO_SEQUENCE: Final = BatchSequence(-1, -1, -1)
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """A batch in a Produce request. `error` is None if it was acknowledged, or received with acks=0; `base_offset` is
-    -1 unless it was acknowledged. `was_abandoned`: the client had given it up before the broker read it.
-    `producer_id` and `transactional_id` are None outside a transaction. `incarnation` counts the application's
-    restarts. `tokens` are the numbers of the input's tokens that the batch has."""
+    """One batch in a Produce request, with its outcome.
+
+    `error` is None if the batch was acknowledged, or received with acks=0. `base_offset` is -1 unless it was
+    acknowledged. `was_abandoned` means that the client gave up on the request before the broker read it. `producer_id`
+    and `transactional_id` are None outside a transaction. `incarnation` is the number of earlier application restarts.
+    `tokens` has the numbers of the input records whose ids appear in the batch.
+    """
 
     client: str
     peer: str
@@ -102,7 +105,8 @@ _NO_RECORDS: Final = Fingerprints(array("q"), array("q"))
 class PartitionWrites:
     """The batches sent to one partition, and a copy of its log from `start_offset` on, which `follow` updates.
 
-    The copy outlasts deletion and compaction, and follows truncations. `replicas` is the replication factor.
+    The copy keeps records that the leader deletes or compacts, but is truncated when the leader's log is. `replicas` is
+    the replication factor.
     """
 
     def __init__(self, topic: str, partition: int, start_offset: int = 0) -> None:
@@ -179,7 +183,10 @@ class PartitionWrites:
         return attempt.sequence.producer_id >= 0 and self.sequence_at(attempt.base_offset) == attempt.sequence
 
     def is_in_place(self, attempt: Attempt) -> bool:
-        """Return whether an attempt's records are at their acknowledged offset. A retry may have new timestamps."""
+        """Return whether the log has a produced batch's records at the offset that the broker acknowledged.
+
+        The timestamps may differ for an idempotent retry, or if the topic uses LogAppendTime.
+        """
         found, sent = self._batch_with(attempt.base_offset), attempt.records
         if found is None or (found.base_offset, found.records.contents) != (attempt.base_offset, sent.contents):
             return False
@@ -194,7 +201,7 @@ class PartitionWrites:
         return bool(self._markers.outcome_at(attempt.producer_id, attempt.arrived_s))
 
     def may_be_delivered(self, attempt: Attempt) -> bool:
-        """Return whether an attempt is stored, and no marker has aborted it."""
+        """Return whether a produced batch is in the log, and is not part of an aborted transaction."""
         if not self.is_in_place(attempt):
             return False
         return (
@@ -225,8 +232,11 @@ class PartitionWrites:
 
 
 def _is_truncated(log: Log, stored: _Stored) -> bool:
-    """Return whether a log ends before a batch's end, or has another batch in its place. Compaction leaves a gap, or
-    a batch with the same offsets and leader epoch and fewer records."""
+    """Return whether the batch `stored` was truncated: the log ends too early, or has a different batch in its place.
+
+    Compaction does not count. It leaves either a gap, or a batch with the same offsets and leader epoch but fewer
+    records.
+    """
     if stored.next_offset > log.end_offset:
         return True
     header = next(map(read_header, log.batches(stored.base_offset, log.end_offset)), None)
