@@ -1,7 +1,7 @@
-"""Removes names and addresses from requests and responses, so that a journal can be shown to others.
+"""Removes names and addresses from requests and responses, so that a journal can be shared.
 
-Each name gets the same pseudonym everywhere. Ids, numbers and Kafka's own words stay: they say what went wrong. Bytes
-become zeros, texts of errors are left out.
+Each name gets the same pseudonym everywhere. Ids, numbers and Kafka-defined terms are kept, because they are needed for
+diagnosis. Byte fields are zeroed, and the text of error messages is removed.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def anonymised(requests: Iterable[Request]) -> Iterator[Request]:
 
 
 class _Names:
-    """Replaces the names in request and response frames with pseudonyms, which `given` keeps."""
+    """Replaces the names in request and response frames with pseudonyms. The attribute `given` stores the mapping."""
 
     def __init__(self) -> None:
         self.given = Names()
@@ -94,7 +94,7 @@ class _Names:
     def _struct(self, struct: Any, resource_type: int = _TOPIC) -> Any:
         """Return a copy of a struct with pseudonyms, and without unknown tagged fields, which could hold any name.
 
-        `resource_type` is that of the enclosing struct, for configs.
+        `resource_type` is inherited from the enclosing struct, and is needed to anonymise config values.
         """
         resource_type = getattr(struct, "resource_type", resource_type)
         changed: dict[str, Any] = {"unknown_tagged_fields": ()} if getattr(struct, "unknown_tagged_fields", ()) else {}

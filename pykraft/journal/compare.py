@@ -1,6 +1,6 @@
-"""Compares the requests and responses of two runs, ignoring values that differ in every run.
+"""Compares the requests and responses in two journals, ignoring values that differ in every run.
 
-Left out are all Uuids, record batches, frames within frames, secrets, and the fields of VARYING.
+It ignores UUIDs, record batches, the frames nested in Envelopes, secrets, and the fields that match `VARYING`.
 """
 
 from __future__ import annotations
@@ -76,7 +76,8 @@ def _shown(path: str, value: Any) -> str:
 class Difference(NamedTuple):
     """A request that is in only one of two journals, or that got different responses in them.
 
-    `only_in` is 0 or 1 in the first case. `answers` has the responses that are unique to each journal.
+    `only_in` is the index (0 or 1) of the only journal with the request, or None if both have it. `answers` has the
+    responses that are unique to each journal.
     """
 
     sender: str
@@ -94,7 +95,7 @@ Run = dict[Asked, dict[bytes, None]]
 
 
 def summarize(requests: Iterable[Request], ignored: Collection[str] = ()) -> Run:
-    """The distinct requests and responses of a run. Memory grows with the number of distinct requests."""
+    """Map each distinct request of a journal to its distinct responses. Memory grows with the distinct requests."""
     run: Run = {}
     for request in requests:
         if request.unanswered in GIVEN_UP:

@@ -19,7 +19,7 @@ from pykraft.transport import KafkaRequest
 
 REQUESTS_KEPT_MAX: Final = 10_000
 BYTES_KEPT_MAX: Final = 64 * 1024 * 1024
-"""The limit of the frames that a journal keeps in memory. The oldest requests are dropped first."""
+"""The maximum total size of the frames that a journal keeps in memory. The oldest requests are dropped first."""
 
 
 class Sink(Protocol):
@@ -38,7 +38,9 @@ class _Kept:
         self.requests: deque[Request] = deque()
         self.count = 0
         self.last_dropped: dict[bytes, int] = {}
-        """The number of the latest request that was dropped at a limit, by the two bytes of its API key."""
+        """Maps each API key (as two bytes) to the number of its latest request that was evicted to stay within the
+        limits.
+        """
         self.lock = threading.Lock()
         self._bytes = 0
         self._sink = sink
@@ -77,11 +79,11 @@ class _Kept:
 
 
 class Journal:
-    """Records frames as they were on the wire, whatever the interceptors further from the network change.
+    """Records request and response frames as they were on the wire, even if later interceptors change them.
 
-    `on_change` is called after each request that came and each response. Everything goes to `sink`, too, such as a
-    JournalFile. Secrets are blanked in what is kept: at most `requests_kept_max`, 0 where nobody reads it. All methods
-    may be called from any thread.
+    Secrets are blanked. At most `requests_kept_max` requests stay in memory, which can be 0 if nothing reads them. Each
+    request and response is also passed to `sink`, such as a `JournalFile`, and triggers `on_change`. All methods may be
+    called from any thread.
     """
 
     def __init__(
@@ -126,7 +128,9 @@ class Journal:
         return [*self._own(reversed(later))]
 
     def has_dropped(self, api_key: int | None, after: int) -> bool:
-        """Return whether a request of an API (None: any) with a number above `after` was dropped at a limit."""
+        """Return whether the journal has evicted a request numbered above `after` with this API key (None for
+        any API).
+        """
         dropped = self._kept.last_dropped.copy()
         return (max(dropped.values(), default=0) if api_key is None else dropped.get(api_key.to_bytes(2), 0)) > after
 

@@ -18,10 +18,11 @@ _FETCHER: Final = re.compile(r"broker-(\d+)-fetcher-\d+")
 
 
 class Parties:
-    """Names the peer of each request in a journal. Requests must be passed in order.
+    """Labels the peer of each request in a journal, such as `broker 2`. Requests must be passed in order.
 
-    A controller fetches like a broker, so a node counts as a broker until an election or its registration shows that it
-    is a controller. `renamed` then maps its earlier name to the right one. A node in both roles is a broker.
+    A controller's Fetch looks like a broker's, so a node counts as a broker until an election or its registration shows
+    that it is a controller. `renamed` then maps its earlier label to the corrected label. A node with both roles is
+    labelled as a broker.
     """
 
     def __init__(self) -> None:

@@ -94,7 +94,7 @@ class Substitutes:
                 continue
             if field.struct is not None:
                 for each in value if field.is_array else [value]:
-                    if isinstance(each, Struct):  # Those of tagged fields cannot be changed, and need not be.
+                    if isinstance(each, Struct):  # Structs in tagged fields are immutable, and need no change.
                         self.put_into(each)
             elif field.kind == "uuid":
                 found = [self._uuids.get(each, each) for each in (value if field.is_array else [value])]
@@ -119,7 +119,7 @@ class _Position:
         for topic in request.topics:
             for partition in topic.partitions:
                 partition.fetch_offset, partition.last_fetched_epoch = self.offset, self.epoch
-                if partition.current_leader_epoch:  # One that does not know it yet is refused once, with the epoch.
+                if partition.current_leader_epoch:  # Keep epoch 0: the error response supplies the real epoch.
                     partition.current_leader_epoch = self.leader_epoch
 
     def advance(self, response: FetchResponseData) -> None:
@@ -149,7 +149,9 @@ class Replay:
         self._streams: OrderedDict[str, trio.abc.Stream] = OrderedDict()
         self._positions: dict[int | None, _Position] = {}
         self._forwarded: dict[str, tuple[bytes, bytes | None]] = {}
-        """Maps each connection to the recorded request inside its latest Envelope, and the new response to that."""
+        """For each connection, the request nested in its latest Envelope and the new controller's response to that
+        request.
+        """
 
     async def __aenter__(self) -> Self:
         """Connect to the controller. Raises OSError if it cannot be reached."""
@@ -188,9 +190,9 @@ class Replay:
         return Replayed(request, self._compared(request, response))
 
     def _must_learn_epoch(self, request: Request) -> bool:
-        """Return whether a Fetch needs the new controller's leader epoch, which no response has revealed yet.
+        """Return whether an extra Fetch must be sent first, to learn the leader epoch of the controller under test.
 
-        That happens if the broker knew the epoch before the journal began. The response to an extra Fetch names it.
+        This is needed if the recorded Fetch has a leader epoch that the broker learned before the journal began.
         """
         if request.header.request_api_key != ApiKey.FETCH or self._position(request).leader_epoch:
             return False

@@ -94,7 +94,8 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
     def message(self) -> RequestT:
         """The decoded request, one of `pykraft.protocol.messages`. Raises ProtocolError.
 
-        An incremental Fetch at a cluster's broker lists all partitions of its session, and not only those in the frame.
+        For an incremental Fetch that a simulated broker has received, the message lists all partitions of the fetch
+        session, including those that the frame omits.
         """
         message = decode_request(self.sent.frame).body
         if self.sent.complete is not None:
@@ -140,7 +141,7 @@ _NAMES_ITS_BROKER = frozenset(
 
 
 def is_at_broker(request: Request) -> bool:
-    """Return whether a broker of `pykraft cluster` has received the request, and not a controller."""
+    """Return whether the request was received by a broker of `pykraft cluster`, as opposed to a controller."""
     return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
 
 
@@ -184,7 +185,7 @@ def decode_response_to_with_version(header: RequestHeaderData, frame: bytes) -> 
     except ProtocolError:
         if key != ApiKey.API_VERSIONS:
             raise
-        # A version that is not offered is answered in version 0 (KIP-511).
+        # A request with an unsupported version gets a version 0 response (KIP-511).
         return decode_response(frame, key, 0).body, 0
 
 

@@ -1,8 +1,8 @@
-"""Blanks secrets in frames before they are kept: they become zeros or asterisks of the same length.
+"""Replaces secrets in frames with zeros or asterisks of the same length, before a journal stores the frames.
 
-Secret are the fields in SECRET_FIELDS, wherever they stand, and the values of the configs for which
-`is_secret_config` holds. What cannot be decoded and could hold a secret is blanked as a whole. The records that
-a broker of `pykraft cluster` receives and sends stay, except those that it sends of Kafka's internal topics.
+Secrets are the fields in `SECRET_FIELDS`, at any depth, and the config values for which `is_secret_config` is true.
+Undecodable data that could hold a secret is blanked entirely. Records produced to or fetched from a broker of `pykraft
+cluster` are kept, except records fetched from Kafka's internal topics.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def blank_request(frame: bytes) -> bytes:
             return blank_request(frame[:-rest]) + bytes(rest)
         if header.request_api_key == ApiKey.ENVELOPE:
             message: Any = body
-            # Nobody answers an Envelope in an Envelope, of which there could be thousands.
+            # Nested Envelopes are not served, and could be thousands of levels deep, so do not recurse.
             is_nested = _api_key(message.request_data) == ApiKey.ENVELOPE
             inner = (_blanked_whole if is_nested else blank_request)(message.request_data)
             if inner is message.request_data:
@@ -186,10 +186,10 @@ def blank_records(data: bytes) -> bytes:
 
 
 def _blanked_batches(data: bytes) -> Iterator[tuple[bytes, bool]]:
-    """Yield each batch without its secrets, and whether it is unchanged.
+    """Yield each batch with its secrets blanked, and whether it is unchanged.
 
-    A run of NoOpRecords is checked and yielded in one piece. A Fetch across a quiet day has so many of them that
-    decoding each would outlast the follower's timeout.
+    Consecutive NoOpRecord batches are checked and yielded as one piece. A Fetch response that covers an idle day has so
+    many that decoding each would take longer than the follower's timeout.
     """
     position, end = 0, len(data)
     while position < end:

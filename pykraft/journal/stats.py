@@ -14,7 +14,7 @@ from pykraft.protocol.errors import ProtocolError
 
 @dataclass
 class Tally:
-    """Counts for one API of one sender. Latencies are in ms, rounded to two digits to bound the memory."""
+    """Counts for one API of one sender. Latencies are in ms, rounded to two significant digits to bound memory use."""
 
     errors: Counter[str] = field(default_factory=Counter)
     times: Counter[float] = field(default_factory=Counter)
@@ -44,7 +44,7 @@ class Tally:
         return None
 
     def summary(self) -> dict[str, Any]:
-        """Return the figures under their JSON keys."""
+        """Return the counts and the latency quantiles as a dict for JSON output."""
         return {
             "requests": self.requests,
             "errors": dict(self.errors),

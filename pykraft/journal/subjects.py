@@ -41,9 +41,9 @@ _NODE_FIELDS: Final = {
 
 
 class Subjects:
-    """Names what each request of a journal is about, such as topics or groups. Requests must be passed in order.
+    """Finds what each request of a journal is about, such as topics or groups. Requests must be passed in order.
 
-    A topic id is shown as a name if an earlier response had both, or if `topics` has it by then.
+    A topic id is replaced with the topic's name if that is known from an earlier message or from the dict `topics`.
     """
 
     def __init__(self, topics: dict[bytes, str] | None = None) -> None:
@@ -51,7 +51,7 @@ class Subjects:
         self._topics[_METADATA_TOPIC_ID] = METADATA_TOPIC
 
     def of(self, request: Request) -> list[str]:
-        """Return the distinct subjects of a request; none for a request that cannot be decoded."""
+        """Return labels for the topics, groups and other resources in a request. Empty if it cannot be decoded."""
         with suppress(ProtocolError):
             if request.header.request_api_key in _NAME_TOPICS and request.answer is not None:
                 named = (each for each in request.response.topics if each.name and any(each.topic_id))
