@@ -612,16 +612,16 @@ class Cluster(Quorum):
             is_kept_out = not broker.running or broker.is_cut_off or broker.is_metadata_stale
             return broker.fetched_offset > offset or is_kept_out or self._is_held(broker.broker_id)
 
-        for each in self.brokers.values():
+        for broker in self.brokers.values():
             deadline_s = real_time.monotonic() + timeout_s
-            with each.changed:  # A rule that begins to hold a request does not notify the broker's waiters.
-                while not is_done(each) and each.failure is None and real_time.monotonic() < deadline_s:
-                    each.changed.wait(HOLD_CHECK_INTERVAL_S)
-            if each.failure is not None:
-                each.wait(is_done, 0)
-            elif not is_done(each):
+            with broker.changed:  # A rule that begins to hold a request does not notify the broker's waiters.
+                while not is_done(broker) and broker.failure is None and real_time.monotonic() < deadline_s:
+                    broker.changed.wait(HOLD_CHECK_INTERVAL_S)
+            if broker.failure is not None:
+                broker.wait(is_done, 0)
+            elif not is_done(broker):
                 raise SimulatedBrokerError(
-                    f"timed out after {timeout_s} s waiting for {server_of(each).state.described()}"
+                    f"timed out after {timeout_s} s waiting for {server_of(broker).state.described()}"
                 )
 
     def _is_held(self, broker_id: int) -> bool:

@@ -252,7 +252,7 @@ class SharedKafka:
     """Starts clusters and ZooKeeper servers; tests that request the same options share one instance."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
         self._numbers = count(1)
         self._shared: dict[object, KafkaCluster | ZooKeeperNode] = {}
         self._stack = ExitStack()
@@ -286,4 +286,4 @@ class SharedKafka:
         self._stack.close()
 
     def _new_directory(self) -> Path:
-        return self._folder / str(next(self._numbers))
+        return self._directory / str(next(self._numbers))

@@ -145,12 +145,12 @@ def host_advice() -> str | None:
 def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
     """Yield a (title, text) section on the clients of each cluster of a failed test, from the test's set-up on."""
     used = _used(fixture_names, uses_shared=uses_shared)
-    for each in clusters_with_clients(each for each in started if each.cluster_id in used):
-        before, groups = _last_request.get(each, 0), sys.modules[_CLUSTER_MODULE].described_groups(each)
+    for cluster in clusters_with_clients(cluster for cluster in started if cluster.cluster_id in used):
+        before, groups = _last_request.get(cluster, 0), sys.modules[_CLUSTER_MODULE].described_groups(cluster)
         report = client_report(
-            each.journal.after(before), groups, is_complete=not each.journal.has_dropped(None, before)
+            cluster.journal.after(before), groups, is_complete=not cluster.journal.has_dropped(None, before)
         )
-        yield f"clients of the cluster at {each.bootstrap_servers.partition(',')[0]}", report
+        yield f"clients of the cluster at {cluster.bootstrap_servers.partition(',')[0]}", report
 
 
 def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:

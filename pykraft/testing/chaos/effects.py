@@ -103,11 +103,11 @@ class FaultEffects:
 
         Call this after all injected faults have ended. Raises WaitTimeoutError.
         """
-        for each in self._brokers:
-            each.reconnect()
-            each.resume_replication()
-            if not each.running:
-                each.start()
+        for broker in self._brokers:
+            broker.reconnect()
+            broker.resume_replication()
+            if not broker.running:
+                broker.start()
         ids = self.broker_ids
         self._wait(
             lambda: self._handle.read(lambda image: not any(image.brokers[each].fenced for each in ids)),
@@ -208,19 +208,21 @@ class FaultEffects:
     def _comeback(self, fault: f.Comeback) -> Effect:
         wants_running = not isinstance(fault, f.Start)
         ids = self.targets.brokers(fault)
-        brokers = [each for broker_id in ids if (each := self._brokers[broker_id]).running == wants_running]
+        brokers = [broker for broker_id in ids if (broker := self._brokers[broker_id]).running == wants_running]
         if not brokers:
             raise FaultError(f"{_named(ids)} is {'down' if wants_running else 'running'} already")
-        for each in brokers:
-            self._check_software(fault.release or each.release, fault.api_versions)
-            if fault.port is not None and each.advertised_port is not None:
-                raise FaultError(f"broker {each.broker_id} advertises a fixed port, so it cannot move to another")
+        for broker in brokers:
+            self._check_software(fault.release or broker.release, fault.api_versions)
+            if fault.port is not None and broker.advertised_port is not None:
+                raise FaultError(f"broker {broker.broker_id} advertises a fixed port, so it cannot move to another")
 
         def stop() -> str | None:
-            return _joined([self._stop(each, is_clean=isinstance(fault, f.ShutDown | f.Restart)) for each in brokers])
+            return _joined(
+                [self._stop(broker, is_clean=isinstance(fault, f.ShutDown | f.Restart)) for broker in brokers]
+            )
 
         def start() -> str | None:
-            notes = [self._start(each, fault) for each in brokers if not each.running]
+            notes = [self._start(broker, fault) for broker in brokers if not broker.running]
             self._wait_serving(brokers)
             return _joined(notes)
 
@@ -396,12 +398,14 @@ class FaultEffects:
         if not others:
             raise FaultError("no other broker runs: add or start one first")
         load, moves = dict.fromkeys(others, 0), []
-        for each in self.targets.everything():
-            if ids[0] in each.state.replicas:
-                if not (free := [other for other in others if other not in each.state.replicas]):
-                    raise FaultError(f"no running broker can take over the replica of {each}: add a broker first")
+        for partition in self.targets.everything():
+            if ids[0] in partition.state.replicas:
+                if not (free := [other for other in others if other not in partition.state.replicas]):
+                    raise FaultError(f"no running broker can take over the replica of {partition}: add a broker first")
                 load[heir := min(free, key=load.__getitem__)] += 1
-                moves.append((each, [heir if replica == ids[0] else replica for replica in each.state.replicas]))
+                moves.append(
+                    (partition, [heir if replica == ids[0] else replica for replica in partition.state.replicas])
+                )
 
         def remove() -> str | None:
             for each, replicas in moves:

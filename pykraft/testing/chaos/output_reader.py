@@ -62,11 +62,11 @@ class OutputReader:
         self.output.gone = absent
 
     def _records(self, topic: str) -> Iterator[bytes]:
-        for each in cluster_records.read_past_open_transactions(
+        for record in cluster_records.read_past_open_transactions(
             self._brokers, topic, cluster_records.LEADERS_TIMEOUT_S
         ):
-            headers = (part for name, value in each.headers for part in (name.encode(errors="replace"), value))
-            yield b" ".join(filter(None, (each.key, each.value, *headers)))
+            headers = (part for name, value in record.headers for part in (name.encode(errors="replace"), value))
+            yield b" ".join(filter(None, (record.key, record.value, *headers)))
 
 
 def _returned(function: OutputFunction) -> Iterator[bytes]:

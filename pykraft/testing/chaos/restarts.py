@@ -171,8 +171,8 @@ class Restarter:
 
         Without a group, a request on any old connection counts.
         """
-        heard = {sender for sender in self._members or self._peers if self._recorder.heard_s.get(sender, 0) > since_s}
-        return heard == self._members if self._members else bool(heard)
+        active = {sender for sender in self._members or self._peers if self._recorder.heard_s.get(sender, 0) > since_s}
+        return active == self._members if self._members else bool(active)
 
     def _resume(self, instance: Instance, interrupted: threading.Event) -> str | None:
         paused_s = self._recorder.now_s()

@@ -190,17 +190,19 @@ class ChaosDriver:
         finally:
             self.done.set()
 
-    def _say(self, text: str) -> None:
+    def _report_progress(self, text: str) -> None:
         self._progress(self.recorder.now_s() - self.history.begun_s, text)
 
     def _on_fault(self, fault: InjectedFault) -> None:
         if fault.skipped is not None:
-            self._say(f"skipped {fault.name}: {fault.skipped}")
+            self._report_progress(f"skipped {fault.name}: {fault.skipped}")
         elif fault.ended_ms is None:
             for_s = fault.options.get("for_s")
-            self._say(fault.description + ("" if for_s is None else f" ({for_s:g} s)"))
+            self._report_progress(fault.description + ("" if for_s is None else f" ({for_s:g} s)"))
         elif fault.name == RestartApplication.name and self.runner.schedule.wait_for_application:
-            self._say("the schedule waits until the application is back; its old session may have to time out")
+            self._report_progress(
+                "the schedule waits until the application is back; its old session may have to time out"
+            )
 
     def _sleep_until(self, condition: Callable[[], object], timeout_s: float) -> bool:
         """Poll `condition` in the brokers' thread until it is true. Return False on a timeout or an interruption."""
@@ -227,7 +229,7 @@ class ChaosDriver:
         self._sleep_until(lambda: ledger.consumers.clients or not self.recorder.expects_consumer, JOIN_S)
         has_group = self.recorder.session_s > 0
         if self._restarter is not None and self._options.instances > 1 and has_group:
-            self._say("waiting until all instances have joined")
+            self._report_progress("waiting until all instances have joined")
             if not self._sleep_until(self._restarter.have_all_joined, timeout_s):
                 self.history.notes.append("Not all instances had joined a group when the schedule began.")
         return True
@@ -238,12 +240,16 @@ class ChaosDriver:
             return
         history.begun_s = self.recorder.now_s()
         schedule = self.runner.schedule
-        self._say(f"the application has begun; the faults of {schedule.name} take {schedule.duration_s:g} s")
+        self._report_progress(
+            f"the application has begun; the faults of {schedule.name} take {schedule.duration_s:g} s"
+        )
         with self._input.writing() if self._input else nullcontext():
             self.runner.run()
             restarts = sum(isinstance(step.fault, RestartApplication) for step in self.runner.schedule.steps)
             due = 0 if self.runner.interrupted.is_set() else restarts - len(history.ledger.restarts)
-            self._say(f"ending all faults; {due} restart(s) wait for work" if due > 0 else "ending all faults")
+            self._report_progress(
+                f"ending all faults; {due} restart(s) wait for work" if due > 0 else "ending all faults"
+            )
             try:
                 self.runner.heal()
             except (WaitTimeoutError, SimulatedBrokerError) as error:
@@ -290,7 +296,9 @@ class ChaosDriver:
             return restarter.is_back() and not self.history.ledger.has_orphans()
 
         if not self._brokers.call(is_back):
-            self._say("waiting for the restarted application, whose old session or transaction may have to time out")
+            self._report_progress(
+                "waiting for the restarted application, whose old session or transaction may have to time out"
+            )
             if not self._sleep_until(is_back, return_timeout_s(self.recorder, self._options)):
                 self.history.lacks_instance = not self._brokers.call(restarter.is_back)
 
@@ -300,7 +308,7 @@ class ChaosDriver:
         patience_s = self._options.catch_up_s
         if self._restarter is not None:
             self._wait_until_back(self._restarter)
-        self._say("waiting for the application to catch up")
+        self._report_progress("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
         faults = self._brokers.call(self.update_history).faults
         service = Service(history.ledger, history.input, history.output, faults) if history.input else None
@@ -312,7 +320,9 @@ class ChaosDriver:
         has_committed = not self._brokers.call(history.ledger.consumers.without_commits)
         self._wait_for_output(clients, OUTPUT_QUIET_S if has_committed else patience_s)
         if self._input is not None and self._needs_further_input(clients):
-            self._say(f"writing further input to see whether the application still works; it has {patience_s:g} s")
+            self._report_progress(
+                f"writing further input to see whether the application still works; it has {patience_s:g} s"
+            )
             with self._input.writing(is_further=True):
                 if not self._wait_for_clients(clients, OUTPUT_POLL_S):
                     return
@@ -367,7 +377,7 @@ class ChaosDriver:
         patience_s = self._options.catch_up_s
         begun_s = grown_s = self.recorder.now_s()
         most_found = 0
-        self._say("waiting for the output")
+        self._report_progress("waiting for the output")
         while True:
             reader.read()
             now_s = self.recorder.now_s()

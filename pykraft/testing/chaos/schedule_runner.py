@@ -131,9 +131,9 @@ def _check_brokers(schedule: Schedule, known: set[int]) -> None:
         if isinstance(fault, f.AddBroker):
             known.add(max(known) + 1 if fault.broker is None else fault.broker)
         options = fault.options
-        for each in (*map(options.get, ("broker", "other", "to")), *options.get("replicas", ())):
-            if isinstance(each, int) and each not in known:
+        for target in (*map(options.get, ("broker", "other", "to")), *options.get("replicas", ())):
+            if isinstance(target, int) and target not in known:
                 raise FaultError(
-                    f"{schedule.name}: step {number} names broker {each}, and the cluster has {sorted(known)}: change"
+                    f"{schedule.name}: step {number} names broker {target}, and the cluster has {sorted(known)}: change"
                     " the schedule, or start the cluster with those brokers"
                 )

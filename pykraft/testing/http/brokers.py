@@ -188,10 +188,10 @@ def list_faults(cluster: Cluster, arguments: Arguments) -> list[FaultState]:
 @BROKERS.add("DELETE /faults/{fault}", example={"fault": 1})
 def end_fault(cluster: Cluster, arguments: OneFault) -> FaultState:
     """End the injected fault with this number."""
-    for each in cluster.faults:
-        if each.number == arguments.fault:
-            each.end()
-            return _fault_state(each)
+    for fault in cluster.faults:
+        if fault.number == arguments.fault:
+            fault.end()
+            return _fault_state(fault)
     raise HttpError(HTTPStatus.NOT_FOUND, f"there is no fault {arguments.fault}")
 
 

@@ -66,22 +66,22 @@ class RealNodes(LocalNodes):
         self.ports, self._log_dirs = Ports(), log_dirs
         self._lab, self._connect = lab, secure_zookeeper or zookeeper
         self._versions = dict.fromkeys([*broker_ids, *controller_ids], lab.version) | dict(versions or {})
-        self.release = releases.metadata_version([self._versions[each] for each in broker_ids])
+        self.release = releases.metadata_version([self._versions[node_id] for node_id in broker_ids])
         """The brokers' inter.broker.protocol.version."""
         if copy is None:
             broker_nodes = self._own_brokers(broker_ids, extra or {}, racks or {})
             controller_nodes = self._own_controllers(controller_ids)
         else:
-            broker_nodes = {each: self._copied(copy, Kind.BROKER, each) for each in broker_ids}
-            controller_nodes = {each: self._copied(copy, Kind.CONTROLLER, each) for each in controller_ids}
+            broker_nodes = {node_id: self._copied(copy, Kind.BROKER, node_id) for node_id in broker_ids}
+            controller_nodes = {node_id: self._copied(copy, Kind.CONTROLLER, node_id) for node_id in controller_ids}
         if version := protocol_version(read_config(node.folder / FILE_NAME) for node in broker_nodes.values()):
             self.release = version.text
         if isinstance(pykraft, bool):
             pykraft = controller_ids if pykraft else ()
-        for each in pykraft:
+        for node_id in pykraft:
             arguments = [f"--release={self.release}"] if copy is None else []
             arguments += ["--like-kafka"] if like_kafka else []
-            controller_nodes[each] = self._as_pykraft(controller_nodes[each], arguments)
+            controller_nodes[node_id] = self._as_pykraft(controller_nodes[node_id], arguments)
         self.brokers = Processes(
             broker_nodes, lab, zookeeper, self.ports, self._versions, self.release, repairs=not like_kafka
         )
