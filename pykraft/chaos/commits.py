@@ -148,11 +148,11 @@ class GroupCommits:
             yield Doubt(("stalled",), f"group {self.name!r} left its last {records:,} record(s) uncommitted, {why}")
             return
         times = self.failed_s or self._moved_s, self.failed_s or self._moved_s + max(1, self._interval_s)
-        for each in lags:
-            if (before := self._partitions[each.key].moved_back_from) is None:
-                event, advice = f"its commits stopped at offset {each.offset}", _ADVICE
+        for lag in lags:
+            if (before := self._partitions[lag.key].moved_back_from) is None:
+                event, advice = f"its commits stopped at offset {lag.offset}", _ADVICE
             else:
-                event, advice = f"a commit moved its offset back from {before} to {each.offset}", _OWN_PARTITIONS
+                event, advice = f"a commit moved its offset back from {before} to {lag.offset}", _OWN_PARTITIONS
             what = f"{event}, with {{records}} still to do after the healing"
             yield Evidence(
                 "stalled",
@@ -161,8 +161,8 @@ class GroupCommits:
                 *times,
                 self.client,
                 self.name,
-                each.topic,
-                each.key.partition,
-                records=each.records,
+                lag.topic,
+                lag.key.partition,
+                records=lag.records,
                 api="OffsetCommit",
             )

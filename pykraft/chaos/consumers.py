@@ -414,11 +414,11 @@ class Consumers:
         available.
         """
         before, self._behind_since_s = self._behind_since_s, {}
-        for each in self.behind(current, since_s):
-            if each.may_be_done:
+        for consumer in self.behind(current, since_s):
+            if consumer.may_be_done:
                 continue
-            key = each.name, each.group
-            self._behind_since_s[key] = max(before.get(key, now_s), each.moved_s)
+            key = consumer.name, consumer.group
+            self._behind_since_s[key] = max(before.get(key, now_s), consumer.moved_s)
             self.longest_stall_s = max(self.longest_stall_s, now_s - self._behind_since_s[key])
 
 

@@ -55,11 +55,11 @@ def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: 
     """
     groups = defaultdict[tuple[object, ...], list[Evidence]](list)
     causes: dict[Evidence, Cause | None] = {}
-    for each in evidence:
-        if (event := each._replace(start=-1, records=0, token=None)) not in causes:
-            causes[event] = cause_of(each, faults)
+    for item in evidence:
+        if (event := item._replace(start=-1, records=0, token=None)) not in causes:
+            causes[event] = cause_of(item, faults)
         cause = causes[event]
-        groups[each.kind, each.what, each.client, each.group, each.topic, each.partition, cause].append(each)
+        groups[item.kind, item.what, item.client, item.group, item.topic, item.partition, cause].append(item)
     found = [
         _finding(each, causes[each[0]._replace(start=-1, records=0, token=None)], begun_s) for each in groups.values()
     ]

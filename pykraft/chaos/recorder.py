@@ -157,7 +157,7 @@ class Recorder:
         except ProtocolError:
             return  # An undecodable request or response shows nothing about the client.
         self.requests[api_name(header.request_api_key)] += 1
-        self._hear(exchange.peer, exchange)
+        self._record_activity(exchange.peer, exchange)
         read(exchange, header.client_id or "", request, response)
 
     @staticmethod
@@ -349,23 +349,23 @@ class Recorder:
 
     def _on_group(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         self.ledger.consumers.on_group(client, request.group_id)
-        self._hear(request.member_id, exchange)
+        self._record_activity(request.member_id, exchange)
 
     def _on_sync(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        self._hear(request.member_id, exchange)
+        self._record_activity(request.member_id, exchange)
         if response is not None and not response.error_code:
             self.on_handover(Occasion.REBALANCE)
 
     def _on_consumer_heartbeat(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         topics = request.subscribed_topic_names or ()
         self.session_s = max(self.session_s, _SESSION_S)
-        self._hear(request.member_id, exchange)
+        self._record_activity(request.member_id, exchange)
         self.ledger.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
         if request.topic_partitions not in (None, self._owned.get(request.member_id)):
             self._owned[request.member_id] = request.topic_partitions
             self.on_handover(Occasion.REBALANCE)
 
-    def _hear(self, sender: str, exchange: Exchange) -> None:
+    def _record_activity(self, sender: str, exchange: Exchange) -> None:
         if not exchange.was_abandoned:
             self.heard_s[sender] = max(self.heard_s.get(sender, 0), self._epoch_s + exchange.arrived_s)
 
@@ -387,12 +387,15 @@ class Recorder:
         failures."""
         topics = () if response is None else response.topics
         done = {
-            (t.name, t.topic_id, each.partition_index) for t in topics for each in t.partitions if not each.error_code
+            (t.name, t.topic_id, partition.partition_index)
+            for t in topics
+            for partition in t.partitions
+            if not partition.error_code
         }
         for topic in request.topics:
             named = self._topic(exchange, topic.name, topic.topic_id)
-            for each in topic.partitions:
-                index, offset = each.partition_index, each.committed_offset
+            for partition in topic.partitions:
+                index, offset = partition.partition_index, partition.committed_offset
                 if named is None or offset < 0:
                     continue
                 name, key = (named[0], index), TopicPartition(named[1], index)

@@ -200,17 +200,17 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
     flaws = merged(report.findings)
     for kind in KINDS:
         found = [flaw for flaw in flaws if flaw.kind == kind]
-        for each in found[:SHOWN_OF_A_KIND_MAX]:
+        for finding in found[:SHOWN_OF_A_KIND_MAX]:
             yield []
-            yield [(f"{kind:<11}", "bad"), (each.what, "")]
-            if (fault := times.get(each.fault_number or 0)) is not None:
+            yield [(f"{kind:<11}", "bad"), (finding.what, "")]
+            if (fault := times.get(finding.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
-            for line in context_lines(event for event in each.context if event[1] != each.fault):
+            for line in context_lines(event for event in finding.context if event[1] != finding.fault):
                 yield [("  context  ", "quiet"), (line, ""), (" (may be unrelated)", "quiet")]
-            if each.tokens:
-                yield [("  tokens   ", "quiet"), (", ".join(each.tokens), ""), (_ABOUT_TOKENS, "quiet")]
-            if each.advice:
-                yield [("  remedy   ", "quiet"), (each.advice, "")]
+            if finding.tokens:
+                yield [("  tokens   ", "quiet"), (", ".join(finding.tokens), ""), (_ABOUT_TOKENS, "quiet")]
+            if finding.advice:
+                yield [("  remedy   ", "quiet"), (finding.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:
             records = sum(each.records for each in more)
             with_records = f", with {counted(records, 'record')}" if records else ""

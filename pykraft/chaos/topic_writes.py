@@ -144,9 +144,9 @@ class TopicWrites:
 
     def _aborted(self) -> Iterator[Doubt]:
         for writes in self._partitions:
-            for each in writes.attempts:
-                if not writes.counts(each) and not all(map(self._stored.get, each.records.contents)):
-                    reason = f"producer {each.client!r} did not commit some records, which it may have meant"
+            for attempt in writes.attempts:
+                if not writes.counts(attempt) and not all(map(self._stored.get, attempt.records.contents)):
+                    reason = f"producer {attempt.client!r} did not commit some records, which it may have meant"
                     yield Doubt(("abandoned",), reason)
                     return
 
