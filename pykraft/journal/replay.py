@@ -239,11 +239,11 @@ class Replay:
             await trio.aclose_forcefully(self._streams.popitem(last=False)[1])
         return response
 
-    def _compared(self, request: Request, answer: bytes | None) -> list[str]:
-        if answer is None:
+    def _compared(self, request: Request, response_frame: bytes | None) -> list[str]:
+        if response_frame is None:
             return [] if request.answer is None else ["no response: the connection closed or the request timed out"]
         try:
-            response: Any = decode_response_to(request.header, answer)
+            response: Any = decode_response_to(request.header, response_frame)
         except ProtocolError as error:
             return [f"the new response cannot be decoded: {error}"]
         if isinstance(response, FetchResponseData):

@@ -69,8 +69,8 @@ class Subjects:
                 yield api_name(decode_request_header(message.request_data)[0].request_api_key)
             case ApiKey.BROKER_HEARTBEAT:
                 fencing = ", wants fencing" if message.want_fence else ""
-                wish = ", wants to shut down" if message.want_shut_down else fencing
-                yield f"offset {message.current_metadata_offset}{wish}"
+                intent = ", wants to shut down" if message.want_shut_down else fencing
+                yield f"offset {message.current_metadata_offset}{intent}"
             case ApiKey.METADATA if message.topics is None:
                 yield "all topics"
             case ApiKey.FIND_COORDINATOR if message.key:
