@@ -107,11 +107,11 @@ def summarize(requests: Iterable[Request], ignored: Collection[str] = ()) -> Run
             key = who, request.sent.is_incoming, request.api, request.version, request_json
         except ProtocolError as error:
             key = who, request.sent.is_incoming, "undecodable", -1, _encode(str(error))
-        run.setdefault(key, {})[_encode(_answer(request, ignored))] = None
+        run.setdefault(key, {})[_encode(_comparable_response(request, ignored))] = None
     return run
 
 
-def _answer(request: Request, ignored: Collection[str]) -> Any:
+def _comparable_response(request: Request, ignored: Collection[str]) -> Any:
     try:
         return request.unanswered if request.answer is None else comparable(request.response, request.version, ignored)
     except ProtocolError as error:
