@@ -11,7 +11,7 @@ from pykraft.server.running_clock import RunningClock
 
 
 def monotonic_ms() -> int:
-    """Trio's clock in ms, for sessions and waits; a test may stop it."""
+    """Return trio's monotonic time in ms, for sessions and timeouts. A test may stop this clock."""
     return int(trio.current_time() * 1000)
 
 

@@ -224,8 +224,10 @@ class LogHandler(logging.Handler):
 
 
 class _OneLine(logging.Formatter):
-    """Escapes control characters in a message, and leaves out the middle of a long one: a name that a client chose must
-    neither look like lines of the log nor fill the disk."""
+    """A log formatter that escapes control characters and cuts the middle out of long messages.
+
+    This keeps a name that a client has chosen from forging log lines or filling the disk.
+    """
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the name in logging
         return one_line(shortened(super().formatMessage(record), MESSAGE_LENGTH_MAX))

@@ -11,7 +11,10 @@ from pykraft.log.disk import Disk, DiskOperation
 
 
 def gated_disk(gate: Gate) -> Disk:
-    """Return a `Disk` for trio's worker threads whose operations pass `gate`, if the gate watches the disk."""
+    """Return a `Disk` that passes each operation through the fault injection `gate` while `gate.wants_disk`.
+
+    It must be called from trio's worker threads.
+    """
 
     def pass_gate(operation: DiskOperation, perform: Callable[[], None]) -> None:
         async def deliver(_operation: DiskOperation) -> None:

@@ -20,10 +20,11 @@ from pykraft.server.settings import NodeSettings
 
 
 class NodeRunner:
-    """Runs and restarts a node on the same ports and data. Fault rules, journal and migration holds survive restarts.
+    """Runs a node, and restarts it with the same ports and data directory.
 
-    `node` and `gate` belong to the latest run. `shared` are the rules of the node's quorum. `journal` is the node's
-    part of the given journal.
+    The fault rules, the request journal and the migration hold survive restarts; `node` and `gate` are replaced at each
+    start. `shared` are the fault rules of the whole quorum. The attribute `journal` is this node's part of the given
+    journal.
     """
 
     def __init__(
@@ -45,7 +46,7 @@ class NodeRunner:
         self._is_ready = False
 
     def reconfigure(self, config: ControllerConfig, settings: NodeSettings) -> None:
-        """Give the next run another configuration."""
+        """Set the configuration and the settings for the node's next start."""
         self._config, self._settings = config, settings
 
     def is_standby(self) -> bool:
@@ -75,9 +76,9 @@ async def run_gated_node(
     emit: Emit,
     on_start: Callable[[Node], None] = lambda node: None,
 ) -> None:
-    """Run a node until cancelled. `on_start` gets the node once it is ready.
+    """Run a node with the fault rules in `fault_plan` until cancelled. `on_start` gets the node once it is ready.
 
-    Raises FaultError for the plan, and the errors of `run_node`.
+    Raises FaultError for an invalid fault plan, and the errors of `run_node`.
     """
     with planned_rules(fault_plan) as rules:
         await NodeRunner(config, settings, rules, journal).run(emit, on_start)

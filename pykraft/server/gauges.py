@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Gauges:
-    """The gauges of one node. They follow the image, and are computed when they are read."""
+    """The gauges of one node, computed on demand from its metadata image, its quorum and its migration."""
 
     def __init__(self, quorum: QuorumDriver, migration: Migration | None, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
@@ -47,7 +47,7 @@ class Gauges:
         return "observer" if is_observer else self._quorum.role.value.lower()
 
     def of_raft(self) -> dict[str, float]:
-        """Return the numbers of kafka.server:type=raft-metrics."""
+        """Return the numeric gauges of kafka.server:type=raft-metrics, by name."""
         quorum = self._quorum
         now_ms = self._now_ms()
         return {

@@ -31,7 +31,7 @@ CONNECTIONS_MAX: Final = 100
 HEAD_BYTES_MAX: Final = 16 * 1024
 BODY_BYTES_MAX: Final = 256 * 1024
 WAITING_S_MAX: Final = 60.0
-"""How long a client may take to send a request or to read a response, and keep a connection that it does not use."""
+"""How long a client may take to send a request or read a response. It is also the idle timeout."""
 RECEIVE_BYTES_MAX: Final = 64 * 1024
 _ABSOLUTE_TARGET: Final = re.compile(r"https?://([^/?]*)", re.IGNORECASE)
 
@@ -47,7 +47,7 @@ class HttpError(PykraftError):
 
 
 class MethodNotAllowedError(HttpError):
-    """A request with a method that its path does not have. The server supports HEAD wherever it supports GET."""
+    """The request's path does not support its HTTP method. HEAD is allowed wherever GET is."""
 
     def __init__(self, message: str, methods: Sequence[str]) -> None:
         super().__init__(HTTPStatus.METHOD_NOT_ALLOWED, message)
@@ -78,10 +78,10 @@ Handle: TypeAlias = Callable[[HttpRequest], Awaitable[object]]
 
 
 class HttpServer:
-    """Serves the responses of `handle`. With a `token`, a request needs `Authorization: Bearer TOKEN` or, for browsers,
-    the token as the first part of its path.
+    """An HTTP server that passes each authorized request to `handle`.
 
-    Without a token, requests from other web pages are rejected. With `is_public`, every request is accepted.
+    With a `token`, a request needs `Authorization: Bearer TOKEN` or, for browsers, the token as its first path segment.
+    Without a token, cross-origin requests are rejected. With `is_public`, every request is accepted.
     """
 
     def __init__(self, handle: Handle, token: str | None, *, is_public: bool = False) -> None:

@@ -29,7 +29,10 @@ from pykraft.server.storage import Progress
 log = logging.getLogger(__name__)
 
 SLICE_RECORDS: Final = 1_000
-"""How many records are applied before other tasks run: about 10 ms. A request needs a dozen turns of the event loop."""
+"""The number of records to apply before yielding to other tasks, which takes about 10 ms.
+
+It is small because a concurrent request needs a dozen turns of the event loop.
+"""
 
 _Steps: TypeAlias = Generator[int]
 """A generator that applies records step by step, and yields the number of records in each step."""
@@ -86,10 +89,11 @@ class ImageLoader:
         return current
 
     async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """Load a new image, and load the `FollowsImage` subscribers from it unless `delta_from` is given.
+        """Load and return a new image. Unless `delta_from` is given, also reload the `FollowsImage` subscribers.
 
-        With `delta_from`, they get the image's delta after that offset later. Subscribers are loaded without the
-        records of an open transaction: an abort publishes nothing, so they would keep those records.
+        With `delta_from`, the subscribers later get the changes after that offset as a delta. Otherwise they are loaded
+        without the records of an open transaction, which they would keep after an abort, since an abort publishes
+        nothing.
         """
         image = stable = await self.load(end_offset, delta_from)
         if delta_from is None:
@@ -101,7 +105,10 @@ class ImageLoader:
         return image
 
     async def load(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """Build an image as `replay` does, but yielding to other tasks, and drop configs that the release lacks."""
+        """Build an image from the snapshot and the log, like `replay`, but yield to other tasks regularly.
+
+        Configs that the configured Kafka release does not support are dropped.
+        """
         while True:
             image, snapshot, slices = MetadataImage(), self._log.latest_snapshot, _Slices()
             try:

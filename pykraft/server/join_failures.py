@@ -49,7 +49,7 @@ class Refusals:
         self._registering: set[int] = set()
 
     def report(self, broker_id: int, host: str, reason: str) -> None:
-        """Log and emit why a broker was rejected, unless that was done lately."""
+        """Log why a broker was rejected and emit `broker_refused`, unless this was reported within REPEAT_MS."""
         key, now_ms = (broker_id, reason), monotonic_ms()
         if now_ms < self._reported.get(key, now_ms - REPEAT_MS) + REPEAT_MS:
             return

@@ -78,7 +78,10 @@ async def _replace_silent_leaders(writer: Writer, differences: DifferencePolicy)
 
 
 async def _write_no_ops(writer: Writer, idle_ms: int) -> None:
-    """Write a NoOp record when nothing else was written, so that observers see a live leader; 0 turns it off."""
+    """Write a NoOp record after each `idle_ms` without writes, so that observers see a live leader.
+
+    An `idle_ms` of 0 disables NoOp records.
+    """
     if idle_ms <= 0:
         return
     while True:

@@ -168,7 +168,7 @@ class Node:
         return FeatureLevels(self.services.features.levels, self.services.features.offset)
 
     def add_followers(self, *followers: FollowsImage) -> None:
-        """Keep state that is derived from the image up to date. Call this before `run`."""
+        """Register objects to be updated whenever the metadata image changes. Call this before `run`."""
         self._followers += followers
         for follower in followers:
             self.writer.subscribe(follower.update)
@@ -192,9 +192,9 @@ class Node:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Run until cancelled; reports started once the node is the active controller or knows the leader.
+        """Run the node until cancelled. `task_status` is notified once it is the active controller or knows the leader.
 
-        The node's tasks run in `nursery`. A listener in the same nursery sends no response after a task has failed.
+        The node's tasks run in `nursery`, so that a listener in the same nursery stops responding if a task fails.
         """
         config, is_alone = self.services.config, not self._quorum.has_others
         differences = reporting_differences(config, self._emit)
@@ -256,11 +256,11 @@ async def run_node(
     *,
     task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Open the storage and the listeners, run a node until cancelled, and shut it down; reports started with the node.
+    """Open the storage and the listeners, run a node until cancelled, and shut it down.
 
-    Every message of the node passes `gate`. Raises SecurityError, LogError, StorageError, ListenError, ReplayError,
-    ActivationError or OSError when the node cannot start, and WriterStoppedError, LogError or OSError when the disk
-    fails later; the errors may be inside an ExceptionGroup.
+    `task_status` receives the started node. All its messages pass the fault injection `gate`. Raises SecurityError,
+    LogError, StorageError, ListenError, ReplayError, ActivationError or OSError if the node cannot start, and
+    WriterStoppedError, LogError or OSError if the disk fails later. The errors may be inside an ExceptionGroup.
     """
     gate, rng = gate or Gate(), Random(settings.seed)
     # Settings that cannot be used are reported before anything is opened.

@@ -1,4 +1,4 @@
-"""The thread of a node that shares its process with a test, and calls into its event loop."""
+"""Runs a node's event loop in a thread of the test process, and lets other threads call into that loop."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ T = TypeVar("T")
 
 
 class ForkedError(PykraftError):
-    """A forked child has used a handle of its parent."""
+    """A forked child process has tried to use a node that runs in a thread of its parent."""
 
 
 class NodeThread(threading.Thread):
-    """A daemon thread for an event loop. Raises UnsupportedHostError where none can run."""
+    """A daemon thread for an event loop. Raises UnsupportedHostError if the host cannot run the loop."""
 
     def __init__(self, name: str, target: Callable[[], None]) -> None:
         require_host()

@@ -87,8 +87,10 @@ class Task(msgspec.Struct, Generic[T], eq=False):
     raises: tuple[type[Exception], ...] = ()
     inline_if: Callable[[OperationContext], bool] | None = None
     epoch: int | None = None
-    """The leader epoch in which an operation was submitted. It runs in no other: another leader may have changed what
-    its caller relies on, such as an open transaction."""
+    """The leader epoch in which the operation was submitted, and the only one in which it may run.
+
+    Another leader may have changed state that the caller relies on, such as an open transaction.
+    """
     response: T | None = None
     error: Exception | None = None
     records: list[tuple[int, int]] = msgspec.field(default_factory=list)
@@ -149,8 +151,10 @@ class Scheduler:
         self._unfinished.append(task)
 
     def reject_unfinished(self) -> None:
-        """Fail the operations that have more time slices. A later epoch must not continue them: the records of their
-        earlier slices may be lost."""
+        """Fail the operations that have run only some of their time slices.
+
+        They must not continue in a later epoch, because the records of their earlier slices may be lost.
+        """
         while self._unfinished:
             self._unfinished.popleft().reject()
 

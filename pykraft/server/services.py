@@ -38,7 +38,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Operation(Protocol[T_co]):
-    """A request as a pure function: from the context to records and a response."""
+    """A controller operation: a pure function that takes the context, and returns records to write and a response."""
 
     def __call__(self, ctx: OperationContext, /) -> ControllerResult[T_co]: ...
 
@@ -141,8 +141,8 @@ class Services(msgspec.Struct, frozen=True):
     """The components of a node that API handlers use.
 
     `endpoint` is the advertised listener. `apis` has the (lowest, highest) version of each offered API, and `handler`
-    finds its handler. `now_ms` is the wall clock, in ms since 1970, and never goes back. Every message passes `gate`. A
-    replay rejects no broker, so it has no `refusals`.
+    finds its handler. `now_ms` is the wall clock, in ms since 1970, and never goes back. Every message passes the fault
+    injection `gate`. `refusals` reports brokers that cannot join; it is None when a recorded log is replayed.
     """
 
     config: ControllerConfig
@@ -213,13 +213,12 @@ CheckBody: TypeAlias = Callable[..., None]
 
 
 class Handler(NamedTuple):
-    """How an API is handled.
+    """An API's handler function and its options.
 
-    `place_error` places an error of the whole request in the response (Kafka's getErrorResponse); `check_body` refuses
-    a body that decodes but that Kafka does not parse. `needs` is the cluster operation that the requester must be
-    allowed before the handler is called (ControllerApis.scala, AclApis.scala); without it the handler calls
-    `RequestContext.authorize` itself, or serves everyone. `forwardable`: a broker may send it in an Envelope
-    (ApiKeys.java).
+    `place_error` builds the response for a request-level error (Kafka's getErrorResponse). `check_body` rejects a body
+    that decodes but that Kafka would fail to parse. `needs` is the cluster permission that is checked before `handle`
+    is called (ControllerApis.scala, AclApis.scala). Without it, the handler calls `RequestContext.authorize` itself, or
+    serves everyone. `forwardable` says whether a broker may send the request in an Envelope (ApiKeys.java).
     """
 
     handle: Handle

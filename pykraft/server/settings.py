@@ -50,11 +50,11 @@ class InitialController(NamedTuple):
 
 
 class Formation(msgspec.Struct, frozen=True):
-    """How the command line tells a node to form or find its quorum.
+    """The command line options that determine how a node forms or finds its quorum.
 
     `standalone` and `initial_controllers` are the options of `kafka-storage.sh format`, and apply to a new log only.
-    With `must_join` the node never begins a cluster. With `must_match_voters`, configured voters that are not those in
-    the log are refused. With `force_standalone` the node removes all other voters without their consent.
+    With `must_join`, the node never creates a new cluster. With `must_match_voters`, it refuses to start if the
+    configured voters differ from the log's. With `force_standalone`, it forcibly removes all other voters.
     """
 
     standalone: bool = False
@@ -65,12 +65,14 @@ class Formation(msgspec.Struct, frozen=True):
 
 
 class NodeSettings(msgspec.Struct, frozen=True):
-    """The settings of a node besides Kafka's configuration. Port 0 is any free port.
+    """The settings of a node other than Kafka's configuration. Port 0 means any free port.
 
-    `cluster_id` None takes the id of the data directory, or a random one. `advertised` is the address for brokers; None
-    takes the bound address, with this machine's name for a wildcard. With `truncate_damaged`, a damaged log ends before
-    the damage. `zookeeper` creates the client of a migrating node; None connects to `zookeeper.connect`. `metrics` is
-    the address for Prometheus. `additional_listeners` are those besides the listener for brokers and controllers.
+    `cluster_id` defaults to the id in the data directory, or a random one. `advertised` is the address for brokers. It
+    defaults to the bound address, with the host name in place of a wildcard. With `truncate_damaged`, a damaged log is
+    truncated before the damage.
+
+    `zookeeper` creates a migrating node's client, which by default connects to `zookeeper.connect`. `metrics` is the
+    address for Prometheus. `additional_listeners` are served in addition to the listener for brokers and controllers.
     """
 
     data_directory: Path
@@ -146,10 +148,11 @@ def settings_from_config(
 
 
 def check_earlier_directory(written: Mapping[str, str], directory: Path) -> None:
-    """Raise ConfigError if `directory` is new but this node's data is where a literal reading of the config points.
+    """Check whether this node has data in another directory, which earlier pykraft releases would have used.
 
-    `written` is the configuration read literally: without support for log.dir, byte-order marks, trimming or
-    placeholders. Existing clusters can have their data at that path. If both directories are formatted, log a warning.
+    That directory comes from `written`, the configuration read without support for log.dir, byte-order marks, trimming
+    or placeholders. If it has this node's data, raise ConfigError, or only log a warning if `directory` is formatted
+    too.
     """
     earlier = Path(written.get("metadata.log.dir") or written.get("log.dirs", "").split(",")[0] or DEFAULT_DATA)
     if not os.path.exists(earlier / FILE_NAME) or earlier.resolve() == directory.resolve():

@@ -35,10 +35,10 @@ CHUNK_RECORDS: Final = 500
 
 
 class Snapshots:
-    """Writes and removes the snapshots of one node while `run` runs.
+    """Writes a node's snapshots and removes old ones, in the task `run`.
 
-    `control_records` gives the records that a snapshot of everything before an offset begins with: those of the quorum.
-    `now_ms` is the wall clock, in ms since 1970; trio's clock decides when a snapshot is due.
+    `control_records(offset)` returns the quorum's control records for a snapshot that ends at `offset`. `now_ms` is the
+    wall clock, in ms since 1970; trio's clock decides when a snapshot is due.
     """
 
     def __init__(
@@ -61,7 +61,9 @@ class Snapshots:
         writer.subscribe(self._add_delta)
 
     async def run(self) -> None:
-        """Write snapshots when they are due, until cancelled; a failure is logged, and the next one tried when due."""
+        """Write snapshots when they are due, until cancelled. A failure is logged, and does not stop later
+        snapshots.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._clean)
             self._reset()
@@ -159,7 +161,7 @@ class Snapshots:
             await self.clean()
 
     async def clean(self) -> None:
-        """Remove the snapshots beyond the retention, once."""
+        """Remove the old snapshots that exceed the retention size or time."""
         config, now_ms = self._config, self._now_ms()
         removed: list[OffsetAndEpoch] = []
 

@@ -49,12 +49,13 @@ def open_storage(
     is_alone: bool = True,
     directory_id: Uuid | None = None,
 ) -> Storage:
-    """Open `directory` as that of node `config.node_id`, and format it when it is new.
+    """Open the data directory of node `config.node_id`, and format it if it is new.
 
-    With `truncate_damaged`, a damaged log ends before the damage. A new directory gets `directory_id` if one is given,
-    and needs a `cluster_id` unless the node `is_alone`.
-    With `cluster_id` None it is that of the directory, or a random one for a new directory. Raises LogError (its
-    subclass ForeignDirectoryError for the directory of another node or cluster), StorageError, OSError.
+    With `truncate_damaged`, a damaged log is truncated before the damage. A new directory gets `directory_id` if one is
+    given. `cluster_id` defaults to the id in the directory. A new directory requires it, unless the node `is_alone`, in
+    which case the default is a random id.
+
+    Raises LogError (ForeignDirectoryError for the directory of another node or cluster), StorageError, OSError.
     """
     if cluster_id is not None:
         _check_cluster_id(cluster_id)

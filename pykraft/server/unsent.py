@@ -16,10 +16,10 @@ RECORDS_BYTES_MIN: Final = 64 * 1024
 
 
 class UnsentResponses:
-    """Counts the bytes of responses that are being sent. The more there are, the fewer records a new response gets.
+    """Counts the bytes of responses that are being sent, and shrinks new responses as that count grows.
 
-    So one reader gets RECORDS_BYTES_MAX at a time, and many that do not read their responses take not much more than
-    UNSENT_BYTES_MAX together. Readers fetch what is left with their next request.
+    A single client gets RECORDS_BYTES_MAX per response. Many clients that do not read their responses use little more
+    than UNSENT_BYTES_MAX in total. Clients fetch the remaining records with their next request.
     """
 
     def __init__(self) -> None:

@@ -122,7 +122,10 @@ class Writer:
         self._lock = trio.Lock()
         self.last_append_s = 0.0
         self.takeovers = 0
-        """How often this node has become the active controller, which can change the image without publishing."""
+        """The number of times that this node has become the active controller.
+
+        A takeover can change the image without notifying the publishers.
+        """
 
     @property
     def heartbeats(self) -> BrokerHeartbeatManager:
@@ -159,8 +162,11 @@ class Writer:
         return self._next_offset
 
     def subscribe(self, publisher: Publisher) -> None:
-        """Call `publisher` after each commit that changed something, never with changes of an open transaction in the
-        image. Responses wait for it, so it must do longer work in a task of its own."""
+        """Register `publisher` to be called after each commit that changes the image.
+
+        It is not called while the image has changes of an open transaction. Responses wait for the call, so the
+        publisher must do slow work in its own task.
+        """
         self._publishers.append(publisher)
 
     async def write(
@@ -180,11 +186,11 @@ class Writer:
         The operation is QUEUED, or runs in a THREAD for a large request or a large image. It runs INLINE if `inline_if`
         returns True, which promises that the operation is short and depends on no uncommitted record.
 
-        An operation that waited longer than `timeout_ms` is not run: REQUEST_TIMED_OUT is raised. The change of its
-        broker's session that `on_timeout` returns is applied nevertheless.
-        `raises` are errors of the operation that are passed to the caller unchanged.
-        Raises ApiError, also for unexpected errors (UNKNOWN_SERVER_ERROR) and once the writer has stopped or the epoch
-        of `within_epoch` has ended (NOT_CONTROLLER).
+        An operation that has waited longer than `timeout_ms` fails with REQUEST_TIMED_OUT without running. The broker
+        session change that `on_timeout` returns is still applied.
+
+        The exception types in `raises` are passed on unchanged. Other failures raise ApiError: UNKNOWN_SERVER_ERROR for
+        an unexpected error, and NOT_CONTROLLER once the writer has stopped or the epoch of `within_epoch` has ended.
         """
         # This is not left to the queue, which may be waiting for a load: an epoch must begin with its activation.
         if self._epoch is None or job_epoch.get() not in (None, self._epoch):
@@ -214,7 +220,7 @@ class Writer:
 
     @property
     def _is_settled(self) -> bool:
-        """Whether all that the image holds is committed and published."""
+        """Whether all records in the image are committed and published."""
         return self._image.offset == self._published_offset
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -362,7 +368,7 @@ class Writer:
         self._heartbeats.activate(self._image, monotonic_ms())
 
     async def _discard_uncommitted(self) -> None:
-        """Replace the image of a deposed leader with that of the published records."""
+        """Drop the uncommitted records after losing leadership, by reloading the image up to the published offset."""
         await self._adopt(self._reload(self._published_offset + 1, None))
 
     async def _adopt(self, loading: Awaitable[MetadataImage]) -> None:

@@ -1,4 +1,4 @@
-"""Reads a controller's configuration from the environment, by the rules of the image that it was written for."""
+"""Reads a controller's configuration from environment variables, as Apache's or Bitnami's Kafka image does."""
 
 from __future__ import annotations
 
@@ -28,9 +28,10 @@ def container_root(environment: Mapping[str, str]) -> Path | None:
 
 
 def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | None = None) -> ImageSettings:
-    """Return the settings of a file with the variables applied, and log a warning about variables without effect.
+    """Return the settings from a properties file, with the environment variables applied on top.
 
-    `file` replaces a mounted server.properties. Raises ConfigError, UserFileError.
+    `file` is used instead of a mounted server.properties. Logs a warning about variables that have no effect. Raises
+    ConfigError, UserFileError.
     """
     variables, root = Variables(environment), container_root(environment)
     looks_for_file = root is not None and file is None

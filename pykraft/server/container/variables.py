@@ -41,7 +41,7 @@ class ImageSettings(msgspec.Struct):
 
 
 class Variables:
-    """The variables for Kafka. `unused` are the names of those that have had no effect so far."""
+    """A container's Kafka environment variables. `unused` has the names of those that have had no effect so far."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self.values = {
@@ -64,7 +64,7 @@ class Variables:
         return as_line(key, self.values[name], name)
 
     def system_properties(self) -> dict[str, str]:
-        """Return the `-Dkey=value` options of KAFKA_OPTS that are settings here, such as the JAAS file."""
+        """Return the `-Dkey=value` options in KAFKA_OPTS that pykraft reads as settings, such as the JAAS file."""
         options = (word[2:].partition("=") for word in self.take(JVM_OPTIONS).split() if word.startswith("-D"))
         return {key: value for key, _, value in options if key in JVM_PROPERTIES}
 
@@ -79,10 +79,10 @@ def is_setting(key: str) -> bool:
 
 
 def as_line(key: str, value: str, source: str) -> dict[str, str]:
-    """Parse `key=value` as Kafka does after an image has written it, unescaped and in UTF-8, to a properties file.
+    """Parse `key=value` as an unescaped UTF-8 line of a properties file, which is how Kafka's images pass it on.
 
-    Backslashes are escapes, a line break ends the value, and each byte is a character. Brokers of these images read a
-    password in that way, so the controller has to. Raises ConfigError.
+    Backslashes are escapes, a line break ends the value, and each byte is a character. The brokers in these container
+    images read passwords that way, so the controller must do the same. Raises ConfigError.
     """
     return dict(Properties(os.fsencode(f"{key}={value}").decode(LATIN_1), source))
 

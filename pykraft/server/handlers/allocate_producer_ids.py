@@ -1,4 +1,4 @@
-"""AllocateProducerIds (67): v0. A block of 1000 producer ids for a broker.
+"""AllocateProducerIds (67): v0. Allocates a block of 1000 producer ids to a broker.
 
 - Needs CLUSTER_ACTION on the cluster.
 - A request-level error sets the top-level code.

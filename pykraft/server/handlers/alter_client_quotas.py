@@ -1,4 +1,4 @@
-"""AlterClientQuotas (49): v0–1. Quotas of users, client ids and addresses.
+"""AlterClientQuotas (49): v0–1. Changes the quotas of users, client ids and addresses.
 
 - An ip entity that is a host name has to resolve, within RESOLVE_MS_MAX; otherwise that entry is rejected.
 - A request-level error is repeated in each entry's result.

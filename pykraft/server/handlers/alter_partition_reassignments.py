@@ -2,8 +2,8 @@
 
 - Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error sets the top-level code and message, and those of every partition.
-- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), top-level only; Kafka has no
-  limit.
+- A request with more than PARTITIONS_NAMED_MAX partitions gets only a top-level POLICY_VIOLATION (44). Kafka has no
+  such limit.
 - Needs ALTER on the cluster.
 """
 

@@ -30,7 +30,11 @@ _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
 def is_valid(request: ApiVersionsRequestData, version: int) -> bool:
-    """Return whether Kafka accepts the client's software and the node that the request names."""
+    """Return whether Kafka accepts an ApiVersions request.
+
+    From v3 on, the client's software name and version must be well-formed. ClusterId and NodeId must be both set or
+    both unset.
+    """
     has_software = _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(
         request.client_software_version
     )

@@ -1,6 +1,6 @@
-"""CreateAcls (30): v0–3. Access control entries, one result each.
+"""CreateAcls (30): v0–3. Creates ACLs, and returns a result for each.
 
-- A body with codes that Kafka does not know closes the connection, as with Kafka.
+- As in Kafka, a request with unknown enum codes closes the connection.
 - A request-level error is repeated in each creation's result.
 - Needs ALTER on the cluster.
 """

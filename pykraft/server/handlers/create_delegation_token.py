@@ -1,7 +1,7 @@
-"""CreateDelegationToken (38): v0–3. A token for the requester, or v3 for another owner.
+"""CreateDelegationToken (38): v0–3. Creates a token for the requester or, in v3, for another owner.
 
 - Not allowed over a token-authenticated or a direct PLAINTEXT connection; brokers forward it in an Envelope.
-- A request-level error sets the top-level code, owner and requester ANONYMOUS, times −1.
+- A request-level error sets the top-level code. Owner and requester are then ANONYMOUS, and the timestamps −1.
 - Needs CREATE_TOKENS on the owner when that is another user.
 """
 

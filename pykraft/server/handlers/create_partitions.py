@@ -1,4 +1,4 @@
-"""CreatePartitions (37): v0–3. More partitions for topics.
+"""CreatePartitions (37): v0–3. Adds partitions to topics.
 
 - Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result.

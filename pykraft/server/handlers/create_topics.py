@@ -1,4 +1,4 @@
-"""CreateTopics (19): v0–7. New topics by partition count or by assignment, or only their validation.
+"""CreateTopics (19): v0–7. Creates topics from a partition count or a replica assignment, or only validates them.
 
 - Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result.

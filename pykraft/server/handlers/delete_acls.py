@@ -1,8 +1,8 @@
-"""DeleteAcls (31): v0–3. Removes what the filters match, one result per filter.
+"""DeleteAcls (31): v0–3. Deletes the ACLs that match the filters, with one result per filter.
 
-- A body with codes that Kafka does not know closes the connection, as with Kafka.
+- As in Kafka, a request with unknown enum codes closes the connection.
 - A request-level error is repeated in each filter's result.
-- When the filters match more than MATCHES_MAX ACLs together it gets POLICY_VIOLATION (44); Kafka has no limit.
+- A request that matches more than MATCHES_MAX ACLs in total gets POLICY_VIOLATION (44); Kafka has no limit.
 - Needs ALTER on the cluster.
 """
 

@@ -1,4 +1,4 @@
-"""DeleteTopics (20): v0–6. Topics by name or, v6, by id.
+"""DeleteTopics (20): v0–6. Deletes topics by name or, in v6, by id.
 
 - Waits at most the request's timeoutMs in the controller's queue.
 - A request-level error is repeated in each topic's result, without a message.

@@ -1,6 +1,6 @@
-"""DescribeAcls (29): v0–3. The access control entries a filter matches, from the committed image.
+"""DescribeAcls (29): v0–3. Returns the ACLs that match a filter, from the committed image.
 
-- A body with codes that Kafka does not know closes the connection, as with Kafka.
+- As in Kafka, a request with unknown enum codes closes the connection.
 - A request-level error sets the top-level code and message.
 - Needs DESCRIBE on the cluster.
 """

@@ -32,7 +32,10 @@ RESOURCES_PER_READ: Final = 10
 """The resources described per read of the image, before other tasks run. A broker has 300 configs, a topic 30."""
 REJECTED_AT_ONCE: Final = 2_000
 DISTINCT_AT_ONCE: Final = 20_000
-"""The number of resources to deduplicate before yielding to other tasks: about 5 ms, as for REJECTED_AT_ONCE."""
+"""The number of resources to deduplicate before yielding to other tasks.
+
+That takes about 5 ms, as does rejecting REJECTED_AT_ONCE resources.
+"""
 
 
 place_error = at_each("resources", "results", DescribeConfigsResult, "resource_type", "resource_name")

@@ -1,10 +1,10 @@
-"""ElectLeaders (43): v0–2. Preferred and unclean elections of named or of all partitions.
+"""ElectLeaders (43): v0–2. Runs preferred or unclean leader elections for the given partitions, or for all.
 
 - Waits at most the request's timeoutMs in the controller's queue.
 - Needs ALTER on the cluster.
 - A request-level error sets the top-level code (v1+) and that of every named partition.
-- When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), top-level only; Kafka has no
-  limit.
+- A request with more than PARTITIONS_NAMED_MAX partitions gets only a top-level POLICY_VIOLATION (44). Kafka has no
+  such limit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments (46): v0. What is being reassigned, from the committed image.
+"""ListPartitionReassignments (46): v0. Lists the ongoing reassignments, from the committed image.
 
 - A request-level error sets the top-level code and message, and lists the requested partitions without replicas.
 - Needs DESCRIBE on the cluster.

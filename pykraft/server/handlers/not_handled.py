@@ -1,7 +1,7 @@
-"""ControlledShutdown (7) v0–3, DescribeDelegationToken (41) v0–3, DescribeUserScramCredentials (50) v0: advertised,
-never served by a KRaft controller.
+"""The APIs that a KRaft controller advertises but does not serve.
 
-- Kafka's controller lists them and returns UNKNOWN_SERVER_ERROR (−1); brokers serve the describes from their image.
+- They are ControlledShutdown (7) v0–3, DescribeDelegationToken (41) v0–3 and DescribeUserScramCredentials (50) v0.
+- As in Kafka, they get UNKNOWN_SERVER_ERROR (−1). Brokers serve the two Describe APIs from their own image.
 Source: ControllerApis.scala (the "Unsupported ApiKey" branch).
 """
 

@@ -2,24 +2,26 @@
 
 Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kafka 3.9). The invariants:
 
-1. A broker gets its requests in the order of the changes, one at a time. Each has the state of its own change.
-   The driver can pause them at a change that waits for ZooKeeper. Nothing overtakes that change.
-2. A broker that loses a replica is told so. If it has not confirmed the StopReplica, it gets one before its next full
-   metadata, unless the replica is its own again. Only this controller remembers that: a failover forgets it.
+1. A broker gets its requests one at a time, in the order of the metadata changes. Each request has the state as of its
+   change. The driver can pause the requests at a change that waits for ZooKeeper, and later changes then wait too.
+2. A broker that loses a replica gets a StopReplica. An unconfirmed StopReplica is resent before the next full metadata,
+   unless the broker has been assigned the replica again. This is kept in memory only, and is lost in a failover.
 3. A pending StopReplica is forgotten once a later LeaderAndIsr for that name and partition has been sent, even without
-   a response. StopReplica has no topic id, and would delete the newer log. No log is ever deleted on a guess.
-4. Nothing older follows the full metadata. A broker gets it after a claim, when it returns, and instead of more than
-   QUEUED_REQUESTS_MAX requests. It is built and encoded once for the brokers that need it together. Only a claim
-   discards it, so a broker makes progress however many changes arrive meanwhile.
-5. An accepted FULL UpdateMetadata is sent once more as INCREMENTAL, because it can erase a recreated topic.
-6. A request without a response is repeated until the broker responds or its registration changes, but not while the
-   controller has no ZooKeeper: the broker may be waiting for it too, and each copy would take one of its threads.
-   If a fault rule has closed the connection, the broker has responded or lacks the request, so the copy does not wait.
-7. A rejected request is not repeated. The exception is a FULL LeaderAndIsr that fails as for a log without a topic id:
-   it is sent once more, as INCREMENTAL.
+   a response. StopReplica has no topic id, and would delete the newer log. When in doubt, a log is kept.
+4. No older change is sent after the full metadata. A broker gets the full metadata when this node claims the controller
+   role in ZooKeeper, when the broker rejoins, and when its queue exceeds QUEUED_REQUESTS_MAX. The full metadata is
+   built and encoded once for all brokers that need it at the time. Only a new claim discards it from a queue, so a
+   broker makes progress however many changes arrive meanwhile.
+5. An accepted FULL UpdateMetadata is sent once more as INCREMENTAL, because the FULL one can erase a recreated topic.
+6. A request without a response is retried until the broker responds or its registration changes. Retries pause while
+   the controller cannot reach ZooKeeper: the broker may be blocked on ZooKeeper too, and each retry would occupy one of
+   its threads. They do not pause if a fault rule closed the connection, since the broker is then not handling the
+   request.
+7. A rejected request is not retried. The exception is a FULL LeaderAndIsr that fails with the error that a log without
+   a topic id causes: it is sent once more, as INCREMENTAL.
 
-With `like_kafka` nothing is remembered (2) or added (5), no repetition waits (6) and 7 has no exception.
-`tests/with_kafka/oracle/test_broker_requests.py` sends the requests of generated stories to Kafka's own broker code.
+`like_kafka` turns off the resending in 2 and 5, the pause in 6 and the exception in 7.
+`tests/with_kafka/oracle/test_broker_requests.py` sends the requests for generated changes to Kafka's own broker code.
 """
 
 from __future__ import annotations
@@ -76,7 +78,7 @@ MISSED_DELETIONS_MAX = 10_000
 """The most topics with unconfirmed replica deletions remembered per broker; beyond that the oldest are dropped."""
 
 LARGE_REQUESTS_MAX: Final = 8
-"""The most large requests that start together. Each frame is slow to copy and stays in memory until the response."""
+"""The most large requests that are sent at once. Their frames are slow to copy and are kept until the response."""
 LARGE_REQUEST_TURN_MS: Final = 250
 """How long a large request without a response counts towards LARGE_REQUESTS_MAX."""
 
@@ -107,11 +109,13 @@ class _Channel:
     queue: deque[Queued] = field(default_factory=deque)
     needs_full: bool = True
     is_waiting_for_full: bool = False
-    """Whether the connected broker is ready for the full metadata, which is built only when some broker is."""
+    """Whether the broker is connected and waiting for the full metadata, which is built only on demand."""
     full_position: int = -1
     """The sequence number of the last full metadata, which supersedes all changes up to that number."""
     dropped_position: int = -1
-    """The sequence number of the last dropped change. Only full metadata that is at least as new makes up for it."""
+    """The sequence number of the last change dropped from the queue. The broker needs full metadata that
+    includes it.
+    """
     lacks_response: bool = False
     wake: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
@@ -187,7 +191,10 @@ class BrokerChannels:
         self._nursery: trio.Nursery | None = None
 
     def undeleted_replicas(self, image: MetadataImage, broker_id: int) -> Iterator[Replica]:
-        """Yield the replicas whose deletion a broker has not acknowledged: of deleted topics, then moved ones."""
+        """Yield the replicas whose deletion a broker has not acknowledged.
+
+        Replicas of deleted topics come first, followed by replicas that were moved away.
+        """
         return self._missed.unconfirmed(broker_id)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -200,7 +207,10 @@ class BrokerChannels:
     # -- changes -------------------------------------------------------------------------------------------------
 
     def publish_full(self, image: MetadataImage, zk_controller_epoch: int) -> None:
-        """Send all metadata to every broker (after a claim); this replaces the queued requests."""
+        """Send the full metadata to every broker, replacing the queued requests.
+
+        This is called after the node has claimed the controller role in ZooKeeper.
+        """
         self._zk_controller_epoch = zk_controller_epoch
         self._unsent.clear()
         self._held.clear()
@@ -219,7 +229,7 @@ class BrokerChannels:
         self._more.set()
 
     def pause_from(self, offset: int | None) -> None:
-        """Send nothing that includes a change from this offset of the metadata log on. None ends the pause."""
+        """Hold back the requests that include changes at or after this metadata offset. None resumes sending."""
         self._paused_from_offset = offset
         self._more.set()
 
@@ -268,7 +278,8 @@ class BrokerChannels:
     def _add_full(self, image: MetadataImage) -> None:
         """Queue one batch with the full metadata of `image` for all brokers that need it, after the pending changes.
 
-        A broker with queued requests has to wait: a LeaderAndIsr among them can still settle a missed deletion.
+        Brokers with queued requests are left out for now, because a queued LeaderAndIsr can still cancel a pending
+        StopReplica.
         """
         needy = (each for each in self._channels.values() if each.needs_full and not each.queue)
         channels = [each for each in needy if _is_registered(image, each)]
@@ -310,7 +321,10 @@ class BrokerChannels:
             self._add_full(image)
 
     async def _build_some(self) -> None:
-        """Build several queued batches, up to the step's limits. One per step could not keep up with a busy writer."""
+        """Build the requests of several queued batches, up to BATCHES_PER_STEP_MAX and PARTITIONS_PER_STEP_MAX.
+
+        Building one batch per step could not keep up with a busy writer.
+        """
         partitions = 0
         for _ in range(BATCHES_PER_STEP_MAX):
             if not self._may_build_oldest or partitions >= PARTITIONS_PER_STEP_MAX:
@@ -408,7 +422,7 @@ class BrokerChannels:
                     break
 
     async def _serve(self, channel: _Channel, connection: BrokerConnection) -> None:
-        """Send the queued requests, one at a time. Returns if they need a new connection."""
+        """Send a channel's queued requests, one at a time. Return when an idle connection should be replaced."""
         while True:
             while channel.queue:
                 await self._send_oldest(channel, connection)
@@ -422,7 +436,7 @@ class BrokerChannels:
                 return  # A request has only one attempt now, which a closed connection must not use up.
 
     async def _send_oldest(self, channel: _Channel, connection: BrokerConnection) -> None:
-        """Send the first request of the queue, which leaves the queue only with its response."""
+        """Send a channel's oldest request. It stays in the queue until the broker has responded."""
         oldest = channel.queue[0]
         has_ended = await self._begin_large_request() if oldest.is_large else trio.Event()
         try:

@@ -1,7 +1,8 @@
 """Logs the errors in the responses of one ZooKeeper-mode broker.
 
-Two states outlast the request that reveals them: a log without a topic id, and the log of an older topic under the name
-of a new one. Each gets one warning, with its possible causes and its remedy, until the broker returns or a failover.
+Two problems on a broker are persistent: a partition log without a topic id, and the log of an older topic under the
+name of a new one. Each is logged as one warning, with its possible causes and its remedy. The warning is not repeated
+until the broker rejoins or the controller fails over.
 """
 
 from __future__ import annotations

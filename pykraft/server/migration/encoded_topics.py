@@ -1,6 +1,7 @@
-"""Requests whose topics are encoded beforehand, and only once for all brokers that get the same topics.
+"""LeaderAndIsr and UpdateMetadata requests with pre-encoded topics, so that brokers can share one encoding.
 
-Such a request is an ordinary one with a faster `encode`, as long as its `topic_states` is the list that was encoded.
+Such a request behaves like an ordinary one. Its `encode` is faster as long as `topic_states` is still the list that was
+encoded.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ _EMPTY_ARRAY_BYTES: Final = 1
 class _Layout(NamedTuple):
     version: int
     topics_position: int
-    """The bytes before the array of topics: the controller's id and flag, two epochs, and the type of LeaderAndIsr."""
+    """The byte position of the topics array in the encoded request.
+
+    The array follows the controller's id and KRaft flag, two epochs and, in LeaderAndIsr, the request type.
+    """
 
 
 _LAYOUTS: Final[dict[int, _Layout]] = {

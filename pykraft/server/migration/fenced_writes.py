@@ -1,12 +1,13 @@
-"""The migration's writes to ZooKeeper: the state in `/migration`, the claim, and updates under the claim's fence.
+"""Claims the controller role in ZooKeeper for a migration, and writes `/migration` and other znodes with fencing.
 
-The fence is the first two operations of every transaction. One checks that `/controller_epoch` has the version that
-the claim left, so a deposed controller writes nothing. The other checks or increments the version of `/migration`, so
-a delayed transaction of this controller cannot undo a later one. The calls of `imitation` are no part of the fence:
-they change the outcome only where this controller imitates Kafka's.
+Every transaction starts with two fencing operations. The first checks that `/controller_epoch` is unchanged since the
+claim, so a deposed controller writes nothing. The second checks or increments the version of `/migration`, so a delayed
+transaction of this controller cannot undo a later one. The calls to `imitation` are not part of the fencing: they
+change the outcome only when this controller imitates Kafka's.
 
-No write is repeated after a lost connection: its outcome is unknown, so the error is raised, and the next attempt first
-gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kafka.zk.ZkMigrationClient (Kafka 3.9).
+A write is not retried after a lost connection, because its outcome is unknown. The error is raised, and the next
+attempt first gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kafka.zk.ZkMigrationClient
+(Kafka 3.9).
 """
 
 from __future__ import annotations
@@ -71,16 +72,19 @@ from pykraft.zookeeper.port import (
 from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
-"""The limit on consecutive transaction repairs or attempts to get a znode version. The next poll tries again."""
+"""How often in a row to retry a conflicting transaction, or to try to get the version of `/migration`.
+
+After that the call fails, and the migration driver tries again at its next poll.
+"""
 _REPAIRABLE: Final = (ZkCode.NODE_EXISTS, ZkCode.NO_NODE, ZkCode.NOT_EMPTY)
 
 
 class FencedError(ZooKeeperError):
-    """Another controller holds ZooKeeper now: nothing of the failed transaction was applied, nothing more will be."""
+    """Another controller has taken over in ZooKeeper. The transaction was not applied, and later ones fail too."""
 
 
 class MigrationChangedError(ZooKeeperError):
-    """`/migration` was written by another client although the claim is still valid."""
+    """Another client has written `/migration`, although this node is still the controller in ZooKeeper."""
 
 
 class MigrationZooKeeper:
@@ -133,13 +137,14 @@ class MigrationZooKeeper:
         claimant: claim_record.Claimant | None = None,
         check_copy: Callable[[], Awaitable[None]] | None = None,
     ) -> ZkMigrationLeadershipState | ClaimRefusal:
-        """Become ZooKeeper's controller, then store `state` in `/migration` to get its version.
+        """Claim the controller role in ZooKeeper, then write `state` to `/migration` to get that znode's version.
 
-        After a lost connection, call it again: a successful claim is recognised. Raises ZooKeeperError, ZnodeError. If
-        the operator has accepted a loss of metadata, the claim of a later epoch is replaced, unless
-        `confirm_leadership` raises: then it may be the claim of this node's successor. With `claimant`, the claim
-        records which log has made it. `check_copy` is called before a claim that would depose a broker, or keep one
-        from being elected.
+        It is safe to call this again after a lost connection: a claim that has succeeded is recognised. If the operator
+        has accepted a loss of metadata, even the claim of a later epoch is replaced. `confirm_leadership` prevents that
+        by raising if the later claim may belong to this node's successor.
+
+        With `claimant`, ZooKeeper also records which metadata log made the claim. `check_copy` is called before a claim
+        that would depose a ZooKeeper-mode controller or keep one from being elected. Raises ZooKeeperError, ZnodeError.
         """
         port = self._port
         epoch_before, controller, epoch_after = [
@@ -180,10 +185,10 @@ class MigrationZooKeeper:
         return await self.learn_version(claimed)
 
     async def learn_version(self, state: ZkMigrationLeadershipState) -> ZkMigrationLeadershipState:
-        """Store `state` in `/migration`, whatever version it has; returns it with the new version.
+        """Overwrite `/migration` with `state`, and return the state with the znode's new version.
 
         Reading the version is not enough: a transaction sent before the connection was lost could still be applied.
-        The new version makes it fail. Raises FencedError.
+        Incrementing the version makes that transaction fail. Raises FencedError.
         """
         for _attempt in range(ATTEMPTS_MAX):
             found = await get_data(self._port, paths.MIGRATION)
@@ -212,11 +217,11 @@ class MigrationZooKeeper:
     async def write(
         self, operations: Iterable[ZkOperation], state: ZkMigrationLeadershipState, *, store: bool
     ) -> ZkMigrationLeadershipState:
-        """Run operations in order, under the claim; with `store` the last transaction stores `state`.
+        """Run operations in order, in fenced transactions. With `store`, the last one writes `state` to `/migration`.
 
-        Returns the state with its new version. After an error some of the transactions may have been applied, also
-        the last one sent before a connection was lost; all can be run again. Raises FencedError,
-        MigrationChangedError, ReproducedError, UnrepairableError and the port's errors.
+        Returns the state with its new version. After an error, some transactions may have been applied, including one
+        whose response was lost. It is safe to run them all again. Raises FencedError, MigrationChangedError,
+        ReproducedError, UnrepairableError and the errors of the ZooKeeper port.
         """
         ops = list(chain.from_iterable(operation.ops for operation in operations))
         if self.imitation.skips_write(ops):
@@ -230,9 +235,10 @@ class MigrationZooKeeper:
     async def _run(
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, repairs_max: int
     ) -> ZkMigrationLeadershipState:
-        """Run ops in transactions.
+        """Run ops in one or more fenced transactions, and return the new state.
 
-        One that conflicts with the znodes is adjusted up to `repairs_max` times in a row.
+        A transaction that conflicts with the existing znodes is adjusted and retried up to `repairs_max` times in a
+        row.
         """
         pending = deque(self._split(ops, stores=store))
         repairs = 0
@@ -251,13 +257,16 @@ class MigrationZooKeeper:
         return state
 
     def _split(self, ops: Sequence[Op], *, stores: bool) -> list[list[Op]]:
-        """Return the ops of each transaction. Storing the state needs a transaction even if there are no ops."""
+        """Split ops into transactions that fit the request size limit. With `stores`, there is at least one."""
         return list(split(ops, self._port.request_bytes_max, self._port.session.chroot)) or ([[]] if stores else [])
 
     async def _send(
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, *, store: bool
     ) -> ZkMigrationLeadershipState | Rejected:
-        """Run one transaction, and return the new state or the rejection of one of `ops`. Raises if the fence fails."""
+        """Run one fenced transaction, and return the new state, or `Rejected` if one of `ops` fails.
+
+        Raises if the version check of `/controller_epoch` or `/migration` fails.
+        """
         self.imitation.on_transaction_sent(state.migration_zk_version, store=store)
         outcome = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
         self.imitation.on_response()
@@ -274,7 +283,10 @@ class MigrationZooKeeper:
         return outcome
 
     async def _repaired(self, ops: Sequence[Op], code: ZkCode, state: ZkMigrationLeadershipState) -> list[Op]:
-        """Adjust the ops to the existing znodes after error `code`. All are checked: ZooKeeper names only the first."""
+        """Return the ops of a transaction that failed with `code`, adjusted to the znodes that exist.
+
+        All ops are checked, because ZooKeeper reports only the first failure.
+        """
         if code is ZkCode.NOT_EMPTY:
             return repair_deletes(ops, await self._descendants([op.path for op in ops if isinstance(op, Delete)]))
         existing = await self._existing(paths_to_check(ops))
@@ -286,7 +298,7 @@ class MigrationZooKeeper:
         return {path for path, result in zip(wanted, results, strict=True) if isinstance(result, DataResult)}
 
     async def _descendants(self, roots: Sequence[str]) -> dict[str, list[str]]:
-        """Return the paths below each of `roots`, which may be below each other."""
+        """Return the paths of all descendants of each root. One root may be a descendant of another."""
         descendants: dict[str, list[str]] = {root: [] for root in roots}
         level = list(descendants)
         while level:

@@ -1,7 +1,8 @@
-"""The situations in which Kafka's controller claims or writes ZooKeeper wrongly.
+"""Reproduces or reports the known problems that Kafka's controller has with claiming and writing ZooKeeper.
 
-`fenced_writes` calls this module in each of them. With `like_kafka`, the call fails as Kafka's controller would, by
-raising ReproducedError. Otherwise it only reports the avoided problem, and the fence works as if it had not been made.
+`fenced_writes` calls this module wherever such a problem can occur. With `like_kafka`, the call fails as Kafka's
+controller would, by raising ReproducedError. Otherwise it only reports the avoided problem, and has no effect on the
+write.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ class KafkaImitation:
         return self._differences.as_kafka(Difference.LEFTOVER_MIGRATION)
 
     def skips_write(self, ops: Sequence[Op]) -> bool:
-        """Return whether to skip a write of `/migration` alone, which would fail because its version is lost.
+        """Return whether to skip a write that would only update `/migration` while that znode's version is unknown.
 
-        Kafka's controller makes no such write when it syncs ZooKeeper.
+        The write would fail, and Kafka's controller does not make it when it syncs ZooKeeper.
         """
         return self._version_lost_by is not None and not ops
 
@@ -61,7 +62,9 @@ class KafkaImitation:
         self.require_version()
 
     def on_transaction_sent(self, version: int, *, store: bool) -> None:
-        """Note a transaction that expects this version of `/migration`, and with `store` increments it."""
+        """Record that a transaction was sent with `/migration` at `version`. With `store`, it increments the
+        version.
+        """
         self._stored_version = version + 1 if store else None
 
     def on_response(self) -> None:
@@ -69,7 +72,9 @@ class KafkaImitation:
         self._stored_version = None
 
     def on_version_read(self, version: int) -> None:
-        """Report a transaction that was applied although its response was lost."""
+        """Report an avoided problem if the `version` of `/migration` shows that a write without a response
+        succeeded.
+        """
         if version == self._stored_version:
             self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
         self._stored_version = None
@@ -81,9 +86,10 @@ class KafkaImitation:
     async def before_repair(
         self, ops: Sequence[Op], existing: set[str], run: Callable[[Sequence[Op]], Awaitable[object]]
     ) -> None:
-        """Handle a new topic whose config znode exists already. Raises ReproducedError.
+        """Reproduce or report Kafka's failure to create a topic whose config znode already exists.
 
-        Kafka creates the topic's other znodes, here with `run`, and fails before it notes the version of `/migration`.
+        Kafka creates the topic's other znodes, and fails before it records the version of `/migration`. With
+        `like_kafka`, this method does the same: it calls `run`, and raises ReproducedError.
         """
         name = topic_with_leftover_config(ops, existing)
         if name is None:
@@ -94,7 +100,7 @@ class KafkaImitation:
         self._lose_version(Difference.LEFTOVER_CONFIG, f"the config of topic {name}")
 
     def _lose_version(self, difference: Difference, subject: str) -> None:
-        """With `like_kafka`, fail this write and every later write under this claim."""
+        """With `like_kafka`, fail this write and all later ones until the controller role is claimed again."""
         if self._differences.as_kafka(difference, subject):
             self._version_lost_by = difference, subject
             self.require_version()

@@ -42,7 +42,10 @@ async def first_read(
 async def record_of_last_claim(
     port: ZooKeeperPort, found: DataResult | ReadError, holder: znodes.Controller | None
 ) -> claim_record.Stored:
-    """Decode the znode that says which log claimed ZooKeeper; None if a later claim exists. Raises ZooKeeperError."""
+    """Decode the znode that records which metadata log claimed the controller role in ZooKeeper.
+
+    Returns None if the znode is missing, or if the role has been claimed again since. Raises ZooKeeperError.
+    """
     record = stored_claim_record(found)
     if not isinstance(record, claim_record.ClaimRecord):
         return record
@@ -72,10 +75,11 @@ async def _zk_controller_epoch(port: ZooKeeperPort) -> int | None:
 
 
 async def confirm_leadership(writer: MetadataWriter) -> None:
-    """Commit a record, which shows that no successor of this leader has written ZooKeeper so far. Raises ApiError.
+    """Confirm that this node is still the quorum leader by committing a NoOp record. Raises ApiError.
 
-    A deposed leader finds a later epoch in ZooKeeper, just as the leader of a restored log does. It must neither refuse
-    its log, which is that of its successor, nor replace the successor's claim.
+    A later epoch in ZooKeeper can mean that the log was restored from an older copy, or that this leader was deposed. A
+    deposed leader must neither mark the log as outdated, since its successor shares that log, nor replace the successor
+    as the controller in ZooKeeper.
     """
     await writer.write(no_op_record)
 

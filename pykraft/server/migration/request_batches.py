@@ -47,10 +47,10 @@ class Queued(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Batch:
-    """The data from which brokers' requests are built: for `delta`, or for the full metadata if that is None.
+    """The data for building the requests to brokers about one `delta`, or the full metadata if `delta` is None.
 
-    `position` is the change's sequence number. Full metadata has the position of the last change in it.
-    A batch that `is_refresh` only sends the partitions of `image` to the brokers' caches once more.
+    `position` is the change's sequence number; for full metadata, that of the last change included. With `is_refresh`,
+    the batch only resends the partitions of `image` to the brokers' metadata caches.
     """
 
     position: int

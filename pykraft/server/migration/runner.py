@@ -62,7 +62,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 log = logging.getLogger(__name__)
 
 RECONNECTED_DELAY_MS: Final = 100
-"""Delay between a new connection and the poll that follows it, which limits the polls of an unstable connection."""
+"""The delay before the driver polls after reconnecting to ZooKeeper. It limits polling if the connection flaps."""
 PROBE_DELAY_MS: Final = 100
 """How long a change waits for its ZooKeeper write before a read probes whether ZooKeeper responds at all."""
 
@@ -82,7 +82,7 @@ class MigrationMetrics:
 class MigrationRunner:
     """Runs one controller's migration driver. `now_ms` is the wall clock; all timers use trio's clock.
 
-    `ungated_port` has the session of `port`, but neither fault rules nor the journal see its requests.
+    `ungated_port` uses the same ZooKeeper session as `port`, but bypasses the fault rules and the request journal.
     """
 
     def __init__(
@@ -109,7 +109,10 @@ class MigrationRunner:
         self._differences = reporting_differences(config, emit)
         self._report_avoided = self._differences.on_avoided
         self.at_risk: list[str] = []
-        """The entities affected by Difference.REPLAYED_LOG, to be reported at the first full sync to ZooKeeper."""
+        """The entities that Kafka's controller could get wrong when it replays the log (Difference.REPLAYED_LOG).
+
+        They are reported at the first full sync to ZooKeeper.
+        """
         self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
         self._zookeeper = MigrationZooKeeper(
@@ -233,7 +236,7 @@ class MigrationRunner:
             await self._deliver(self._leader)
 
     async def _watch_session(self) -> None:
-        """Poll at the start and, after a delay, whenever ZooKeeper can be reached again."""
+        """Send the driver a `Poll` event at startup, and shortly after each reconnection to ZooKeeper."""
         await self._deliver(events.Poll())
         connections = self._port.session.status.connections
         async for status in self._port.session.changes():

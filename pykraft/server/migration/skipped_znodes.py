@@ -1,4 +1,4 @@
-"""Hides znodes from reads, as the decoders of kafka.zk.ZkData (Kafka 3.9) do with those that are not JSON."""
+"""Makes znodes appear missing to readers, as kafka.zk.ZkData (Kafka 3.9) does for znodes with invalid JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Secrets in dual write: the controller's encoder, and the stored secrets that a write must leave as they are."""
+"""Handles passwords in broker configs during dual write: creates the encoder, and preserves stored secrets."""
 
 from __future__ import annotations
 

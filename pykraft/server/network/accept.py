@@ -43,8 +43,8 @@ async def serve_connections(
 ) -> None:
     """Run `handler` for each connection until cancelled, like `trio.serve_listeners`.
 
-    No connection keeps one of the `reserved` highest descriptors: it takes over the descriptor that `make_room` frees,
-    or it is closed.
+    The `reserved` highest file descriptors are kept free. A connection that gets one of them is moved to a descriptor
+    that `make_room` frees, or else closed.
     """
 
     async def handle(stream: trio.SocketStream) -> None:

@@ -1,4 +1,4 @@
-"""A connection that a listener has accepted, and the principal that its peer has proved."""
+"""A connection that a listener has accepted, with its authentication state."""
 
 from __future__ import annotations
 

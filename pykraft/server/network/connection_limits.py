@@ -24,7 +24,7 @@ _KEYS: Final = ("max.connections", "max.connections.per.ip", "max.connections.pe
 
 
 class ListenError(PykraftError):
-    """An address that cannot be listened on, or a limit for a host without address; the message names it."""
+    """An address cannot be bound, or the host in a per-host connection limit cannot be resolved."""
 
 
 class ConnectionLimits:

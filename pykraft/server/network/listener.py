@@ -1,12 +1,12 @@
-"""The listener of controllers and brokers: accepts connections, and passes their requests on, one at a time for each.
+"""The listener of controllers and brokers: accepts connections, and handles each one's requests in sequence.
 
-As in Kafka, a connection's next request is read once the last one has its response. So at most one response waits for a
-peer that does not read. A throttled connection is not read until its throttle time is over. A bad frame closes only
-its own connection.
+As in Kafka, a connection's next request is read only after the previous response is sent, so at most one response is
+pending for a peer that does not read. A throttled connection is not read until its throttle time is over. A bad frame
+closes only its own connection.
 
-When there are too many connections, a new one takes the place of the one that has been open the longest without ever
-sending a request, or else of the one whose last request is the longest ago. If all are in use, it is closed. So is a
-connection of an address that has as many as `max.connections.per.ip` allows. Source: SocketServer.scala.
+At the connection limit, a new connection evicts the oldest one that has never sent a request, or else the longest idle
+one. The new connection is closed if all others are busy, or if its address has reached `max.connections.per.ip`.
+Source: SocketServer.scala.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ class Responder(Protocol):
         """Wait until a new connection may be read and return True, or return False to close it."""
 
     async def respond(self, connection: Connection, frame: bytes) -> bytes:
-        """Return a request's response. Raises NoResponseError, OneWayRequestError; others close the connection."""
+        """Handle a request frame and return the response frame.
+
+        Raises NoResponseError, OneWayRequestError. Any other exception closes the connection.
+        """
 
     def report(self, connection: Connection, error: Exception) -> None:
         """Log the error that has ended a connection, or raise it."""
@@ -127,7 +130,7 @@ class Listener:
             each.scope.cancel()
 
     async def serve_connection(self, listener: BoundListener, stream: trio.SocketStream) -> None:
-        """Handle the requests of one connection, until that ends or `serve` does. The caller closes the socket."""
+        """Handle a connection's requests until it ends or the listener stops. The caller closes the socket."""
         try:
             connection = Connection(stream, listener.endpoint.name, listener.principal)
         except OSError:

@@ -43,10 +43,10 @@ def _versions(settings: SecuritySettings) -> list[int]:
 
 
 class ListenerSecurity:
-    """The security of one of a node's listeners. It follows the image, which has the credentials for SCRAM.
+    """The TLS and SASL setup of one listener, updated from the metadata image, which has the SCRAM credentials.
 
-    A listener that `is_for_tests` accepts unsigned OAUTHBEARER tokens where Kafka does. Raises SecurityError for
-    settings that cannot be used.
+    With `is_for_tests`, the listener accepts unsigned OAUTHBEARER tokens where Kafka does. Raises SecurityError for
+    unusable settings.
     """
 
     def __init__(self, config: ControllerConfig, listener: str, *, is_for_tests: bool = False) -> None:
@@ -103,8 +103,10 @@ class ListenerSecurity:
                 nursery.start_soon(self._sasl.provider_keys.run)
 
     async def _renew_context(self, current: ServerContext) -> None:
-        """Use new certificates for new connections: those of dynamic configs at once, those of files that have changed
-        within CHECK_INTERVAL_S."""
+        """Rebuild the TLS context for new connections whenever its settings or files change.
+
+        A dynamic config change applies at once, and a file change within CHECK_INTERVAL_S.
+        """
         while True:
             with trio.move_on_after(CHECK_INTERVAL_S):
                 await self._changed.wait()

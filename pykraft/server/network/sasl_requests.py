@@ -41,7 +41,7 @@ def handshake(
 async def authenticate(
     login: SaslServerAuthenticator | None, request: SaslAuthenticateRequestData, config: ControllerConfig, now_ms: int
 ) -> SaslAuthenticateResponseData:
-    """Respond to one message of the mechanism. Raises ApiError, NoResponseError."""
+    """Handle a SaslAuthenticate request. Raises ApiError, NoResponseError."""
     if login is None or (login.identity is not None and not login.is_under_way):
         raise ApiError(
             ErrorCode.ILLEGAL_SASL_STATE, "SaslAuthenticate request received after successful authentication"

@@ -41,7 +41,10 @@ _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class ControllerAddresses:
-    """Replaces controllers' addresses in responses according to `instead`. An unknown address is logged once."""
+    """Rewrites the controllers' addresses in responses.
+
+    `instead` maps each real address to its replacement. An address that it lacks is logged once.
+    """
 
     def __init__(self, instead: Mapping[Address, Address]) -> None:
         self._instead = {_normalized(address): other for address, other in instead.items()}

@@ -56,7 +56,7 @@ async def run_proxy(
     *,
     task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Forward requests until cancelled. Reports started with the addresses that brokers should connect to.
+    """Forward requests until cancelled. `task_status` receives the addresses that brokers should connect to.
 
     `security` applies to the connections to the controllers; the proxy itself listens in plaintext. Raises ListenError.
     """
@@ -99,7 +99,10 @@ class _Proxy:
                 log.exception("%s: connection closed: unexpected error", peer)
 
     def _addresses_for(self, own_host: str) -> ControllerAddresses:
-        """Return the address rewriter for a client that connected to `own_host`, which replaces wildcard hosts."""
+        """Return the address rewriter for a client that reached the proxy at `own_host`.
+
+        Where the proxy listens on a wildcard address, the client is given `own_host` instead.
+        """
         if own_host not in self._addresses:
             self._addresses[own_host] = ControllerAddresses(
                 {
@@ -122,7 +125,7 @@ class _Connection:
         self._addresses = addresses
 
     async def serve(self) -> None:
-        """Pass on requests one after the other, as Kafka handles those of a connection, until the broker closes it."""
+        """Forward the broker's requests until it disconnects. As in Kafka, they are handled one at a time."""
         while (frame := await self._client.read()) is not None:
             request = KafkaRequest(frame, self._peer, is_incoming=True)
             try:

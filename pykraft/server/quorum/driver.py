@@ -57,8 +57,11 @@ A thread would have to wait for the next step of a migration. The limit covers a
 partition changes that a broker failure causes at once.
 """
 FETCHES_AT_ONCE: Final = 16
-"""How many Fetches are handled or completed before other requests are read: each takes some 0.2 ms. An append
-completes the fetches of all replicas, and then all of them fetch again."""
+"""The number of Fetch requests to handle or complete before other requests are read.
+
+Each takes about 0.2 ms, and they come in bursts: an append completes the fetches of all replicas, which then all fetch
+again.
+"""
 
 
 class _Waiting:
@@ -502,7 +505,10 @@ class QuorumDriver:
         self._wakeup.set()
 
     async def _with_records(self, effect: ReplyFetch) -> FetchResponseData:
-        """Add the records to a response. The latest are in the page cache; older ones are read in a worker thread."""
+        """Read the records for a Fetch response from the log, and return the completed response.
+
+        Recent records are in the page cache and are read directly. Older ones are read in a worker thread.
+        """
         records = b""
         is_tail = self._log.end_offset - effect.offset <= TAIL_RECORDS_MAX
         try:
@@ -549,9 +555,9 @@ def _accepted_batches(effect: events.AppendFetched, log_end_offset: int) -> list
 
 
 def _shift_timestamps(response: DescribeQuorumResponseData, ahead_ms: int) -> None:
-    """Move the times of the replicas from the quorum's clock to the wall clock, which may be ahead of it.
+    """Convert the replicas' timestamps from the quorum's clock to the wall clock, which is `ahead_ms` ahead.
 
-    Only whole seconds count, so that the rounding of the two clocks does not change a time between responses.
+    The shift is rounded down to whole seconds, so that rounding errors do not change a timestamp between responses.
     """
     by_ms = max(0, ahead_ms) // 1000 * 1000
     for partition in (each for topic in response.topics for each in topic.partitions):

@@ -41,7 +41,7 @@ class Origin(Enum):
 
     LOG = auto()
     CONFIGURED = auto()
-    """kraft.version 0: controller.quorum.voters, or else this node alone."""
+    """A static quorum (kraft.version 0): the voters are controller.quorum.voters, or else this node alone."""
     ALONE = auto()
     """This node writes a voter set with only itself."""
     INITIAL = auto()

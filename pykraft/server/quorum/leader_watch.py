@@ -1,4 +1,4 @@
-"""Reports a node that stays without a leader: the controllers that it waits for, and what the operator can do."""
+"""Warns when a node has no leader for too long, listing the controllers that it waits for and possible fixes."""
 
 from __future__ import annotations
 

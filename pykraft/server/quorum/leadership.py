@@ -34,10 +34,10 @@ log = logging.getLogger(__name__)
 
 
 class LeadershipTask:
-    """Takes over with the standby's image when this node becomes leader; stops the writer when it no longer is.
+    """Activates the controller when this node becomes the leader, and deactivates it when leadership is lost.
 
-    `report_ready` is called once, when the node has become the active controller for the first time; `on_change` is
-    called with each change once it has taken effect here.
+    A new leader continues from the image that it built as a standby. `report_ready` is called once, when the node is
+    first active or first knows another leader. `on_change` is called after each leader change has taken effect.
     """
 
     def __init__(

@@ -17,10 +17,10 @@ RESOLVE_TIMEOUT_S: Final = 5.0
 
 
 async def first_other_server(servers: Sequence[HostPort], settings: NodeSettings) -> HostPort | None:
-    """Return the first server that is not known to be this node, or None if all of them are this node.
+    """Return the first server address that is not known to lead to this node, or None if there is none.
 
-    No configuration can name the port of a listener on port 0. If all servers have the same unused port, it is taken to
-    mean that listener.
+    A listener on port 0 gets a port that cannot be configured in advance. So if all servers have the same unused port,
+    that port is assumed to stand for the listener.
     """
     stand_in = servers[0].port if len({server.port for server in servers}) == 1 else None
     for server in servers:

@@ -16,9 +16,10 @@ from pykraft.server.storage import StorageError
 
 
 def recorded_voters(opened: MetadataLog, release: Release) -> tuple[RecordedVoters, ...]:
-    """Return the voter sets of a log, or the one that it was formatted with; none at kraft.version 0.
+    """Return the voter sets in a log and in its latest or bootstrap snapshot. There are none at kraft.version 0.
 
-    Raises StorageError if `release` has no dynamic quorums, CorruptLogError, ProtocolError.
+    Raises StorageError if there are any but `release` has no dynamic quorums. Also raises CorruptLogError,
+    ProtocolError.
     """
     found = voters_in_snapshot(opened) + voters_in(opened.read(offset, 1) for offset in opened.control_offsets)
     if found and not release.has_dynamic_quorums:

@@ -54,7 +54,8 @@ class Standby:
     async def run(self) -> None:
         """Replay the committed log until cancelled.
 
-        A node that was removed from the voters then registers once more, so that it blocks no later feature upgrade.
+        On cancellation, a node that was removed from the voter set registers once more, so that its registration does
+        not block later feature upgrades.
         """
         try:
             async with trio.open_nursery() as nursery:

@@ -50,7 +50,7 @@ class VoterClient(Protocol):
 
 
 class _Write:
-    """The write of a voter set change."""
+    """The completion event and the error, if any, of writing a voter set change to the log."""
 
     def __init__(self) -> None:
         self.done = trio.Event()
@@ -60,9 +60,9 @@ class _Write:
 class VoterChanges:
     """Changes the voters of the quorum that this node leads, one change at a time.
 
-    `own` is this node as a voter; `others` returns the client for other controllers. `spawn` starts a task, and
-    `wait_progress` waits for a change in the quorum. A node that `joins` becomes a voter by itself. With
-    `upgrades_live`, voters can move from the configuration to the log.
+    `own` is this node's voter entry; `others` returns the client for other controllers. `spawn` starts a task, and
+    `wait_progress` waits for a change in the quorum. With `joins`, the node adds itself to the voter set automatically.
+    With `upgrades_live`, a running quorum can be upgraded to kraft.version 1.
     """
 
     def __init__(
@@ -190,7 +190,10 @@ class VoterChanges:
 
     @contextmanager
     def _change(self) -> Iterator[None]:
-        """Hold the lock for one voter change. Raises ApiError if it is taken, and in place of VoterChangeError."""
+        """Hold the lock for one voter change, and convert a VoterChangeError in the block to ApiError.
+
+        Raises ApiError REQUEST_TIMED_OUT if another change holds the lock.
+        """
         try:
             self._changing.acquire_nowait()
         except trio.WouldBlock:
@@ -215,10 +218,10 @@ class VoterChanges:
     async def _record(
         self, records: Sequence[ControlRecord], writer: MetadataWriter, *, until_appended: VoterSet | None = None
     ) -> None:
-        """Write a voter set that was derived from the current one, and wait until it is committed, or appended.
+        """Write a new voter set, and wait until it is committed or, with `until_appended`, only appended.
 
-        The write goes on after a timeout, and no other change may be derived from the old voter set until it has ended.
-        Raises ApiError.
+        The write continues after a timeout. Other changes are rejected until it ends, since they would be based on the
+        old voter set. Raises ApiError.
         """
         if not self._write.done.is_set():
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, _IN_PROGRESS)

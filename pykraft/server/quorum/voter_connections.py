@@ -22,7 +22,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.transport import Connection, FrameError, Traffic, next_login_s, secured
 
 PRE_VOTE_FROM: Final = 2
-"""The version of Vote that can be a pre-vote. Source: VoteRequest.json."""
+"""The first version of the Vote API that supports pre-votes. Source: VoteRequest.json."""
 
 
 class VoterUnreachableError(PykraftError):

@@ -40,7 +40,7 @@ class Addresses:
         self._holders: dict[int, HeldPort] = {}
 
     def port_of(self, broker_id: int) -> int:
-        """Return the local port that stands for a broker's addresses. Raises OSError."""
+        """Return the local port that replaces a recorded broker's addresses, reserving it if needed. Raises OSError."""
         if broker_id not in self._holders:
             self._holders[broker_id] = HeldPort(LOOPBACK, 0)
         return self._holders[broker_id].port

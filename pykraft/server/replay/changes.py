@@ -29,7 +29,11 @@ CHANGES: Final = (
 
 
 def read_only_handler(key: ApiKey) -> Handler:
-    """Return the controller's handler of an API, or one that rejects a change with an error that no client retries."""
+    """Return the handler of an API for a replayed log.
+
+    Admin APIs that change metadata get POLICY_VIOLATION, which clients do not retry. Other APIs use the controller's
+    handler.
+    """
     if key is ApiKey.DELETE_TOPICS:
         return handler(key)._replace(handle=_reject, place_error=_place_with_message)
     return handler(key)._replace(handle=_reject) if key in CHANGES else handler(key)
@@ -40,7 +44,7 @@ async def _reject(context: object, request: object) -> NoReturn:
 
 
 def _place_with_message(context: RequestContext, request: object, error: RequestError) -> object:
-    """Build a DeleteTopics error response that includes the message, which the controller omits, as Kafka does."""
+    """Build a DeleteTopics error response with the error message. The normal handler omits it, as Kafka does."""
     response = handler(ApiKey.DELETE_TOPICS).place_error(context, request, error)
     for topic in response.responses:
         topic.error_message = error.message

@@ -20,26 +20,27 @@ from pykraft.server.replay.served_log import ServedLog
 
 IDLE_BATCHES_MIN: Final = 8
 IDLE_BATCHES_MAX: Final = 32_768
-"""The most NoOp batches that are released in one step, which blocks the event loop for about 10 ms."""
+"""The most NoOp batches that a replay advances over in one step, which blocks the event loop for about 10 ms."""
 
 
 class Released(NamedTuple):
-    """The changes of a released batch or transaction, as an image delta and as `log history` entries."""
+    """The changes made by one replayed batch or transaction, as an image delta and as `log history` entries."""
 
     delta: MetadataDelta
     changes: list[Change]
 
 
 class Cursor:
-    """A replay's position. It releases whole batches and transactions to brokers, up to the batch end `last_offset`.
+    """A replay's position in the recorded log. It releases (makes fetchable) whole batches and transactions.
 
-    `image` is the metadata that has been released. All methods raise LogError and OSError.
+    The replay stops at `last_offset`, which ends a batch. `image` is the metadata released so far. All methods raise
+    LogError and OSError.
     """
 
     def __init__(
         self, recorded: StoredLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
     ) -> None:
-        """Release the log through offset `start`, or by default up to the metadata.version that brokers need."""
+        """Make the log fetchable through offset `start`, or by default up to the metadata.version that brokers need."""
         self.last_offset = last_offset
         self._recorded, self._addresses = recorded, addresses
         points = recorded.starting_points(last_offset if start is None else start)
@@ -54,7 +55,7 @@ class Cursor:
         self._replay = Replay.starting(StoredLog.at(directory))
         self.image = self._replay.image
         self.time_ms: int | None = None
-        """The recorded time of the last batch that was released."""
+        """The recorded timestamp of the last batch that was made visible to brokers."""
         self._unit_offset = self.offset
         continues = recorded.segments and (snapshot is None or recorded.gap_before(snapshot) is None)
         self._batches = recorded.batches(start=recorded.place_of(self.offset + 1)) if continues else iter(())
@@ -92,7 +93,7 @@ class Cursor:
         return self.last_offset if self._next_change is None else self._next_change.offset
 
     def release(self) -> Released:
-        """Make the next recorded batch visible to brokers. If it begins a transaction, include all of that."""
+        """Make the next recorded batch visible to brokers, or the whole transaction if the batch begins one."""
         batches, delta, self._unit_offset = list[Batch](), MetadataDelta(), self.log.end_offset
         while (logged := self._next) is not None and (not batches or self.image.in_transaction):
             batches.append(self._addresses.mapped(logged.batch))
@@ -107,7 +108,7 @@ class Cursor:
         return Released(delta, changes)
 
     def skip_idle(self, before: int) -> None:
-        """Release a long run of NoOpRecords below the offset `before` by copying their bytes, without decoding them."""
+        """Advance over a long sequence of NoOpRecords below the offset `before`, copying them without decoding."""
         logged, size = self._next, NO_OP_BATCH_BYTES
         most = min(min(before, self.next_change_offset) - self.log.end_offset, IDLE_BATCHES_MAX)
         if logged is None or most < IDLE_BATCHES_MIN or logged.batch.values != [NO_OP_VALUE]:
@@ -135,7 +136,7 @@ class Cursor:
         self._next = self._take()
 
     def check_reachable(self, offset: int) -> None:
-        """Raise PointError if `offset` is beyond the replay's end, or before the last released batch or transaction."""
+        """Raise PointError if `offset` is beyond the replay's end, or before its current batch or transaction."""
         if offset > self.last_offset:
             raise PointError(f"the replay has no offset {offset}: it ends with {self.last_offset}")
         if offset < self._unit_offset:

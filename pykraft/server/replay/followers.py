@@ -41,7 +41,7 @@ class Followers:
         self._fetches[broker_id] = fetch
 
     def applied(self, broker_id: int, offset: int, *, is_starting: bool = False) -> None:
-        """Note the last offset that a broker has applied, from its heartbeat. A starting broker wants to be fenced."""
+        """Record the metadata offset in a broker's heartbeat. `is_starting` means that it asks to stay fenced."""
         if is_starting:
             self._starting.add(broker_id)
         else:
@@ -55,10 +55,10 @@ class Followers:
     def lack(self, broker_id: int, offset: int, stable_offset: int, since_s: float) -> str | None:
         """Explain why a broker has not caught up to `offset`, or return None if it has fetched and applied the log.
 
-        A broker applies records some time after it has fetched them, and not past `stable_offset` in a transaction.
-        Kafka's broker must also have registered and finished its startup, in which it first acts on the records. Any
-        other reader that has never registered need only fetch them. A broker whose heartbeats have stopped must show
-        that it has survived the records, with a further Fetch after the monotonic time `since_s`.
+        Applying lags behind fetching, and stops at `stable_offset` during a transaction. A real Kafka broker must also
+        have registered and finished its startup, since it first acts on the records then. Any other reader that has
+        never registered only has to fetch them. A broker whose heartbeats have stopped must send another Fetch after
+        the monotonic time `since_s`, to show that the records have not crashed it.
         """
         fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
         if fetch is None:

@@ -1,4 +1,4 @@
-"""Stores the part of a recorded log that is released so far, in a directory that the web UI and log commands read."""
+"""Stores the part of a recorded log that has been replayed, in a directory that the web UI and log commands read."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class ServedLog:
         self._append(encoded)
 
     def append_no_ops(self, run: bytes) -> None:
-        """Add checked batches of one NoOpRecord each, in the epoch of the last batch."""
+        """Append encoded batches of one NoOpRecord each. They must be valid, and have the epoch of the last batch."""
         size, count = NO_OP_BATCH_BYTES, len(run) // NO_OP_BATCH_BYTES
         self._bases.extend(range(self.end_offset, self.end_offset + count))
         self._positions.extend(range(self._positions[-1] + size, self._positions[-1] + len(run) + 1, size))

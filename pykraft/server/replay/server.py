@@ -78,9 +78,12 @@ OFFERED: Final = (
 )
 LISTENER_NAME: Final = "CONTROLLER"
 RECORDS_BYTES_MAX: Final = 128 * 1024
-"""The most record bytes per response. The journal scans each for secrets, and brokers time out after 2 s."""
+"""The most record bytes per response.
+
+It is small because the request journal scans each response for secrets, and brokers time out after 2 s.
+"""
 RELEASE_SLICE_S: Final = 0.002
-"""While the log is being released, requests get their turn this often."""
+"""How long the replay may advance before it yields to the event loop, so that requests are served."""
 _KAFKA_SOFTWARE: Final = "apache-kafka-java"
 
 T = TypeVar("T")
@@ -90,9 +93,9 @@ T = TypeVar("T")
 class ReplaySettings:
     """The range and the speed of a replay.
 
-    The log is released through `start` at once, or by default as far as brokers need to start. It ends with the batch
-    that holds `until`. With a `pace`, the rest follows from the first Fetch on, at that multiple of the recorded speed.
-    `hosts` and `isolate` are as for `Addresses`.
+    Initially, brokers can fetch the log through offset `start`, or by default as far as they need for their startup.
+    The replay ends with the batch that contains `until`. With a `pace`, it advances at that multiple of the recorded
+    speed, beginning with the first Fetch. `Addresses` describes `hosts` and `isolate`.
     """
 
     start: int | None = None
@@ -191,7 +194,7 @@ class RecordedMetadata:
         self._image = image
 
     def subscribe(self, publisher: Publisher) -> None:
-        """Call `publisher` after each batch or transaction that is released."""
+        """Register `publisher` to be called each time the replay advances by a batch or a transaction."""
         self.publishers.append(publisher)
 
     async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:

@@ -1,7 +1,7 @@
-"""Keeps a replay on one side of the gap between the segments of a log and a snapshot that is ahead of them.
+"""Limits a replay's range if records are missing between a log's segments and a newer snapshot.
 
-A node leaves such a log if it stops just after it has fetched a snapshot. A replay releases records, and no records
-lead across the gap.
+A node leaves such a gap if it stops just after it has fetched a snapshot. A replay advances record by record, so it
+cannot cross the gap.
 """
 
 from __future__ import annotations

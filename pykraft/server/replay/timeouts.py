@@ -13,10 +13,10 @@ REQUEST_TIMEOUT_S: Final = 2.0
 
 
 def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
-    """Return whether requests that a broker has sent one after another, oldest first, end in a timeout.
+    """Return whether a broker's latest requests are timing out. `requests` are consecutive, oldest first.
 
-    Earlier timeouts do not count once a response has come in time, nor do those of a broker that has since fallen
-    silent: in both cases the records may well have killed it.
+    A timeout is ignored if a later response came in time, or if the broker has since stopped sending requests. In both
+    cases, the real cause may be that the replayed records have crashed the broker.
     """
     if not requests:
         return False
