@@ -200,10 +200,11 @@ class SimulatedBroker(Explained):
         gate: Gate | None = None,
         stored_bytes_max: int | None = None,
     ) -> ClientService:
-        """Add the part that serves clients, before the broker starts, and return it. That part is not a stable API.
+        """Enable the client APIs, and return the `ClientService`, which is not a stable API.
 
-        `properties` are Kafka's settings. Requests to the broker pass `gate`. Past `stored_bytes_max` of records,
-        producers get POLICY_VIOLATION. Raises ConfigError for a setting that the broker would not obey.
+        Call this before the broker starts. `properties` are Kafka's settings. Requests to the broker pass the fault
+        injection `gate`. Beyond `stored_bytes_max` of records, producers get POLICY_VIOLATION. Raises ConfigError for a
+        setting that the broker would not obey.
         """
         return self._server.serve_clients(properties, gate, stored_bytes_max)
 
@@ -212,8 +213,8 @@ class SimulatedBroker(Explained):
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the broker until it is cancelled or its controlled shutdown is complete.
 
-        Reports started once the broker listens. Calling it again restarts the same broker. Raises SimulatedBrokerError
-        when the controller rejects the registration with an error that no retry can fix.
+        `task_status` is notified once the broker listens. Calling this again restarts the same broker. Raises
+        SimulatedBrokerError when the controller rejects the registration with an error that no retry can fix.
         """
         await self._server.serve(task_status)
 
@@ -260,7 +261,8 @@ class SimulatedBroker(Explained):
     def resume_replication(self) -> None:
         """Fetch from leaders again; the broker rejoins their ISRs when it has caught up.
 
-        In a cluster from a log, this also releases the broker's replicas that were out of sync in the log.
+        In a cluster that was started from a metadata log, this also resumes the replicas that were out of sync in that
+        log.
         """
         self._set_replication(is_enabled=True)
 
@@ -320,7 +322,7 @@ class SimulatedBroker(Explained):
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the controller has unfenced the broker. Raises SimulatedBrokerError.
 
-        If the broker has not learnt of its fencing, the wait is for the response to a new heartbeat.
+        If the broker may be fenced without knowing it yet, this waits for the response to a new heartbeat.
         """
         lifecycle, begun_s = self._server.lifecycle, real_time.monotonic()
 
@@ -328,9 +330,8 @@ class SimulatedBroker(Explained):
             return self.broker_id in image.brokers and image.brokers[self.broker_id].fenced
 
         is_outdated = not self.fenced and self._read_controller(is_fenced_in)
-        if (
-            is_outdated is None
-        ):  # Only the missing heartbeats can tell, and none is answered while no controller serves.
+        if is_outdated is None:
+            # Missed heartbeats are the only evidence, but heartbeats also get no response while no controller serves.
             may_be_fenced = self._state.has_been_away or self._state.read_controller is None
             is_outdated = may_be_fenced and begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
         self.wait(lambda _: not self.fenced and (not is_outdated or lifecycle.fenced_as_of_s >= begun_s), timeout_s)
@@ -361,8 +362,9 @@ class SimulatedBroker(Explained):
     def catch_up(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Have the partition leaders add this broker to their ISRs, as they do when it has caught up after a restart.
 
-        Only simulated leaders of the same group do so, and only in KRaft mode; those that have records wait until this
-        broker has them too. Raises SimulatedBrokerError when the broker is still missing from an ISR after `timeout_s`.
+        This works only in KRaft mode, with simulated leaders that run in the same thread. Leaders that store records
+        wait until this broker has replicated them. Raises SimulatedBrokerError if the broker is still missing from an
+        ISR after `timeout_s`.
         """
         self.wait_unfenced(timeout_s)
         if self.fetches and not self.is_metadata_stale:  # Metadata from before its absence has it in every ISR.
@@ -403,7 +405,7 @@ class SimulatedBroker(Explained):
     ) -> None:
         """Create a topic through this broker. Raises SimulatedBrokerError when the controller rejects the request.
 
-        `assignments` has the replicas of each partition, and takes the place of the two numbers.
+        `assignments` lists the replicas of each partition, and replaces `partitions` and `replication_factor`.
         """
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=replication_factor)
         topic.configs = [CreatableTopicConfig(key, str(value)) for key, value in (configs or {}).items()]
@@ -431,10 +433,11 @@ def clients_of(broker: SimulatedBroker) -> ClientService:
 
 @contextmanager
 def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) -> Iterator[None]:
-    """Run brokers in a thread until the end of the block, where a broker's failure raises SimulatedBrokerError.
+    """Run brokers in a thread for the duration of the block. At its end, raise SimulatedBrokerError if one failed.
 
-    Raises the process's limit of open files if necessary; DescriptorLimitError says that the hard limit is too low.
-    Python's thread switch interval is short during the block. The thread reports to `stalls`.
+    Increases the process's open file limit if necessary, and raises DescriptorLimitError if the hard limit is too low.
+    Python's thread switch interval is shortened during the block. Pauses of the thread's event loop are added to
+    `stalls`.
     """
     brokers = list(brokers)
     needed = sum(DESCRIPTORS_PER_CONNECTION * (1 + broker.fetches) + 1 for broker in brokers)
@@ -455,7 +458,7 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
 
 
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
-    """Start a broker in the thread of `peer`, until that `running` block ends. Raises SimulatedBrokerError."""
+    """Start a broker in the thread of `peer`. It stops with the peer's `running` block. Raises SimulatedBrokerError."""
     server, other = server_of(broker), server_of(peer)
     server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001 - hidden from users, not from this module
     broker._peers.append(broker)  # noqa: SLF001 - hidden from users, not from this module

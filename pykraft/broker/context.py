@@ -60,7 +60,7 @@ class BrokerServices:
 
     @property
     def image(self) -> MetadataImage:
-        """The broker's current metadata. A snapshot replaces the object."""
+        """The broker's current metadata image. Loading a snapshot replaces it with a new object."""
         return self.broker.metadata_log.image
 
     def setting(self, key: str) -> str | None:

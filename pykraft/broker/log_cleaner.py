@@ -36,8 +36,9 @@ _OTHER_SETTINGS: Final = ("log.cleaner.enable", "log.segment.bytes", "offsets.to
 def may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
     """Return whether `other` has, or may yet append, batches of an earlier leader epoch that `replica` lacks.
 
-    Compaction waits for that to end. A new replica learns the epochs from the batches that it copies, as in Kafka. It
-    would not know where a compacted epoch began, and as the leader it would let `other` keep those batches.
+    Compaction is postponed while this is true. As in Kafka, a new replica learns the leader epochs from the batches
+    that it copies. After compaction it would not know where an epoch began, so as leader it would fail to make `other`
+    truncate the diverging batches.
     """
     epoch, end_offset = replica.log.end_of_epoch(own_epoch := other.log.last_epoch)
     is_behind = 0 <= own_epoch < replica.log.last_epoch

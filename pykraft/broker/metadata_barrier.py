@@ -1,7 +1,7 @@
 """Delays the response to a metadata change until all brokers of the cluster have applied the change.
 
-Kafka does not wait, so tests that describe a topic right after creating it fail now and then. Kafka's response can also
-come after all brokers have the change, so clients see nothing here that they could not see there.
+Kafka does not wait, so tests that describe a topic right after creating it fail now and then. The delay causes no
+behaviour that is impossible with Kafka, whose response can also arrive after all brokers have the change.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pykraft.broker.registry import part
 from pykraft.client.metadata_log import FetchError, fetch_request, fetched_partition
 
 BARRIER_WAIT_S: Final = 5.0
-"""The longest time that a response waits for a lagging broker, such as one whose metadata fetches a fault delays."""
+"""The longest time that a response waits for a broker whose metadata lags, for example because of a fault rule."""
 
 _INCARNATIONS: Final[trio.lowlevel.RunVar[set[BrokerServices]]] = trio.lowlevel.RunVar("incarnations")
 

@@ -35,7 +35,7 @@ class Rate:
         return sum(each.total for each in samples), now_s - samples[0].start_s if samples else 0.0
 
     def excess_s(self, bound: float, now_s: float) -> float:
-        """Return the pause that brings the rate down to `bound` a second. Missing windows count as empty ones."""
+        """Return the throttle time that brings the rate down to `bound` per second. Missing windows count as empty."""
         total, elapsed_s = self.measure(now_s)
         elapsed_s += max(0, self.windows - 1 - elapsed_s // self.window_s) * self.window_s
         return max(0.0, total / bound - max(elapsed_s, 0.001))

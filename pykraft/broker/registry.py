@@ -54,7 +54,7 @@ _PART_MODULES: Final = (
     "metadata_barrier",
     "topic_creation",
 )
-"""The modules whose components start with the broker, since they act unprompted or obey common settings."""
+"""The modules whose components start with the broker, since they do background work or obey common settings."""
 
 
 class ClientHandler(NamedTuple):
@@ -79,12 +79,12 @@ def handles(
     settings: Iterable[str] = (),
     injects: bool = False,
 ) -> Callable[[HandleT], HandleT]:
-    """Register `handle(context, request)`, which returns the response or raises ApiError.
+    """Register the decorated `handle(context, request)`, which returns the response or raises ApiError.
 
-    `place_error(context, request, error)` builds the response for an error of the whole request; by default the error
-    is where the controller has it for a forwarded API, and otherwise at the top. `needs` is the cluster operation
-    that the client must be allowed. `settings` are the Kafka settings that the handler obeys. A handler that `injects`
-    is also called for a request with an injected error, and applies `context.injected` itself.
+    `place_error(context, request, error)` builds the response for a request-level error. The default is the
+    controller's error response for a forwarded API, and a top-level error otherwise. `needs` is the cluster permission
+    that the client must have. `settings` are the Kafka settings that the handler obeys. With `injects`, the handler is
+    also called for a request with an injected error, and applies `context.injected` itself.
     """
 
     def register(handle: HandleT) -> HandleT:

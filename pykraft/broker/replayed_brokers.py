@@ -1,6 +1,7 @@
-"""One listener that stands for all brokers of a replay, so that admin clients can describe the released metadata.
+"""One listener that poses as all brokers of a replayed log, so that admin clients can describe its metadata.
 
-The handlers are those of pykraft's brokers. They read the replay's own image, so a response never lags behind a step.
+It uses the handlers of pykraft's brokers. They read the replay's own image, so responses always reflect the replay's
+current position.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class _ReadOnlyServices(NamedTuple):
 
 
 def services_for_clients(controller: Services, endpoint: Endpoint) -> Services:
-    """Return the services of the listener at `endpoint`, given those of the replay's controller."""
+    """Derive the services for the admin clients' listener at `endpoint` from the replay's `controller` services."""
     specs = release_apis(known_release(str(controller.config.release)))
     apis = {key: (specs[key].min_version, specs[key].max_version) for key in _BY_BROKERS}
     apis |= {key: controller.apis[key] for key in _BY_THE_CONTROLLER}
@@ -102,9 +103,9 @@ def _addressed_broker(request: Message, default: int) -> int:
 
 
 def _with_brokers_at(endpoint: Endpoint, controller_id: int, image: MetadataImage) -> MetadataImage:
-    """Return a view of the image in which each broker has this one listener.
+    """Return a view of the image in which `endpoint` is the only listener of every broker.
 
-    A client needs a node for its requests, so one more is listed while no broker is unfenced.
+    If no broker is unfenced, a placeholder broker is added, because clients need a node to send requests to.
     """
     view = copy(image)
     view.brokers = {key: replace(broker, listeners=(endpoint,)) for key, broker in image.brokers.items()}

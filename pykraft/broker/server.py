@@ -36,7 +36,7 @@ class BrokerServer:
         self.lifecycle = BrokerLifecycle(state, self.channel)
         self.clients: ClientService | None = None
         self.keep_isrs: Callable[[], Awaitable[None]] | None = None
-        """An optional task that maintains ISRs on a broker without `clients`. Without it, the test has to."""
+        """An optional task that updates ISRs on a broker that serves no clients. Without it, the test updates them."""
         self.scope = trio.CancelScope()
         """Cancelling this scope kills the running incarnation."""
         self.loop: BackgroundLoop | None = None
@@ -65,7 +65,7 @@ class BrokerServer:
         return self.clients
 
     async def serve(self, task_status: trio.TaskStatus[None]) -> None:
-        """Run one incarnation until it is cancelled or has shut down. Reports started once the broker listens."""
+        """Run one incarnation until it is cancelled or has shut down. `task_status` is notified once it listens."""
         self.lifecycle.reset()
         self.state.failure, self.state.running, self.scope = None, True, trio.CancelScope()
         try:
@@ -110,7 +110,9 @@ class BrokerServer:
                 self.port_holder.callback(HeldPort(each.host, each.port).close)
 
     def raise_failure(self) -> NoReturn:
-        """Raise the `failure` now, and not again at the end of `running`."""
+        """Raise the broker's failure as SimulatedBrokerError, and clear it so that `running` does not raise it
+        again.
+        """
         with self.state.changed:  # A rejected broker sets its `failure` before its tasks have ended.
             self.state.changed.wait_for(lambda: self._last_failure is self.state.failure, WAIT_TIMEOUT_S)
         self.raised_failure, self.state.failure = self.state.failure, None

@@ -187,7 +187,9 @@ def _check_values(config: KafkaConfig, release: Release) -> None:
 
 
 def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> ControllerConfig:
-    """Return a broker's configuration, in the type that the controller's checks take. Raises ConfigError."""
+    """Return a broker's configuration as a `ControllerConfig`, which the controller's checks need. Raises
+    ConfigError.
+    """
     release = Release.from_text(broker.release)
     check_settings(properties, release, warn=False)
     rack = {} if broker.rack is None else {"broker.rack": broker.rack}
@@ -211,9 +213,10 @@ def with_layout(config: ControllerConfig, broker: BrokerState, log_dirs: int, vo
 
 
 def _log_directories(properties: KafkaConfig, count: int) -> Sequence[str]:
-    """Return `count` log directory paths.
+    """Return `count` log directory paths, based on log.dirs or log.dir.
 
-    If several are needed and the settings list another number, the first path gets the suffixes -0, -1 and so on.
+    If `count` is above 1 and differs from the number of configured paths, the result is the first path with the
+    suffixes -0, -1 and so on.
     """
     named = properties.names("log.dirs") or properties.names("log.dir") or (str(BROKER_CONFIGS["log.dir"].default),)
     if count == 1:
@@ -222,7 +225,10 @@ def _log_directories(properties: KafkaConfig, count: int) -> Sequence[str]:
 
 
 def _quorum_settings(properties: KafkaConfig, broker: BrokerState, voters: str) -> dict[str, str]:
-    """Return the settings with which Kafka's broker would reach the controllers, unless the broker has its own."""
+    """Return the settings with which a Kafka broker would connect to the controllers.
+
+    The result is empty if `properties` already has controller.listener.names.
+    """
     if "controller.listener.names" in properties:
         return {}
     own_protocols = (f"{own.name}:{broker.listener_setup.protocol_of(own.name).name}" for own in broker.endpoints())
@@ -234,5 +240,5 @@ def _quorum_settings(properties: KafkaConfig, broker: BrokerState, voters: str) 
 
 
 def number(config: ControllerConfig, key: str) -> int:
-    """Return the value that a numeric setting had at the start, or Kafka's default."""
+    """Return the static value of a numeric broker setting, or Kafka's default."""
     return config.properties.integer(key, int(BROKER_CONFIGS[key].default or 0))

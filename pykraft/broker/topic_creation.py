@@ -52,9 +52,9 @@ class TopicCreator:
         self._last_failure = ""
 
     async def create(self, context: ClientContext | None, names: Collection[str]) -> None:
-        """Create topics with a client's rights, or else with the broker's, and wait up to CREATION_WAIT_S.
+        """Create topics, and wait up to CREATION_WAIT_S for the result. A failure is only logged, as in Kafka.
 
-        A failure is only logged, as in Kafka.
+        The creation uses the permissions of the client in `context`, or the broker's own if `context` is None.
         """
         if new := [name for name in names if name not in self._in_flight]:
             done = trio.Event()

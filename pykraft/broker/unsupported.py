@@ -1,7 +1,8 @@
-"""The requests that a broker lists in ApiVersions and does not serve; no IO.
+"""The APIs and versions that a broker advertises in ApiVersions but does not implement; no IO.
 
-Tools recognise a release by its exact list, so a broker lists what Kafka's does. It rejects the rest with
-UNSUPPORTED_VERSION, as Kafka does without down-conversion, ZooKeeper, share groups or Streams groups.
+Tools recognise a release by its exact list of APIs, so the broker advertises the same list as Kafka. Unimplemented
+requests get UNSUPPORTED_VERSION, as they do from a Kafka without down-conversion, ZooKeeper, share groups or Streams
+groups.
 """
 
 from __future__ import annotations
@@ -19,19 +20,19 @@ _SERVED_SINCE: Final = {
     ApiKey.OFFSET_COMMIT: (1, "offsets in ZooKeeper"),
     ApiKey.OFFSET_FETCH: (1, "offsets in ZooKeeper"),
 }
-"""The first version that is served, and the feature that earlier versions need."""
+"""Maps an API to its first implemented version, and to the missing feature that earlier versions need."""
 
 REJECTED_APIS: Final = {
     **{key: "share groups" for key in ApiKey if "SHARE" in key.name.split("_")},
     **{key: "Streams groups" for key in ApiKey if "STREAMS" in key.name.split("_")},
 }
-"""The APIs of which no version is served, each with its feature."""
+"""Maps each API that is rejected in all versions to the name of the missing feature."""
 
 NEW_HEARTBEATS: Final = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT)
 HEARTBEAT_VERSIONS: Final = range(2)
-"""The versions of NEW_HEARTBEATS that are advertised to librdkafka in releases that lack version 1.
+"""The versions of the NEW_HEARTBEATS APIs to advertise to librdkafka in releases that lack version 1.
 
-It then fails on the rejection, instead of retrying silently.
+This makes librdkafka fail when its request is rejected, instead of retrying silently.
 """
 
 
@@ -53,9 +54,9 @@ def is_librdkafka(request: ApiVersionsRequestData) -> bool:
 
 
 def gets_random_controller(request: ApiVersionsRequestData) -> bool:
-    """Return whether Metadata may name another broker as the controller to this client.
+    """Return whether Metadata responses to this client may report a random broker as the controller.
 
-    librdkafka and aiokafka can keep waiting for a controller that has stopped. aiokafka sends no software name, and
-    its user may choose any client id, so every client without a name is treated like it.
+    This is False for librdkafka and aiokafka, which can keep waiting for a controller that has stopped. aiokafka sends
+    no software name and may have any client id, so it is False for every client without a software name.
     """
     return bool(request.client_software_name) and not is_librdkafka(request)

@@ -1,6 +1,6 @@
 """AlterConfigs (33) and IncrementalAlterConfigs (44): the broker checks each resource, and forwards the valid ones.
 
-The controller trusts a broker with the values of broker configs. Source: ConfigAdminManager.scala.
+The controller relies on the broker to validate the values of broker configs. Source: ConfigAdminManager.scala.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ _SLOTS: Final = "max.incremental.fetch.session.cache.slots"
 _SELECTOR: Final = "replica.selector.class"
 _API_KEY: Final = ApiKey.FETCH.to_bytes(2)
 _UP_TO_SESSION: Final = struct.Struct(">13xii")
-"""The layout of a Fetch request from MaxWaitMs on, which unpacks only SessionId and SessionEpoch."""
+"""Unpacks SessionId and SessionEpoch from a Fetch request, starting at the position of MaxWaitMs."""
 _REPLICA_ID_BYTES: Final = 4
 
 

@@ -1,8 +1,9 @@
-"""FindCoordinator (10): the leader of the partition that has a group or a transactional id. Needs DESCRIBE on it.
+"""FindCoordinator (10): returns the broker that coordinates a group or a transactional id.
 
+- Needs DESCRIBE on the group or the transactional id.
 - The first request creates the coordinator's topic and waits for it; Kafka responds with COORDINATOR_NOT_AVAILABLE
   meanwhile.
-- There is no share coordinator. Its error is one that clients do not retry.
+- There is no share coordinator. A request for one gets INVALID_REQUEST, which clients do not retry.
 """
 
 from __future__ import annotations

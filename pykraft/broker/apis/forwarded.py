@@ -37,7 +37,7 @@ async def handle(context: ClientContext, request: Message) -> Any:
 
 @handles(*_TOPIC_RESULTS, injects=True)
 async def handle_topics(context: ClientContext, request: Any) -> Any:
-    """Forward the topics that have no injected error."""
+    """Forward a request about topics to the controller. A topic with an injected error gets that error instead."""
     injected = context.injected
     if injected is None:
         return await _forward(context)

@@ -22,7 +22,10 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
 
 _MOVED_NAME_CHARACTERS_MAX: Final = 215
-"""The longest `topic-partition` name that can be moved: Kafka needs 40 of a directory name's 255 characters."""
+"""The longest `topic-partition` name of a replica that can be moved to another log directory.
+
+Kafka needs the other 40 of a directory name's 255 characters.
+"""
 
 
 def directory_paths(context: ClientContext) -> dict[str, Uuid]:

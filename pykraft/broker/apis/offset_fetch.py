@@ -1,7 +1,7 @@
-"""OffsetFetch (9): committed offsets, -1 where there is none. Needs DESCRIBE on the group and on the topic.
+"""OffsetFetch (9): returns committed offsets, or -1 for none. Needs DESCRIBE on the group and on the topic.
 
-With `require_stable`, an offset that is about to change gets UNSTABLE_OFFSET_COMMIT (KIP-447).
-Version 0 read them from ZooKeeper. The versions before 8 have one group, in fields of their own.
+With `require_stable`, an offset that is about to change gets UNSTABLE_OFFSET_COMMIT (KIP-447). In Kafka, version 0 read
+offsets from ZooKeeper. Versions before 8 have a single group, in top-level fields.
 """
 
 from __future__ import annotations

@@ -29,8 +29,8 @@ _FATAL: Final = {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSIO
 class BrokerLifecycle:
     """Registers a broker and sends its heartbeats.
 
-    `directory` is the id of the first log directory. `more_directories` are registered too; one with a path is
-    reported offline when that is gone. `peers` are the lifecycles of the brokers in the same thread.
+    `directory` is the id of the first log directory. `more_directories` maps the ids of the others to optional paths; a
+    directory whose path disappears is reported offline. `peers` are the lifecycles of the brokers in the same thread.
     """
 
     _identity: BrokerIdentity
@@ -46,7 +46,7 @@ class BrokerLifecycle:
         self.failed_directories: set[Uuid] = set()
         self.peers: list[BrokerLifecycle] = []
         self.fenced_as_of_s = -math.inf
-        """When the heartbeat that last set the broker's `fenced` was sent, in `real_time.monotonic()` seconds."""
+        """The send time of the heartbeat whose response last updated `fenced`, in `real_time.monotonic()` seconds."""
         self._previous_epoch = -1
         self.is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
@@ -57,7 +57,7 @@ class BrokerLifecycle:
             self.directory, self.more_directories = directories[0], dict.fromkeys(directories[1:])
 
     def format_directories(self, count: int) -> None:
-        """Give a broker that is not running new log directories, which have no record of a clean shutdown."""
+        """Replace a stopped broker's log directories with `count` new ones, which record no clean shutdown."""
         self.take_directories([random_uuid(self._random) for _ in range(count)])
         self.is_shutting_down = False
 

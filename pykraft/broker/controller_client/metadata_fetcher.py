@@ -25,8 +25,8 @@ WAITS_IN_TIMEOUT: Final = 4
 class MetadataFetcher:
     """Keeps a broker's copy of the metadata log up to date.
 
-    With `voters`, the addresses of the controllers by id, the broker moves to the leader that a Fetch response names.
-    The mapping may be empty where responses have the endpoints. `extra_wait_ms` extends the wait and the timeout
+    `voters` maps controller ids to addresses. Unless it is None, the broker switches to the leader given in a Fetch
+    response. It may be empty if the responses include the endpoints. `extra_wait_ms` extends the wait and the timeout
     of each Fetch.
     """
 

@@ -30,7 +30,7 @@ def encode_versioned(message: Message, version: int) -> bytes:
 
 
 def version_of(data: bytes) -> int:
-    """Return the version of a record's key or value. That of a key also tells the record's type."""
+    """Return the version prefix of a record's key or value. A key's version also identifies the record type."""
     version: int = _VERSION.unpack_from(data)[0]
     return version
 

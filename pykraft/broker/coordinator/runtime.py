@@ -23,9 +23,10 @@ ShardT = TypeVar("ShardT", bound=Unloadable)
 
 
 class CoordinatorRuntime(Generic[ShardT]):
-    """Loads and unloads shards as the leaders change. A load takes no time, so no client sees one in progress.
+    """Loads and unloads a coordinator's shards as the broker gains and loses leadership of their partitions.
 
-    `load` builds a shard from the records of its partition. Iterating yields the loaded shards.
+    `load` builds a shard from the records of its partition. It is synchronous, so clients never see a load in progress.
+    Iterating yields the loaded shards.
     """
 
     def __init__(self, services: BrokerServices, topic: str, load: Callable[[StatePartition], ShardT]) -> None:

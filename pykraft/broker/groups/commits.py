@@ -30,7 +30,8 @@ class Transaction(NamedTuple):
 class Committer(NamedTuple):
     """The generation or member epoch of a client that commits offsets, and its transaction, if any.
 
-    With `new_errors`, the request's version can get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH from Kafka 4.
+    `new_errors` says whether the request's version supports the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH of
+    Kafka 4's coordinator.
     """
 
     generation: int

@@ -47,7 +47,7 @@ class BrokerEnvironment:
         return self._settings[key]
 
     def load(self, records: Iterable[tuple[bytes, bytes]], now_s: float) -> list[ConsumerGroup]:
-        """Return the groups of a partition, from the last value of each of their keys that is not deleted."""
+        """Rebuild consumer groups from `records`, which has the latest value of each key and no tombstones."""
         return [ConsumerGroup.load(group_id, self, state, now_s) for group_id, state in load(records).items()]
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:

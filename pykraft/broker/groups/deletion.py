@@ -1,4 +1,4 @@
-"""Deletes committed offsets on request, on topic deletion and on expiry, and empty groups left without offsets."""
+"""Deletes committed offsets on request, on topic deletion and on expiry. Also deletes empty groups without offsets."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain
 
 
 def expire_offsets(shard: Shard, now_ms: int, retention_ms: int) -> None:
-    """Delete the offsets that are past their retention at that time, and the empty groups that then have none."""
+    """Delete the offsets that have expired at `now_ms`, and the empty groups that are left without offsets."""
     for group in shard.groups():
         empty_since_ms, subscribed = None, set[str]()
         if not isinstance(group, Group):

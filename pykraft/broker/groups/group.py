@@ -74,15 +74,15 @@ ERRORS: Final[Mapping[tuple[GroupState, Operation], ErrorCode]] = {
     (COMPLETING, Operation.DELETE): ErrorCode.NON_EMPTY_GROUP,
     (STABLE, Operation.DELETE): ErrorCode.NON_EMPTY_GROUP,
 }
-"""The error of a valid request that comes in the wrong state."""
+"""Maps (group state, operation) to the error for an operation that is not allowed in that state."""
 
 
 class IllegalTransitionError(RuntimeError):
-    """An event that TRANSITIONS does not have for the group's state."""
+    """An event has occurred that TRANSITIONS does not allow in the group's current state."""
 
 
 class GroupSettings(NamedTuple):
-    """group.max.size and group.initial.rebalance.delay.ms."""
+    """The broker settings for classic groups: group.max.size and group.initial.rebalance.delay.ms."""
 
     max_size: int
     initial_rebalance_delay_ms: int
@@ -145,9 +145,9 @@ class Group:
         self.leader_id: str | None = None
         self.members: dict[str, Member] = {}
         self.subscribed: set[str] | None = None
-        """The topics of the current generation's members, if they are consumers whose metadata can be read."""
+        """The topics to which the current generation subscribes, or None if the members' metadata cannot be decoded."""
         self.last_subscribed: set[str] = set()
-        """For an empty group, the topics of its last members."""
+        """The topics to which the group was subscribed before it became empty."""
         self._settings = settings
         self._pending: dict[str, float] = {}
         """The ids that were handed out with MEMBER_ID_REQUIRED, and when they expire."""
@@ -497,7 +497,10 @@ class Group:
             self._complete_join(now_s)
 
     def _complete_join(self, now_s: float) -> None:
-        """Begin the next generation. Of the members that have not joined, static ones stay until their sessions end."""
+        """End the join phase, and begin the next generation.
+
+        Dynamic members that have not rejoined are removed. Static members stay until their sessions expire.
+        """
         self._initial_delay_end_s = None
         for member in [*self.members.values()]:
             if member.join_waiter is None and member.instance_id is None:

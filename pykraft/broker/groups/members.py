@@ -39,7 +39,11 @@ class Member:
 
     @property
     def deadline_s(self) -> float:
-        """When the member expires. It cannot send heartbeats while it waits for a response."""
+        """The time at which the member's session expires.
+
+        It is infinite while an established member waits for a JoinGroup or SyncGroup response, since the member cannot
+        send heartbeats then.
+        """
         is_waiting = self.join_waiter is not None or self.sync_waiter is not None
         return math.inf if is_waiting and not self.is_new else self.session_end_s
 
@@ -47,7 +51,7 @@ class Member:
         self.session_end_s = now_s + self.session_timeout_ms / 1000
 
     def to_record(self, protocol: str, assignment: bytes) -> MemberMetadata:
-        """Return the member as `__consumer_offsets` has it, with the metadata of the group's protocol only."""
+        """Build the member's entry in a `__consumer_offsets` record, with only the metadata for `protocol`."""
         return MemberMetadata(
             self.id,
             self.instance_id,
@@ -79,14 +83,14 @@ def common_protocols(members: Iterable[Member], names: Iterable[str]) -> set[str
 
 
 def select_protocol(members: Collection[Member]) -> str:
-    """Return the common protocol that most members prefer. There has to be a member."""
+    """Return the common protocol that most members prefer. `members` must not be empty."""
     candidates = common_protocols(members, next(iter(members)).protocols)
     votes = Counter(next(name for name in member.protocols if name in candidates) for member in members)
     return votes.most_common(1)[0][0]
 
 
 def subscribed_topics(members: Iterable[Member], protocol: str | None) -> set[str] | None:
-    """Return the topics that the members of a consumer group subscribe to, or None if their metadata does not say."""
+    """Return the topics to which the members subscribe, or None if a member has no decodable subscription."""
     topics: set[str] = set()
     for member in members:
         if protocol is None or protocol not in member.protocols:

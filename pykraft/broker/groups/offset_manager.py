@@ -65,7 +65,7 @@ class OffsetManager:
             self._for_readers.add(Deletion(self._writer.partition.log.end_offset - 1, group_id, names))
 
     def committed(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
-        """Return the committed offsets of a group, as OffsetFetch has them."""
+        """Return a group's committed offsets that are visible to OffsetFetch."""
         self._advance(self._writer.partition.log.high_watermark)
         return self._for_readers.committed(group_id)
 

@@ -46,8 +46,8 @@ class Deletion(NamedTuple):
 class Offsets:
     """The groups' offsets in one log partition. An entry takes effect once the high watermark has passed it.
 
-    Of two offsets for one partition the later in the log wins, even if the other's transaction commits after it. So
-    compaction, which keeps the later one, changes nothing.
+    If a group commits twice for a partition, the later record in the log wins, even if the earlier record's transaction
+    commits last. Compaction also keeps the later record, so it does not change the result.
     """
 
     def __init__(self) -> None:

@@ -50,7 +50,7 @@ class _Waiter:
 
 
 class Shard:
-    """Loads a partition that this broker leads, and runs its groups until `unload`."""
+    """Loads and coordinates the groups in one `__consumer_offsets` partition that this broker leads, until `unload`."""
 
     def __init__(self, services: BrokerServices, partition: StatePartition) -> None:
         config = services.config
@@ -112,8 +112,10 @@ class Shard:
         self._groups.setdefault(group_id, self.group(group_id))
 
     def create_classic(self, group_id: str) -> None:
-        """Create a group for a JoinGroup. The coordinator of Kafka 4 stores it at once, also in the place of an empty
-        consumer group. Raises ApiError."""
+        """Create a classic group for a JoinGroup, if the group is missing or is an empty consumer group.
+
+        Kafka 4's coordinator writes the new group to the log at once. Raises ApiError.
+        """
         former = self.group(group_id)
         replaces = not isinstance(former, Group) and former.is_empty
         if replaces or (self.is_new_coordinator and not self.has_group(group_id)):

@@ -32,9 +32,10 @@ CONSUMER_GROUP_ERRORS: Final = _WRITE_ERRORS | {
 
 
 class Writer(NamedTuple):
-    """Appends to a partition, and waits for at most `timeout_s` for its ISR. Both raise ApiError for the client.
+    """Appends to a partition of `__consumer_offsets`, and waits up to `timeout_s` for replication.
 
-    The coordinator of Kafka 4 appends even below min.insync.replicas, where the high watermark stands still.
+    Failures raise ApiError with the code that the client should get. Kafka 4's coordinator appends even below
+    min.insync.replicas, where the high watermark does not advance.
     """
 
     partition: StatePartition
@@ -54,9 +55,9 @@ class Writer(NamedTuple):
             await self.partition.wait_replicated(end_offset, self.timeout_s)
 
     async def wait_stored(self) -> None:
-        """Wait until the partition's last write is replicated, if the coordinator is Kafka 4's.
+        """Wait until the partition's last write is replicated, if `is_new_coordinator` is set.
 
-        There, every successful operation that may write waits like this.
+        Kafka 4's coordinator waits like this after every successful operation that may write.
         """
         if self.is_new_coordinator and (log := self.partition.log).high_watermark < log.end_offset:
             await self.wait_replicated(log.end_offset)

@@ -39,9 +39,9 @@ _MARKERS: Final = (BeginTransactionRecord.API_KEY, EndTransactionRecord.API_KEY,
 class FollowedLog:
     """An observer's copy of the metadata log.
 
-    One thread appends; any thread may `read`. `end_offset` is the offset after the last record, of
-    `last_epoch`; the records before `high_watermark` are committed. With a `subscriber`, only the appending thread
-    replays records, in `publish`, so that it can use `image` without a lock.
+    One thread appends; any thread may `read`. `end_offset` is the offset after the last record, and `last_epoch` is
+    that record's epoch. The records before `high_watermark` are committed. With a `subscriber`, only the appending
+    thread replays records, in `publish`, so that it can use `image` without a lock.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""One address in front of all brokers, as a load balancer or a Kubernetes service has it."""
+"""A single bootstrap address in front of all brokers, like a load balancer or a Kubernetes service."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from pykraft.server.network.accept import serve_connections
 
 
 class BootstrapAddress:
-    """Hands each connection to the next of the listeners that `serving` returns, and closes it if there is none."""
+    """A bootstrap address that distributes connections round-robin over the listeners that `serving` returns.
+
+    If there are no listeners, the connection is closed.
+    """
 
     def __init__(self, host: str, port: int, serving: Callable[[], Sequence[BrokerListener]]) -> None:
         self.host, self.port = host, port
@@ -20,7 +23,7 @@ class BootstrapAddress:
         self._turns = count()
 
     async def serve(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled. Reports started once `port` is bound."""
+        """Accept connections until cancelled. `task_status` is notified once `port` is bound."""
         listeners = await trio.open_tcp_listeners(self.port, host=self.host)
         self.port = listeners[0].socket.getsockname()[1]
         task_status.started()

@@ -90,7 +90,10 @@ class ListenerFaults:
         self.changed = Wakeup()
         self.has_held_fetch = False
         self.has_sent_empty_metadata = False
-        """Whether the current fault has sent a client empty metadata; likewise `has_held_fetch` for a held Fetch."""
+        """Whether a client has received empty metadata during the current fault.
+
+        Similarly, `has_held_fetch` says whether the fault has held back a Fetch.
+        """
         self._broker, self._on_change = broker, on_change
 
     def set(self, conditions: Conditions) -> None:

@@ -1,4 +1,4 @@
-"""The record of one request on a connection to a broker, for an observer."""
+"""Defines `Exchange`, a request and its response as a broker's listener reports them to its observer callback."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pykraft.broker.state import BrokerState
 
 
 class Exchange(NamedTuple):
-    """A finished request and its response. `response` is None unless all of it is sent to a connected client.
+    """A finished request and its response. `response` is None unless it was sent in full to a connected client.
 
     `was_abandoned` says that the client had closed the connection before the broker read the request.
     """

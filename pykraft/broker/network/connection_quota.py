@@ -1,7 +1,7 @@
-"""The quota connection_creation_rate of an IP address at one broker (KIP-612). Source: SocketServer.scala.
+"""Enforces the per-IP quota connection_creation_rate on one broker (KIP-612). Source: SocketServer.scala.
 
-A connection above the quota is not read, and is closed after the throttle time. The brokers of a cluster have the
-address of their clients here, so their own connections do not count.
+A connection above the quota is not read, and is closed after the throttle time. Connections between in-memory brokers
+are exempt, because these brokers share their IP address with their clients.
 """
 
 from __future__ import annotations

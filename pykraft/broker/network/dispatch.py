@@ -36,7 +36,9 @@ class Dispatcher:
         self._quotas = services.part(ClientQuotas)
         self.session_completion = services.part(Fetches).completion
         self._last_unsupported: dict[ApiKey, str] = {}
-        """By API, the peer whose unsupported request was logged last. Some clients retry without a pause."""
+        """For each API, the last peer whose unsupported request was logged, so that its retries do not flood
+        the log.
+        """
         self.random_controller_connections = WeakSet[Connection]()
 
     @property
@@ -49,8 +51,10 @@ class Dispatcher:
         return key not in registry.handled_apis() or key in self._services.forwarder.forwardable
 
     def versions(self, api: ApiSpec, *, for_librdkafka: bool) -> range:
-        """Return an API's versions for ApiVersions: the release's stable ones, capped by the
-        controller's if forwarded.
+        """Return the versions of an API to advertise in ApiVersions.
+
+        These are the stable versions of the broker's release. A forwarded API is limited to what the controller
+        supports.
         """
         broker, forwarder = self._services.broker, self._services.forwarder
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable

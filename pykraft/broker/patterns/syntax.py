@@ -74,7 +74,7 @@ def compile_pattern(pattern: str) -> Program:
 
 @dataclass(slots=True)
 class _Group:
-    """An open parenthesis, with its finished alternatives and the atoms of the one that is being read."""
+    """A parenthesized group that is being parsed: its finished alternatives, and the atoms of the current one."""
 
     flags: frozenset[str]
     alternatives: list[Program] = field(default_factory=list)

@@ -25,7 +25,10 @@ Result: TypeAlias = tuple[PartitionRead, m.PartitionData]
 
 _LISTINGS_KEPT_MIN: Final = 100
 _EMPTY_RESPONSE_BYTES: Final = 16
-"""The bytes that Kafka charges to the leader's throttle for every follower response, so a rate of 1 stops moves."""
+"""The bytes that Kafka charges to the leader's throttle for every response to a follower, even an empty one.
+
+This is why a throttle rate of 1 stops reassignments.
+"""
 _POSITION: Final = attrgetter("position")
 
 
@@ -99,7 +102,7 @@ class FetchSession:
 
     @property
     def content(self) -> SessionContent:
-        """The current partitions. The result does not change with the session, and costs nothing until it is used."""
+        """A snapshot of the session's current partitions, which is computed only when it is used."""
         return SessionContent(self._requests, len(self._requests))
 
     def update(self, request: FetchRequestData) -> None:
@@ -209,7 +212,7 @@ class FetchSession:
         return news
 
     def close(self) -> None:
-        """Stop watching the replicas. A request that waits gets its response."""
+        """End the session: wake a waiting Fetch request, and stop watching the replicas."""
         self.id = 0
         self.stop_waiting()
         for read in self._reads.values():

@@ -61,9 +61,10 @@ class FetchSettings(NamedTuple):
 
 
 class FollowerSession:
-    """Builds the requests to one leader and applies its responses, one at a time. A failed partition is delayed.
+    """A follower's fetch session with one leader: builds Fetch requests and applies the responses, one at a time.
 
-    `on_news` is called when the leader should learn of a partition without waiting for the response under way.
+    A partition with an error is retried after a backoff. `on_news` is called when a partition is added, so that the
+    caller can interrupt the Fetch in flight.
     """
 
     def __init__(self, host: ReplicaHost, settings: FetchSettings) -> None:
@@ -162,9 +163,9 @@ class FollowerSession:
         )
 
     def on_response(self, response: FetchResponseData) -> list[TopicPartition]:
-        """Apply a response without an error of the whole request. Raises CorruptBatchError.
+        """Apply a Fetch response that has no top-level error. Raises CorruptBatchError.
 
-        Returns the partitions that are out of range, which need `on_start_offset`.
+        Returns the partitions with OFFSET_OUT_OF_RANGE, for which the caller must call `on_start_offset`.
         """
         self._id, self._epoch = response.session_id, self._epoch % _EPOCH_MAX + 1 if response.session_id else 0
         out_of_range = []

@@ -82,10 +82,10 @@ class LogDirs:
         self._is_replaced = True
 
     async def assign(self, connection: Connection) -> None:
-        """Send AssignReplicasToDirs for the replicas that the controller has in another directory, or in none.
+        """Keep sending AssignReplicasToDirs for the replicas whose directory in the metadata is wrong or unassigned.
 
-        Kafka's request comes after the unfencing, so a partition whose only replica was on a replaced disk stays
-        without a leader until an election.
+        As in Kafka, the first request is sent after the broker is unfenced. So a partition whose only replica was on a
+        replaced disk stays without a leader until an election.
         """
         broker = self._broker
         await self._lifecycle.wait_unfenced()

@@ -250,7 +250,7 @@ class SimulatedPartition:
         return ErrorCode.NONE if len(self._maximal_isr) >= self._min_isr else ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
 
     def delete_records(self, offset: int) -> int:
-        """Delete the records before an offset, -1 for the high watermark, and return that offset. Raises ApiError."""
+        """Delete the records before `offset` (-1 means the high watermark), and return that offset. Raises ApiError."""
         self.check_leader()
         if not self.config.allows_deletion:
             raise ApiError(ErrorCode.POLICY_VIOLATION, f"Records of partition {self} can not be deleted.")
@@ -266,7 +266,10 @@ class SimulatedPartition:
         self._notify()
 
     def divergence(self, wanted: FetchPartition) -> EpochEndOffset | None:
-        """Return where the fetcher's log has to be truncated, if it differs. Raises ApiError OFFSET_OUT_OF_RANGE."""
+        """Return the epoch and end offset at which a fetcher's log diverges from this one, or None if it does not.
+
+        Raises ApiError OFFSET_OUT_OF_RANGE.
+        """
         log = self.log
         if wanted.last_fetched_epoch >= 0 and wanted.fetch_offset >= log.start_offset:
             epoch, end_offset = log.end_of_epoch(wanted.last_fetched_epoch)
@@ -290,15 +293,17 @@ class SimulatedPartition:
         return self.state.isr if self.proposed is None else {*self.state.isr, *self.proposed}
 
     def throttles(self, broker_id: int) -> bool:
-        """Return whether the leader's throttle keeps records from a follower for now."""
+        """Return whether this leader must withhold records from a follower because its replication quota is
+        exceeded.
+        """
         host = self._host
         is_subject = self.is_leader_throttled and broker_id >= 0 and broker_id not in self.state.isr
         return is_subject and host.leader_throttle.is_exceeded(host.now_s())
 
     def on_follower_fetch(self, broker_id: int, broker_epoch: int, wanted: FetchPartition, presence: Presence) -> None:
-        """Note the position of a follower whose log matches, and propose it for the ISR if it has caught up.
+        """Record a follower's fetch offset, and propose adding the follower to the ISR if it has caught up.
 
-        Raises ApiError for the request of an earlier incarnation.
+        The follower's log must not have diverged. Raises ApiError for a stale broker epoch.
         """
         if self._host.is_stale(broker_id, broker_epoch):
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"Broker epoch {broker_epoch} is stale.")
@@ -413,7 +418,7 @@ class SimulatedPartition:
         )
 
     def holds_back(self, now_s: float) -> bool:
-        """Return whether the follower's throttle keeps it from fetching for now."""
+        """Return whether this follower must pause fetching because its replication quota is exceeded."""
         return self.is_follower_throttled and self._is_lagging and self._host.follower_throttle.is_exceeded(now_s)
 
     def append_fetched(self, response: PartitionData, leaders_log: SimulatedLog | None = None) -> bool:
@@ -444,7 +449,7 @@ class SimulatedPartition:
     def restart_at(self, start_offset: int) -> None:
         """Empty this follower's log and restart it at the leader's start offset, after OFFSET_OUT_OF_RANGE.
 
-        A log that reaches into the leader's log did not cause the error, and is kept.
+        A log that overlaps the leader's log cannot have caused the error, and is kept.
         """
         log = self.log
         if log.end_offset < start_offset or (log.last_epoch < 0 and log.end_offset != start_offset):

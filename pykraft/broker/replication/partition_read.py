@@ -107,7 +107,10 @@ class PartitionRead:
         return self.error in _BEFORE_READING
 
     def begin(self, replicas: ReplicaManager, fetcher: Fetcher, check: Callable[[str | None, int], None]) -> None:
-        """Find the replica, and tell it the position of a follower. `check` may reject a partition with ApiError."""
+        """Look up the replica for a new Fetch and, if a follower is fetching, record its fetch offset.
+
+        `check` may reject the partition by raising ApiError.
+        """
         wanted, follower_id = self.wanted, fetcher.follower_id
         try:
             if fetcher.version >= TOPIC_IDS_SINCE:
@@ -197,7 +200,10 @@ class PartitionRead:
         return log.readable_bytes(wanted.fetch_offset, end_offset, wanted.partition_max_bytes)
 
     def result(self, fetcher: Fetcher, bytes_max: int, *, is_first: bool) -> m.PartitionData:
-        """Read at most `bytes_max`, or one whole batch if it `is_first` in the response."""
+        """Build this partition's part of the Fetch response, with at most `bytes_max` of records.
+
+        With `is_first`, the first batch is returned whole even if it exceeds the limit.
+        """
         replica, wanted, follower_id = self.replica, self.wanted, fetcher.follower_id
         if replica is None:
             return self._rejected(self.error, fetcher)

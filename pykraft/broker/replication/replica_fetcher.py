@@ -23,7 +23,10 @@ from pykraft.protocol.messages import list_offsets_request as offsets
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 
 INTERRUPTED_WAIT_S: Final = 1.0
-"""How long a follower still waits for a Fetch that it interrupted to add a partition; a fault rule may hold it."""
+"""How long a follower waits for the response to a Fetch that it has interrupted to add a partition.
+
+The limit is needed because a fault rule may hold the response back.
+"""
 METADATA_WAIT_S: Final = 0.5
 """The longest wait for pending metadata before new partitions are fetched, so that they can start together."""
 _EARLIEST_TIMESTAMP: Final = -2
@@ -114,9 +117,10 @@ class _Link:
         self._scope.cancel()
 
     def pass_on_news(self) -> None:
-        """End the wait of the current Fetch if the session has new partitions.
+        """Interrupt the waiting Fetch if partitions have been added to the session.
 
-        A leader responds when a connection is half-closed. Closing all of it could lose a response, and the session.
+        This half-closes the connection, which makes the leader respond at once. A full close could lose the response,
+        and with it the session.
         """
         if not self._has_news:
             return
@@ -128,7 +132,10 @@ class _Link:
             connection.half_close()
 
     async def _fetch(self, connection: PeerConnection) -> bool:
-        """Fetch on one connection. Returns whether the session goes on. Raises CONNECTION_ERRORS."""
+        """Keep fetching on one connection, and return whether the next connection can reuse the fetch session.
+
+        Raises CONNECTION_ERRORS.
+        """
         broker, session = self._broker, self._session
         self._versions, version = connection.versions, connection.version(ApiKey.FETCH)
         while not self._has_ended:

@@ -57,7 +57,9 @@ class ReplicaManager:
         self.sessions: dict[int, FollowerSession] = {}
         """This broker's fetch sessions as a follower, by the leader's id."""
         self.held: set[TopicPartition] = set()
-        """The replicas that do not fetch, so that they stay out of sync. The hold ends when one leads or is removed."""
+        """The replicas that are kept out of sync by not fetching. A replica leaves the set if it leads or is
+        removed.
+        """
         self.topic_ids: dict[str, Uuid] = {}
         self.changed = Wakeup()
         self.isr_check_s = math.inf

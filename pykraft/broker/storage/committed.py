@@ -12,7 +12,7 @@ from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
 
 
 def committed_batches(log: SimulatedLog, offset: int) -> Iterator[tuple[BatchHeader, bytes]]:
-    """Yield the batches from the one with `offset` to the last stable offset, without markers and aborted ones."""
+    """Yield the batches from `offset` to the last stable offset, skipping markers and aborted transactions."""
     aborted = defaultdict[int, deque[EndedTransaction]](deque)
     for each in log.aborted_transactions(offset, log.size_bytes):
         aborted[each.producer_id].append(each)
@@ -29,7 +29,7 @@ def committed_batches(log: SimulatedLog, offset: int) -> Iterator[tuple[BatchHea
 
 
 def count_committed(log: SimulatedLog, offset: int = 0) -> int:
-    """Return the number of records that the consumer gets from an offset on."""
+    """Return the number of records that a read_committed consumer would read, starting at `offset`."""
     offset = max(offset, log.start_offset)
     if offset >= log.last_stable_offset:
         return 0

@@ -25,7 +25,7 @@ from pykraft.log.batch import (
 from pykraft.log_tools import batch_walk
 
 STEP_BYTES: Final = 16 * 1024
-"""A compaction pauses after it has read this much, so that its broker goes on serving."""
+"""The bytes that compaction reads before it yields, so that the broker can serve requests in between."""
 _INT64_MAX: Final = 2**63 - 1
 _NO_TIME: Final = -1
 
@@ -138,7 +138,7 @@ class _Round:
         }
         """The epoch of each producer, and the offset after its last data in that epoch, or -1."""
         self._aborted: dict[int, list[tuple[int, int]]] = {}
-        """By producer id, the offset of the marker and the first offset of each aborted transaction, in order."""
+        """Maps each producer id to its aborted transactions, in order, as (marker offset, first offset)."""
         for each in log.producers.transactions.aborted(log.start_offset, end_offset):
             self._aborted.setdefault(each.producer_id, []).append((each.marker_offset, each.first_offset))
         self._latest_offsets: dict[bytes | None, int] = {}

@@ -75,9 +75,9 @@ class SimulatedLog:
         return max(self.start_offset, self.producers.transactions.stable_offset(self.high_watermark))
 
     def aborted_transactions(self, offset: int, size: int) -> Iterator[EndedTransaction]:
-        """Yield the aborted transactions in `size` bytes from an offset on.
+        """Yield the aborted transactions that overlap the `size` bytes of the log starting at `offset`.
 
-        Like Kafka with its sparse index, this also yields those that begin a little later.
+        Like Kafka with its sparse index, this also yields transactions that begin a little later.
         """
         limit = self._positions[self._index(offset)] + size + _INDEX_INTERVAL_BYTES
         last = bisect_left(self._positions, limit) - 1
@@ -96,7 +96,7 @@ class SimulatedLog:
     def read(self, offset: int, end_offset: int, bytes_max: int, *, has_one_batch: bool) -> bytes:
         """Return the batches between two offsets, cut off at `bytes_max` even inside a batch, as Kafka does.
 
-        If the first batch exceeds `bytes_max`, the result is that whole batch with `has_one_batch`, and otherwise
+        A first batch that exceeds `bytes_max` is returned whole if `has_one_batch` is set. Otherwise the result is
         empty.
         """
         first, end, positions = self._index(offset), self._index(end_offset), self._positions

@@ -43,11 +43,11 @@ class Segment(msgspec.Struct, gc=False):
 
 
 class Segments:
-    """The segments of a log, oldest first in `all`. The last one is active; a log without batches may have none.
+    """The segments of a log, oldest first in `all`. The last one is active; an empty log may have none.
 
-    A segment ends before the batch that would take it past `bytes_max`, or its timestamps past `span_ms`, and then
-    `on_roll` is called. `cleaned_offset` is the end of the compacted part. `version` grows with each change but an
-    append.
+    A new segment is rolled, and `on_roll` called, when a batch would make the active one exceed `bytes_max` or cover
+    more than `span_ms`. `cleaned_offset` is the end of the compacted part. `version` is incremented by every change
+    except an append.
     """
 
     __slots__ = ("_wall_time_ms", "all", "bytes_max", "cleaned_offset", "on_roll", "span_ms", "version")

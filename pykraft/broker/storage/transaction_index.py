@@ -75,7 +75,7 @@ class TransactionIndex:
         del self._ended[: self._position(offset)]
 
     def forget(self, is_cleaned: Callable[[EndedTransaction], bool]) -> None:
-        """Forget ended transactions below the last stable offset, whose records compaction has dealt with."""
+        """Drop the ended transactions that `is_cleaned` selects: compacted ones below the last stable offset."""
         self._ended = [each for each in self._ended if not is_cleaned(each)]
 
     def _position(self, offset: int) -> int:

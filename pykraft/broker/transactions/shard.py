@@ -43,7 +43,10 @@ log = logging.getLogger(__name__)
 
 
 class Shard:
-    """Loads a partition that this broker leads, finishes its prepared transactions, and serves its ids."""
+    """Coordinates the transactional ids in one `__transaction_state` partition that this broker leads.
+
+    After loading the partition, it completes the transactions that were left prepared.
+    """
 
     def __init__(self, services: BrokerServices, partition: StatePartition) -> None:
         self._services, self._partition = services, partition

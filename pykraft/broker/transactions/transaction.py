@@ -86,10 +86,11 @@ Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and otherwis
 
 
 class Transaction(msgspec.Struct, frozen=True):
-    """A transactional id's producer and its latest transaction. Each event returns the next value or raises ApiError.
+    """The immutable state of a transactional id: its producer and its latest transaction.
 
-    `last_epoch` and `previous_producer_id` tell a retry from a fenced producer. `next_producer_id` takes over when
-    the prepared transaction is complete. `version` is that of the protocol in the latest request.
+    Each event method returns the next state or raises ApiError. `last_epoch` and `previous_producer_id` distinguish a
+    retry from a fenced producer. `next_producer_id` replaces the producer id when the prepared transaction completes.
+    `version` is the transaction protocol version of the latest request.
     """
 
     producer_id: int
@@ -170,7 +171,7 @@ class Transaction(msgspec.Struct, frozen=True):
         return replace(fresh, epoch=self.epoch + 1)
 
     def add(self, producer: Producer, partitions: Iterable[PartitionName], version: int, now_ms: int) -> Transaction:
-        """Add partitions, which begins a transaction unless one is ongoing. Returns itself if it has them all."""
+        """Return the state with `partitions` added, beginning a transaction if needed; `self` if nothing changes."""
         self._check_not_prepared()
         self._check_producer(producer)
         is_ongoing, joined = self.state is State.Ongoing, self.partitions.union(partitions)

@@ -69,7 +69,10 @@ class TransactionTable:
         return transaction
 
     def verified(self, transactional_id: str, producer: Producer) -> frozenset[PartitionName]:
-        """Return the partitions to which a producer may write, also while it adds others. Raises ApiError."""
+        """Return the partitions to which a producer may write. Raises ApiError.
+
+        This also works while a write that adds more partitions to the ongoing transaction is pending.
+        """
         pending, known = self._pending.get(transactional_id), self.by_id.get(transactional_id)
         is_adding = pending is not None and known is not None and pending.state is known.state is State.Ongoing
         return (known if known and is_adding else self.current(transactional_id)).verified(producer)

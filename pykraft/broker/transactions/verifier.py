@@ -54,9 +54,9 @@ class Verifier:
     ) -> dict[SimulatedPartition, ApiError]:
         """Verify a transaction with its coordinator, and return an error for each replica that must reject its batch.
 
-        `sequences` has each batch's first sequence number. The other replicas may append until the caller's next
-        `await`. With `knows_abortable` the client can get TRANSACTION_ABORTABLE. With `adds`, as in transaction version
-        2, the partitions are also added to the transaction.
+        `sequences` has each batch's first sequence number. A successful verification is valid only until the caller's
+        next `await`. `knows_abortable` says whether the client supports TRANSACTION_ABORTABLE. With `adds`, as in
+        transaction version 2, the partitions are also added to the transaction.
         """
         errors: dict[SimulatedPartition, ApiError] = {}
         if not (adds or self._is_enabled):

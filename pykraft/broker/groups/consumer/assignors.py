@@ -1,6 +1,6 @@
-"""The two assignors that Kafka's coordinator has. Sources: UniformAssignor.java, RangeAssignor.java.
+"""The server-side assignors `uniform` and `range`. Sources: UniformAssignor.java, RangeAssignor.java.
 
-Given members and topics in the same order, they return what Kafka's return. Kafka orders them by hashes of ids.
+The results equal Kafka's if the members and topics are in the same order. Kafka orders them by the hashes of their ids.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Assignor: TypeAlias = Callable[[Sequence[Subscriber], Mapping[Uuid, int]], Share
 
 
 def assign_ranges(members: Sequence[Subscriber], sizes: Mapping[Uuid, int]) -> Shares:
-    """Divide each topic into ranges, so that a member gets the same partitions of topics of the same size."""
+    """Assign each topic in contiguous ranges, so that a member gets the same partitions of equally sized topics."""
     ordered = sorted(members, key=lambda each: (each.instance_id is None, each.instance_id or each.member_id))
     shares: Shares = {each.member_id: [] for each in members}
     for topic, size in sizes.items():
@@ -46,7 +46,7 @@ def assign_ranges(members: Sequence[Subscriber], sizes: Mapping[Uuid, int]) -> S
 
 
 def assign_uniformly(members: Sequence[Subscriber], sizes: Mapping[Uuid, int]) -> Shares:
-    """Give the members about the same number of partitions, and leave as many as possible where they are."""
+    """Give each member about the same number of partitions, moving as few partitions as possible."""
     shares: Shares = {
         member.member_id: sorted(each for each in member.share if each[0] in member.topics and each[1] < sizes[each[0]])
         for member in members

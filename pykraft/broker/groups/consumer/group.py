@@ -57,7 +57,7 @@ from pykraft.protocol.messages.sync_group_request import SyncGroupRequestData
 from pykraft.protocol.messages.sync_group_response import SyncGroupResponseData
 
 Owned: TypeAlias = Collection[TopicPartition] | None
-"""The partitions that a member says that it has; None if it does not say."""
+"""The partitions that a member reports as owned, or None if its request omits them."""
 
 
 class Environment(Protocol):
@@ -79,7 +79,7 @@ class Environment(Protocol):
 
 
 class Phase(StrEnum):
-    """The states as ConsumerGroupDescribe names them. They follow from the epochs."""
+    """A consumer group's state, as reported by ConsumerGroupDescribe. It is derived from the epochs."""
 
     EMPTY = "Empty"
     ASSIGNING = "Assigning"
@@ -135,7 +135,7 @@ class Heartbeat(NamedTuple):
 
 
 class ConsumerGroup:
-    """The members of a group, the target assignment, and how far each member has followed it."""
+    """A KIP-848 consumer group: its members, its target assignment, and each member's progress towards that target."""
 
     type = "consumer"
     protocol_type = CONSUMER_PROTOCOL_TYPE
@@ -150,7 +150,7 @@ class ConsumerGroup:
         self.is_matching = False
         """Whether the group's regular expressions are being matched against the topic names right now."""
         self.last_subscribed: set[str] = set()
-        """For an empty group, the topics of its last members."""
+        """The topics to which the group was subscribed before it became empty."""
         self._environment, self._release = environment, environment.release
         self._timers: dict[tuple[str, Timer], float] = {}
         self._have_topics_changed = True
@@ -213,7 +213,7 @@ class ConsumerGroup:
 
     @property
     def assignor(self) -> str:
-        """The assignor that most members ask for, else the broker's first."""
+        """The assignor that most members request, or the broker's first configured assignor if none requests any."""
         votes = Counter(each.assignor for each in self.members.values() if each.assignor)
         if not votes:
             return self._environment.settings(self.id).assignors[0]
@@ -256,7 +256,7 @@ class ConsumerGroup:
         return group
 
     def commit(self) -> list[Respond]:
-        """Note that the state is stored, and return the responses to JoinGroup and SyncGroup."""
+        """Mark the current state as stored, and return the JoinGroup and SyncGroup responses that can now be sent."""
         if self.state != self.stored:
             self.stored = self.state.copy()
             self._drop_timers_of_former_members()
@@ -378,7 +378,7 @@ class ConsumerGroup:
     # -- events of the classic protocol --------------------------------------------------------------------------
 
     def join(self, join: Join, now_s: float) -> None:
-        """Handle JoinGroup, which never waits for other members: the generation is the member's epoch."""
+        """Handle a classic member's JoinGroup without waiting for other members. Its generation is its member epoch."""
         request, state = join.request, self.state
         member_id, instance_id = request.member_id or join.id_suffix, request.group_instance_id
         self._check_classic_join(member_id, join)
@@ -534,7 +534,7 @@ class ConsumerGroup:
     # -- members -------------------------------------------------------------------------------------------------
 
     def _add(self, member_id: str) -> Ownership | None:
-        """Add a new member and return None, or return the existing member's ownership."""
+        """Add a member if it is new, and return None. For an existing member, return its epoch and partitions."""
         if (known := self.state.ownerships.get(member_id)) is None:
             self.state.subscriptions[member_id], self.state.ownerships[member_id] = Subscription(), Ownership()
         return known

@@ -1,7 +1,8 @@
-"""One step of a member towards its share of the target assignment. Source: CurrentAssignmentBuilder.java.
+"""Moves a consumer group member towards its target assignment. Source: CurrentAssignmentBuilder.java.
 
-A member first gives up partitions, in its old epoch. It then gets the new epoch, and each new partition once no other
-member has it. So no partition ever has two owners. `owned` is what the member says it has, or None if it does not say.
+A member first revokes partitions, in its old epoch. It then gets the new epoch, and each new partition once no other
+member owns it. So no partition ever has two owners. The argument `owned` has the partitions that the member reports as
+owned, or is None if its request omits them.
 """
 
 from __future__ import annotations

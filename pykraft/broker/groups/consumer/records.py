@@ -208,7 +208,7 @@ def changes(group_id: str, old: State | None, new: State | None) -> Iterator[Key
 
 
 def load(records: Iterable[tuple[bytes, bytes]]) -> dict[str, State]:
-    """Return the state of each group, from the last value of each key that is not deleted."""
+    """Rebuild each group's state from `records`, which has the latest value of each key and no tombstones."""
     states: defaultdict[str, State] = defaultdict(State)
     for key, data in records:
         kind = _TYPES[version_of(key)]

@@ -19,7 +19,7 @@ STATIC_LEAVE_EPOCH: Final = -2
 
 
 class MemberState(IntEnum):
-    """How far a member has followed the target assignment; the values are those of the records."""
+    """A member's progress towards its target assignment. The numeric values are those stored in the records."""
 
     STABLE = 0
     UNREVOKED = 1
@@ -142,7 +142,7 @@ class State(Struct):
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[Uuid, list[int]]:
-    """Return the indexes of some partitions for each topic, in ascending order."""
+    """Group partitions by topic id, and return each topic's partition indexes in ascending order."""
     topics: dict[Uuid, list[int]] = {}
     for topic, index in sorted(partitions):
         topics.setdefault(topic, []).append(index)
