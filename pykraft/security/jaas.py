@@ -49,7 +49,9 @@ class LoginModule(NamedTuple):
 
 class _Token(NamedTuple):
     kind: str
-    """`word`, `double` or `single` for a quoted string, `number`, `end`, or the character itself."""
+    """The token's type: `word`, `number`, `end`, `double` or `single` (quoted strings), or else the character
+    itself.
+    """
     text: str | None
     """The value of a word or string."""
     position: int

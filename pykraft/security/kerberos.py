@@ -90,7 +90,7 @@ class KerberosClient:
     def __init__(self, options: KerberosOptions, renewal: Renewal) -> None:
         self._options = options
         self.principal = self._options.principal
-        """The client's principal; complete after the first authentication."""
+        """The client's principal: as configured at first, and fully qualified after the first authentication."""
         self._renewal = renewal
         self._log_level = logging.INFO if self._options.debug else logging.DEBUG
         self._lock = threading.Lock()  # Held during each call of the library, and guards the following.
@@ -101,7 +101,10 @@ class KerberosClient:
         self._is_renewing = False
 
     def messages(self, find_server: Callable[[], ServicePrincipal]) -> Messages:
-        """Run one authentication. Raises HandshakeError; throw that into the generator if the server rejects it."""
+        """Yield the client's messages of one GSSAPI authentication. Raises HandshakeError.
+
+        If the server rejects the authentication, the caller should throw a HandshakeError into the generator.
+        """
         context, server, token = self._call(partial(self._begin, find_server))
         invalid = f"the server's response does not prove that it is {server}"
         try:
@@ -198,7 +201,7 @@ class KerberosClient:
         return self._ticket.credentials
 
     def _log_in(self) -> _Ticket:
-        """Get a ticket with the keytab, into an empty cache: with a used one the library would hide a failure."""
+        """Get a ticket with the keytab. The cache must be empty, or the Kerberos library would hide a failed login."""
         if self._failed_login is not None and real_time.monotonic() < self._failed_login[0]:
             raise HandshakeError(self._failed_login[1])
         keytab, now = self._options.keytab, real_time.time()

@@ -24,9 +24,9 @@ def canonical_host(address: str) -> str | None:
 
 
 def service_host(host: str, address: str) -> str:
-    """Return the host in the principal of a server that was reached as `host`, at the IP address `address`.
+    """Return the host part of the principal of a server that was reached as `host`, at the IP `address`.
 
-    An IP address is replaced by its name, and a short name is completed. An alias stays.
+    An IP address is replaced by its host name, and a short name by the fully qualified one. A DNS alias is kept.
     """
     host = host.lower().removesuffix(".")
     canonical = (canonical_host(address) or host).lower().removesuffix(".")

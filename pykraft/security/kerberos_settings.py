@@ -26,8 +26,8 @@ _READ: Final = ("useKeyTab", "keyTab", "principal", "useTicketCache", "ticketCac
 _ALWAYS_MET: Final = ("doNotPrompt", "refreshKrb5Config", "renewTGT", "storeKey", "storePass", "clearPass")
 """The Krb5LoginModule options that are accepted and need no handling.
 
-Whatever they say, pykraft does not prompt, rereads krb5.conf and renews tickets. The remaining options store a key that
-the keytab has.
+Regardless of their values, pykraft never prompts, and it rereads krb5.conf and renews tickets. The options for storing
+a key are unnecessary, because the keytab has the key.
 """
 _REFUSED: Final = {"isInitiator": "false", "useFirstPass": "true", "tryFirstPass": "true"}
 
@@ -52,9 +52,9 @@ class Renewal(NamedTuple):
 
 
 class KerberosOptions(NamedTuple):
-    """Where a client gets its tickets: from a ticket cache, from a keytab, or from the first of both that has one.
+    """Where a client gets its tickets: a ticket cache, a keytab, or the cache with the keytab as a fallback.
 
-    An empty `principal` is that of the cache, and an empty `cache` is the user's default.
+    An empty `principal` means the cache's principal, and an empty `cache` means the user's default cache.
     """
 
     source: str
@@ -110,7 +110,10 @@ def service_name(settings: SecuritySettings, context: LoginContext) -> str:
 
 
 def select_krb5_file(config: KafkaConfig) -> None:
-    """Make the Kerberos library read the configured krb5.conf. As in a JVM, a process has one. Raises SecurityError."""
+    """Make the Kerberos library read the configured krb5.conf. Raises SecurityError.
+
+    As in a JVM, a process can use only one such file.
+    """
     if key := next(filter(config.is_set, KRB5_OVERRIDES), None):
         raise SecurityError(f"{key} is not supported: write realm and KDC into a krb5.conf, and set {KRB5_FILE}")
     if not config.is_set(KRB5_FILE):

@@ -250,8 +250,11 @@ def _temporary_file(content: bytes) -> Iterator[str]:
 
 @contextmanager
 def _secret_file(content: bytes) -> Iterator[str]:
-    """Yield a path with this content, as `ssl` reads keys only from paths. A pipe keeps a decrypted key off the disk;
-    a temporary file serves where there is no /dev/fd."""
+    """Yield a path from which `content` can be read, since `ssl` loads keys only from paths.
+
+    The path is a pipe, which keeps a decrypted key off the disk. A temporary file is used if there is no /dev/fd, or if
+    the content does not fit into the pipe.
+    """
     reader, writer = os.pipe()
     with os.fdopen(reader, "rb"):
         written = 0

@@ -24,7 +24,7 @@ _PASSWORD_MODULES: Final = (PLAIN_MODULE, SCRAM_MODULE, DIGEST_MODULE)
 
 
 class LoginContext(NamedTuple):
-    """The login modules of one line or section. `source` names that line or section for messages."""
+    """The login modules of a `sasl.jaas.config` value or a JAAS file section. `source` identifies it in errors."""
 
     source: str
     modules: list[LoginModule]
@@ -51,7 +51,7 @@ class LoginContext(NamedTuple):
 
 
 def find_context(settings: SecuritySettings) -> LoginContext | None:
-    """Return the context of a client, or of a listener's mechanism; None if there is none. Raises SecurityError."""
+    """Return the JAAS login modules for a client or a listener's mechanism, if any. Raises SecurityError."""
     key = settings.key("sasl.jaas.config")
     if key in settings.config:
         return LoginContext(key, [parse_jaas(settings.config[key], key)])
@@ -74,7 +74,9 @@ def _sections(settings: SecuritySettings) -> tuple[str, ...]:
 
 
 def file_context(config: KafkaConfig, *sections: str) -> LoginContext | None:
-    """Return the first of these sections that the JAAS file has; None without one. Raises SecurityError."""
+    """Return the first of `sections` in the JAAS file, or None if there is no file or no match. Raises
+    SecurityError.
+    """
     if not config.is_set(LOGIN_FILE):
         return None
     file = config.shown(LOGIN_FILE)

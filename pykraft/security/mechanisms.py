@@ -39,9 +39,9 @@ _UNSECURED_VALIDATOR: Final = (
 
 
 class ListenerMechanisms:
-    """The enabled mechanisms by name, and the identity provider's keys if OAUTHBEARER is one of them.
+    """A listener's enabled SASL mechanisms by name, and the identity provider's keys for OAUTHBEARER.
 
-    The listener of an in-memory broker `is_for_tests`: it accepts unsigned tokens, and has no Kerberos. Raises
+    With `is_for_tests`, as on in-memory brokers, unsigned tokens are accepted and Kerberos is unsupported. Raises
     SecurityError and ConfigError.
     """
 

@@ -61,8 +61,8 @@ class HandshakeAbandonedError(HandshakeError):
 class SecuritySettings(msgspec.Struct, frozen=True):
     """A view of a configuration for one listener and SASL mechanism, or for a client if `listener` is empty.
 
-    The methods take the plain name of a setting, and read or name the key that applies. `prefix` precedes every key,
-    as `zookeeper.` does. They raise ConfigError for a value that is unknown or of the wrong type.
+    The methods take a setting's unprefixed name, and resolve it to the full key. They raise ConfigError for a value
+    that is unknown or of the wrong type. `prefix`, such as `zookeeper.`, is prepended to a client's keys.
     """
 
     config: KafkaConfig

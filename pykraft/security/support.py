@@ -1,6 +1,6 @@
-"""The table of Kafka's security settings: each is obeyed, has no effect in Kafka either, or stops the start.
+"""Classifies Kafka's security settings: implemented, without effect as in Kafka, or rejected at startup.
 
-A setting counts only where Kafka reads it: `ssl.provider` does not stop a listener without TLS.
+A setting is checked only where Kafka reads it. For example, `ssl.provider` is ignored for a listener without TLS.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Scope(Enum):
 
 
 class Builtin(NamedTuple):
-    """The accepted values of a setting that selects Java code: those for which pykraft has an equivalent."""
+    """For a setting that selects a Java class or algorithm, the values for which pykraft has a built-in equivalent."""
 
     scopes: tuple[Scope, ...]
     values: tuple[str, ...]
@@ -122,7 +122,7 @@ REFUSED: Final[Mapping[str, str]] = {
     "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
     "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
 }
-"""The refused settings other than JAVA_CODE, each with the condition under which it is refused."""
+"""Maps each rejected setting that is not in JAVA_CODE to a description of when it is rejected."""
 
 WITHOUT_EFFECT: Final = frozenset(
     {
@@ -134,8 +134,11 @@ WITHOUT_EFFECT: Final = frozenset(
         *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
     }
 )
-"""The settings of clients with OAUTHBEARER. Such clients are refused, and with any other mechanism
-these settings have no effect on connections in Kafka either."""
+"""The client-side OAUTHBEARER settings, which are ignored.
+
+pykraft rejects OAUTHBEARER as a client's mechanism. With any other mechanism, these settings do not affect connections
+in Kafka either.
+"""
 
 ALL: Final = OBEYED | JAVA_CODE.keys() | REFUSED.keys() | WITHOUT_EFFECT
 

@@ -27,7 +27,7 @@ _CONTEXT_VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
     "TLSV1.2": ("TLSv1.2",),
     **dict.fromkeys(("SSLV3", "TLSV1", "TLSV1.1"), ()),
 }
-"""The versions that a client of Java enables by default, for each value of `ssl.protocol` in capitals."""
+"""Maps each upper-case value of `ssl.protocol` to the TLS versions that a Java client enables by default."""
 _TLS13_SUITES: Final = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256")
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 

@@ -96,7 +96,7 @@ class ZooKeeperSecurity(NamedTuple):
         return security
 
     def is_named(self, scheme: str, name: str) -> bool:
-        """Return whether an ACL entry applies to this client. With a certificate, any x509 entry is assumed to."""
+        """Return whether an ACL entry applies to this client. If it has a certificate, every x509 entry matches."""
         if scheme == "sasl":
             if isinstance(self.login, ZooKeeperKerberos):
                 return name in zookeeper_ids(self.login.client.principal)
