@@ -44,11 +44,11 @@ async def request_api_versions(
     software: tuple[str, str] = ("pykraft", "1"),
     is_undecodable: Callable[[Exception], bool] = lambda error: isinstance(error, ProtocolError),
 ) -> ApiVersionsResponseData:
-    """Send ApiVersions with `send(request, version)`, in `version` or else in the highest one that the node supports.
+    """Send ApiVersions with `send(request, version)`, falling back to older versions if the node rejects `version`.
 
-    A node rejects a version that is too new with a response in version 0 (KIP-511), which lists its versions.
-    `is_undecodable` recognises the error of a `send` that cannot decode it.
-    `software` is the client's name and version. Raises what `send` raises.
+    A node rejects a version that is too new with a version 0 response that lists its versions (KIP-511).
+    `is_undecodable` recognises the error that `send` raises if it cannot decode that response. Other errors of `send`
+    propagate. `software` is the client's name and version.
     """
     request = ApiVersionsRequestData(client_software_name=software[0], client_software_version=software[1])
     while version > 0:

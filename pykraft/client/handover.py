@@ -38,7 +38,7 @@ ELECTION_TIMEOUT_S: Final = 30.0
 """How long failed reads of the quorum's state are retried. Removing the leader causes an election."""
 CHANGE_TIMEOUT_MS: Final = 30_000
 RETRY_TIMEOUT_S: Final = 120.0
-"""How long one voter change is retried: a controller at an unreachable address times out for ever."""
+"""How long one voter change is retried. Without a limit, an unreachable controller would be retried forever."""
 _RETRIABLE: Final = frozenset(
     {
         ErrorCode.BROKER_NOT_AVAILABLE,
@@ -58,7 +58,7 @@ VoterChange: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData
 
 
 class Turn(StrEnum):
-    """Who makes the next step: the operator, this module, or the cluster itself."""
+    """Who performs the next step of a controller handover: the operator, pykraft, or the cluster itself."""
 
     YOURS = "yours"
     OURS = "ours"
@@ -77,8 +77,10 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class ClusterFacts(msgspec.Struct, frozen=True):
-    """The quorum as its leader at `address` describes it, and the committed metadata. `command_config` is the client
-    properties file for Kafka's tools, if the listener needs one."""
+    """The quorum's state, as reported by its leader at `address`, and the committed metadata.
+
+    `command_config` is the client properties file for Kafka's tools, if the listener needs one.
+    """
 
     address: str
     cluster_id: str

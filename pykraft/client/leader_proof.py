@@ -1,4 +1,4 @@
-"""Tells the leader of a quorum from a deposed one that has not resigned yet, as behind a network partition."""
+"""Distinguishes a quorum's real leader from a deposed one that has not resigned yet, as in a network partition."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 TRANSFER_TIMEOUT_S: Final = 300.0
 """The timeout of one fetch while the local copy is behind, which may include downloading a whole snapshot."""
 LEADER_WAIT_S_MAX: Final = 20.0
-"""How long a copy that is not yet current waits for a leader."""
+"""How long to wait for a quorum leader while the local log copy is still catching up."""
 PAUSE_S: Final = 0.1
 """The pause between fetches at the end of the log, since a leader with uncommitted records responds at once."""
 SEARCH_PAUSE_S: Final = 0.5
@@ -133,7 +133,10 @@ class LiveLog:
             thread.join()
 
     def wait(self) -> None:
-        """Block until the copy has changed since the last call, or `following` has failed. Raises its error."""
+        """Block until the local log copy has changed since the last call, or the `following` thread has failed.
+
+        After a failure, the next call raises that thread's error.
+        """
         if self.failure is not None and not self._changed.is_set():
             raise self.failure
         self._changed.wait()
@@ -217,7 +220,10 @@ class LiveLog:
             await trio.sleep(min(now - began, 1.0) if is_behind else PAUSE_S)
 
     async def _describe(self, node: NodeClient) -> None:
-        """Learn the cluster id and the other controllers. Kafka wants the permission Alter for that, so it may fail."""
+        """Get the cluster id and the other controllers' addresses with DescribeCluster.
+
+        Kafka requires the Alter permission for that. If it is denied, the request is not repeated.
+        """
         found = await describe_controllers(node) if self._may_describe else None
         if found is None:
             return

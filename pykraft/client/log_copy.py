@@ -33,19 +33,20 @@ from pykraft.protocol.messages.fetch_response import PartitionData
 COPY_BYTES_MAX: Final = 8 * 1024 * MIB
 SEGMENT_BYTES: Final = 64 * MIB
 EPOCHS_TRIED: Final = 16
-"""The number of epochs to try when requesting the leader's oldest snapshot, whose epoch is in no response."""
+"""How many epochs to guess when requesting the leader's oldest snapshot, since no response reports its epoch."""
 _NOTHING: Final = OffsetAndEpoch(0, 0)
 
 
 class CopyError(PykraftError):
-    """The copy cannot be continued, with this leader or with any other."""
+    """The local copy of the metadata log cannot be continued, whichever controller is the leader."""
 
 
 class LogCopy:
-    """Appends committed batches to segments in `directory`, with mode 600.
+    """Copies the leader's committed metadata batches to segment files in `directory`, with file mode 600.
 
-    With `has_history` the copy begins at the leader's oldest snapshot, otherwise at its newest. Any leader can continue
-    it. If the leader has deleted the next record, the copy begins again and its old files are removed.
+    With `has_history`, the copy begins at the leader's oldest snapshot, and otherwise at its newest. It can be
+    continued from another leader. If the leader has already deleted the next record, the copy starts over and its old
+    files are removed.
     """
 
     def __init__(self, directory: Path, *, has_history: bool) -> None:
@@ -57,7 +58,7 @@ class LogCopy:
         self._segment = directory / segment_name(0)
         self._leaders_start = 0
         self._newest = _NOTHING
-        """The leader's newest snapshot, as far as a response has named it."""
+        """The leader's newest snapshot, as last reported in a Fetch response."""
         self._lacks_newest = False
         self._beginnings = 0
 

@@ -80,7 +80,7 @@ def fetch_request(
 
 
 def set_replica(request: FetchRequestData, version: int, replica_id: int, replica_epoch: int = -1) -> None:
-    """Name the sender of a Fetch, in the field that `version` has for it."""
+    """Set the replica id of a Fetch request, in ReplicaId or in ReplicaState, depending on `version`."""
     if version >= REPLICA_STATE_SINCE:
         request.replica_id, request.replica_state = -1, ReplicaState(replica_id, replica_epoch)
     else:
@@ -102,7 +102,10 @@ def fetch_snapshot_request(
 
 
 def fetched_partition(response: FetchResponseData) -> PartitionData:
-    """Return the partition of a Fetch response, even with an error code of its own. Raises FetchError without one."""
+    """Return the partition of a Fetch response, without checking the partition's error code.
+
+    Raises FetchError if the response has a top-level error or no partition.
+    """
     partitions = [partition for topic in response.responses for partition in topic.partitions]
     _check("Fetch", response.error_code or (ErrorCode.NONE if partitions else ErrorCode.UNKNOWN_SERVER_ERROR))
     return partitions[0]
@@ -214,7 +217,7 @@ class LogReader:
         self.first_batches: list[BatchHeader] = []
         """The header of the first fetched batch of each leader epoch. Loading a snapshot clears the list."""
         self.batch: BatchHeader | None = None
-        """The header of the batch whose records `on_record` gets, and None for those of a snapshot."""
+        """The header of the batch that is being passed to `on_record`, or None while a snapshot is being read."""
         self.snapshot_end_offset = 0
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:

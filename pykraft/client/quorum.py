@@ -40,7 +40,7 @@ CONTROLLERS: Final = 2
 """The endpoint type of DescribeCluster that names controllers."""
 CONTROLLERS_SINCE_VERSION: Final = 1
 SEARCH_TIMEOUT_S_MAX: Final = 60.0
-"""The longest time that a controller gets to say whether it leads, however long its log may take to read."""
+"""The longest wait for one controller during a leader search, even if the timeout for reading the log is longer."""
 CLOSE_TIMEOUT_S: Final = 1.0
 """The timeout for closing a connection, which includes sending TLS's close_notify."""
 RECHECK_TIMEOUT_S: Final = 0.5
@@ -55,11 +55,11 @@ class NodeRequestError(PykraftError):
 
 
 class RejectedError(NodeRequestError):
-    """A node runs, and rejects pykraft's login or does not authorize its request."""
+    """A node is reachable, but has rejected pykraft's login or denied authorization for a request."""
 
 
 class _SilentError(NodeRequestError):
-    """A node has not responded within its time limit, as a frozen process or a host that drops packets."""
+    """A node has not responded in time, for example because its process is frozen or its host drops packets."""
 
 
 class _UnreachableError(NodeRequestError):
@@ -148,9 +148,9 @@ class NodeClient:
 async def connected(
     address: str, timeout_s: float, security: ClientSecurity | None = None
 ) -> AsyncIterator[NodeClient]:
-    """Connect to the node at `host:port`; `timeout_s` limits the connection, and then the whole block.
+    """Yield a connection to the node at `host:port`. Raises NodeRequestError.
 
-    Raises NodeRequestError.
+    `timeout_s` applies to connecting, and then again to the whole `with` block.
     """
     async with AsyncExitStack() as stack:
         node = await _open(stack, address, timeout_s, security)
@@ -228,10 +228,11 @@ async def connected_to_first(
 
 
 class LeaderSearch:
-    """Finds the leader among the controllers at `addresses` and those that they name, and begins with the last leader.
+    """Finds the quorum leader among the controllers at `addresses` and any other controllers that they report.
 
-    A rollback acts on "no leader", so that is reported only after every address has had its full limit. Later searches
-    do not wait that long for a silent address again while too many controllers are stopped to elect anyone.
+    The last known leader is tried first. A migration rollback relies on the result "no leader", so that is reported
+    only after every address has had its full timeout. Later searches use a short timeout for unresponsive addresses, as
+    long as too many controllers are stopped to elect a leader.
     """
 
     def __init__(self, addresses: Sequence[str], security: ClientSecurity | None = None) -> None:
@@ -252,7 +253,10 @@ class LeaderSearch:
 
     @asynccontextmanager
     async def connected(self, timeout_s: float) -> AsyncIterator[tuple[NodeClient, QuorumFacts]]:
-        """Connect to the leader; `timeout_s` limits each address, and then the block. Raises NodeRequestError."""
+        """Find the leader, and yield a connection to it and the quorum's state. Raises NodeRequestError.
+
+        `timeout_s` applies to each address, and then again to the whole `with` block.
+        """
         addresses = self.addresses
         failures: dict[str, NodeRequestError] = {}
 
@@ -339,9 +343,10 @@ async def describe_controllers(node: NodeClient) -> Controllers | None:
 async def call_election(
     addresses: Sequence[str], cluster_id: str, timeout_s: float, security: ClientSecurity | None = None
 ) -> None:
-    """Have the controllers at these addresses elect a leader while all of them run. Raises NodeRequestError.
+    """Trigger a leader election among these controllers without stopping any of them. Raises NodeRequestError.
 
-    The followers get an EndQuorumEpoch, as from a leader that resigns. The leader finds out from their Vote requests.
+    The followers are sent EndQuorumEpoch, as if the leader had resigned. The leader learns of the election from their
+    Vote requests.
     """
     async with connected_to_leader(addresses, timeout_s, security) as (_, facts):
         followers = [ReplicaKey(voter) for voter in facts.voters if voter != facts.leader_id]

@@ -19,11 +19,11 @@ T = TypeVar("T")
 async def first_success(
     addresses: Sequence[str], attempt: Callable[[str], Awaitable[T | None]], is_repeated: Callable[[str], bool]
 ) -> T | None:
-    """Try the addresses in order, and return the first result that is not None. An attempt may append to `addresses`.
+    """Call `attempt` for each address with staggered starts, and return the first result that is not None.
 
-    The next attempt begins when one fails, or after HEAD_START_S, while the earlier ones stay open. The result is None
-    only after every first attempt has ended by itself. Until then, an address that `is_repeated` is tried again
-    after each failure. Raises the error of an attempt.
+    The next attempt starts when one fails or after HEAD_START_S, while earlier ones keep running. Returns None once
+    every address has failed at least once. Until then, failed addresses for which `is_repeated` is true are retried. An
+    attempt may append to `addresses`, and its exceptions propagate.
     """
     outcomes: list[T | Exception] = []
     started: set[str] = set()

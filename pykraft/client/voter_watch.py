@@ -17,7 +17,7 @@ from pykraft.security.client import ClientSecurity
 TIMEOUT_S: Final = 30.0
 PAUSE_S: Final = 0.25
 FOLLOWING_MS: Final = 1_000
-"""A voter that has caught up within this time follows the leader."""
+"""A voter counts as following the leader if it was caught up at most this long ago."""
 _TIMESTAMPS_SINCE_VERSION: Final = 1
 
 
