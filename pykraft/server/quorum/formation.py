@@ -237,15 +237,19 @@ def _check_configured_voters(config: ControllerConfig, settings: NodeSettings, v
             "%s %s. As in Kafka the log decides, and the setting only helps to find the leader", VOTERS, mismatch
         )
         return
-    for each in config.controller_quorum_voters:
-        voter = voters.get(each.id)
-        if each.id != config.node_id and voter is not None and (each.host, each.port) not in voter.endpoints.values():
+    for configured_voter in config.controller_quorum_voters:
+        voter = voters.get(configured_voter.id)
+        if (
+            configured_voter.id != config.node_id
+            and voter is not None
+            and (configured_voter.host, configured_voter.port) not in voter.endpoints.values()
+        ):
             log.warning(
                 "%s has voter %d at %s, but the log has it at %s. Elections use the address in the log; the configured"
                 " one only helps to find the leader",
                 VOTERS,
-                each.id,
-                HostPort(each.host, each.port),
+                configured_voter.id,
+                HostPort(configured_voter.host, configured_voter.port),
                 ", ".join(str(HostPort(*address)) for address in voter.endpoints.values()),
             )
 
