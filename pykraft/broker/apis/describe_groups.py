@@ -37,11 +37,11 @@ def _place_error(
 async def handle(context: ClientContext, request: DescribeGroupsRequestData) -> DescribeGroupsResponseData:
     groups = [_find(context, group_id) for group_id in request.groups]
     if request.include_authorized_operations:
-        for each in groups:
-            if not each.error_code:
-                operations = authorized_operations(context.authorize, AclResourceType.GROUP, each.group_id)
+        for group in groups:
+            if not group.error_code:
+                operations = authorized_operations(context.authorize, AclResourceType.GROUP, group.group_id)
                 has_configs = context.services.config.release.has_group_configs
-                each.authorized_operations = operations if has_configs else operations & ~_CONFIG_OPERATIONS
+                group.authorized_operations = operations if has_configs else operations & ~_CONFIG_OPERATIONS
     return DescribeGroupsResponseData(groups=groups)
 
 

@@ -156,9 +156,9 @@ def _check(context: ClientContext, topic: str, topic_id: Uuid, entries: list[Par
         _check_partition(context, topic, index)
     except ApiError as error:
         return _Checked(topic, index, None, error)
-    for each in entries:
+    for entry in entries:
         try:
-            batch = only_batch(each.records or b"", context.api_version)
+            batch = only_batch(entry.records or b"", context.api_version)
         except ApiError as error:
             if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:
                 raise

@@ -79,13 +79,13 @@ class BrokerLifecycle:
         """Run one incarnation until its controlled shutdown ends. Raises SimulatedBrokerError if it cannot register."""
         broker = self._broker
         features = [
-            Feature(each.name, each.min_version, each.max_version)
-            for each in Release.from_text(broker.release).features
+            Feature(feature.name, feature.min_version, feature.max_version)
+            for feature in Release.from_text(broker.release).features
         ]
-        for each in features:
-            if broker.is_zk_broker and each.name == FEATURE_NAME:  # Only its inter.broker.protocol.version.
-                level = broker.inter_broker_protocol_level or each.max_supported_version
-                each.min_supported_version = each.max_supported_version = level
+        for feature in features:
+            if broker.is_zk_broker and feature.name == FEATURE_NAME:  # Only its inter.broker.protocol.version.
+                level = broker.inter_broker_protocol_level or feature.max_supported_version
+                feature.min_supported_version = feature.max_supported_version = level
         self._identity = BrokerIdentity(
             broker.broker_id,
             broker.cluster_id,

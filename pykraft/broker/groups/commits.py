@@ -52,10 +52,10 @@ async def commit_offsets(
     errors: list[ErrorCode] = []
     for topic in request.topics:
         name = topic_name(context, topic.name, topic.topic_id)
-        for each in topic.partitions:
-            errors.append(partition_error(context, name, each.partition_index))
+        for partition in topic.partitions:
+            errors.append(partition_error(context, name, partition.partition_index))
             if name is not None and not errors[-1]:
-                entries.append(((name, each.partition_index), value_of(each)))
+                entries.append(((name, partition.partition_index), value_of(partition)))
     if not context.services.config.release.has_new_group_coordinator:  # A repeated partition has its last offset.
         last = dict(entries)
         entries = [(name, last[name]) for name, _ in entries]

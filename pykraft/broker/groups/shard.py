@@ -73,13 +73,13 @@ class Shard:
         for batch in self.partition.batches():
             header, offsets = read_header(batch), dict[int, OffsetRecord]()
             if not header.is_control:
-                for each in decode_records(batch):
-                    if is_of_consumer_group(key := each.key or b""):
-                        of_consumer_groups[key] = each.value
-                    elif isinstance(record := decode_record(key, each.value), GroupRecord):
+                for log_record in decode_records(batch):
+                    if is_of_consumer_group(key := log_record.key or b""):
+                        of_consumer_groups[key] = log_record.value
+                    elif isinstance(record := decode_record(key, log_record.value), GroupRecord):
                         stored[record.key.group] = record.value
                     else:
-                        offsets[each.offset] = record
+                        offsets[log_record.offset] = record
             self.offsets.load(header, batch, offsets)
         for group_id, value in stored.items():
             if value is not None:

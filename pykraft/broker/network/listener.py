@@ -85,11 +85,11 @@ class BrokerListener:
         """Open the sockets of all listeners until the end of `stack`, and note their ports. Raises OSError."""
         self._served.clear()
         sockets = []
-        for each in self._broker.listener_addresses():
-            sockets.append(await trio.open_tcp_listeners(each.port, host=each.host))
+        for address in self._broker.listener_addresses():
+            sockets.append(await trio.open_tcp_listeners(address.port, host=address.host))
             for listener in sockets[-1]:
                 stack.enter_context(listener.socket)
-            each.port = sockets[-1][0].socket.getsockname()[1]
+            address.port = sockets[-1][0].socket.getsockname()[1]
         self._bound = [
             BoundListener(own, each, self.securities.get(each.name), self.principals.get(each.name, ANONYMOUS))
             for own, each in zip(sockets, self._broker.endpoints(), strict=True)

@@ -41,10 +41,10 @@ class SessionContent(NamedTuple):
     def complete(self, request: FetchRequestData) -> None:
         """Add the partitions that an incremental request does not list to its `topics`."""
         wanted: dict[_Key, FetchPartition] = {}
-        for each in (*self.requests[: self.length], request):
-            for topic in each.topics:
+        for fetch in (*self.requests[: self.length], request):
+            for topic in fetch.topics:
                 wanted.update(((topic.topic, topic.topic_id, one.partition), one) for one in topic.partitions)
-            for forgotten in each.forgotten_topics_data:
+            for forgotten in fetch.forgotten_topics_data:
                 for index in forgotten.partitions:
                     wanted.pop((forgotten.topic, forgotten.topic_id, index), None)
         request.topics = fetch_topics((name, topic_id, copy(each)) for (name, topic_id, _), each in wanted.items())

@@ -29,11 +29,11 @@ class Segment(msgspec.Struct, gc=False):
     def of(cls, base_offset: int, batches: Iterable[BatchHeader], like: Segment) -> Segment:
         """Build a segment from batch headers, with the creation and modification times of `like`."""
         segment = cls(base_offset, created_ms=like.created_ms, modified_ms=like.modified_ms)
-        for each in batches:
+        for header in batches:
             if not segment.size_bytes:
-                segment.first_ms = each.max_timestamp_ms
-            segment.size_bytes += each.size
-            segment.largest_ms = max(segment.largest_ms, each.max_timestamp_ms)
+                segment.first_ms = header.max_timestamp_ms
+            segment.size_bytes += header.size
+            segment.largest_ms = max(segment.largest_ms, header.max_timestamp_ms)
         return segment
 
     @property
