@@ -90,7 +90,7 @@ class SaslServerAuthenticator:
         try:
             if self._server is None:
                 raise LoginError("the client sent SaslAuthenticate before SaslHandshake")
-            answer = self._server.answer(message)
+            response = self._server.answer(message)
             self.session_ms = 0
             if self._server.identity is not None:
                 self._admit(self._server.identity, now_ms)
@@ -98,7 +98,7 @@ class SaslServerAuthenticator:
             self.failure = f"authentication with {self._mechanism or 'SASL'} failed: {error}"
             self.is_retriable = isinstance(error, RetriableLoginError)
             return None
-        return answer
+        return response
 
     def _admit(self, identity: Identity, now_ms: int) -> None:
         """Complete the authentication and set the session's expiry.
