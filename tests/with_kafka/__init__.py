@@ -1,1 +1,1 @@
-"""The tiers that need a JVM and Apache Kafka."""
+"""Tests that need a JVM and Apache Kafka."""

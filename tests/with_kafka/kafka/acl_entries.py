@@ -44,7 +44,7 @@ def entry_filter(
     operation: int = ANY,
     permission: int = ANY,
 ) -> DeleteAclsFilter:
-    """A filter for deletions; without arguments it matches everything."""
+    """Return a DeleteAcls filter. Without arguments it matches every ACL."""
     return DeleteAclsFilter(
         resource_type_filter=resource_type,
         resource_name_filter=name,
@@ -65,7 +65,7 @@ def describe_entries(
     operation: int = ANY,
     permission: int = ANY,
 ) -> DescribeAclsRequestData:
-    """A filter for descriptions; without arguments it matches everything."""
+    """Return a DescribeAcls request. Without arguments it matches every ACL."""
     return DescribeAclsRequestData(
         resource_type_filter=resource_type,
         resource_name_filter=name,

@@ -34,21 +34,24 @@ from tests.with_kafka.kafka.metadata_logs import WrittenLog
 
 READY_DEADLINE_S: Final = 60.0
 CATCH_UP_S: Final = 10.0
-"""Total time to wait, in one group of cases, for caches of configs, ACLs and tokens in Kafka's controller and in both
-brokers, which follow the log with a delay."""
+"""The total time that one group of cases may wait for lagging caches of configs, ACLs and tokens. Kafka's controller
+and both brokers update these caches from the metadata log with a delay.
+"""
 FOLLOWS_3_9: Final = {
     "acl of 'nobody'": "an entry whose principal cannot be read makes the authorizers of 3.6 fail",
     "acl of ''": "as above",
     "risky topic": "a topic's unclean.leader.election.enable counts; the controllers of 3.6 leave it alone",
     "alter partition v3: risky alone": "as above",
 }
-"""The cases that are compared only for release 3.9, because pykraft follows 3.9 where 3.6 differs, with reasons."""
+"""Maps the cases that are compared only on Kafka 3.9 to the reason. In these cases 3.6 and 3.9 differ, and pykraft
+behaves like 3.9.
+"""
 POLL_S: Final = 0.02
 
 
 @dataclass(frozen=True)
 class Release:
-    """A release of Kafka: that of Kafka's controller, of both brokers, and the one that pykraft runs as."""
+    """The Kafka release under test. Kafka's controller and both brokers run it, and pykraft emulates it."""
 
     version: str
 
@@ -63,7 +66,7 @@ class Release:
 
     @property
     def level(self) -> int:
-        """The highest metadata.version, at which its clusters begin."""
+        """The release's highest metadata.version, at which the test clusters start."""
         return self.of_pykraft.metadata_versions[-1]
 
     def latest(self, key: ApiKey) -> int:
@@ -83,7 +86,7 @@ class Cluster:
 
 @dataclass
 class Clusters:
-    """Kafka's and pykraft's cluster, which have got the same requests."""
+    """Two clusters that receive the same requests: one with Kafka's controller and one with pykraft."""
 
     release: Release
     cluster_id: str
@@ -94,7 +97,7 @@ class Clusters:
     patience_s: float = 0.0
 
     def differences(self, group: Iterable[Case]) -> list[str]:
-        """Sends each case to both; returns one line for each that they answer differently."""
+        """Send each case to both clusters, and return one line for each case whose responses differ."""
         self.patience_s = CATCH_UP_S
         return [difference for case in group if (difference := self._difference(case)) is not None]
 
@@ -123,7 +126,7 @@ class Clusters:
     def _compared(self, case: Case, theirs: Message | None, ours: Message | None) -> str | None:
         """Describe how the responses differ, or return None.
 
-        Error messages count only for 3.9, which pykraft's follow.
+        Error messages are compared only on Kafka 3.9, because pykraft uses that release's wording.
         """
         answers = [None if answer is None else to_json(answer, case.version) for answer in (theirs, ours)]
         shown = [None if answer is None else comparable(answer, case.left_out) for answer in answers]
@@ -200,7 +203,10 @@ def start(folder: Path, version: str, settings: Mapping[str, object]) -> Iterato
 
 @contextmanager
 def start_bare(folder: Path, level: str, settings: Mapping[str, object]) -> Iterator[Clusters]:
-    """Start Kafka's and pykraft's controller at the metadata.version `level`, and register a broker by requests."""
+    """Start Kafka's and pykraft's controller at the metadata.version `level`, without real brokers.
+
+    The test itself sends the requests that register a broker.
+    """
     cluster_id = new_cluster_id()
     # The release stays 3.9, like Kafka's: only the metadata.version is older.
     ours = {**settings, "inter.broker.protocol.version": level}

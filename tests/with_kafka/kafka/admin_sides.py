@@ -136,7 +136,7 @@ class ServedSide:
         return answer
 
     def ask_at_once(self, runs: Sequence[Sequence[Case]]) -> list[tuple[Case, Message]]:
-        """Send each run of cases on its own connection before reading any response. Return (case, response) pairs."""
+        """Send each sequence of cases on its own connection, then read the responses. Return (case, response) pairs."""
         with ExitStack() as stack:
             sent = []
             for run in runs:

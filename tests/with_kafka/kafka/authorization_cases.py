@@ -1,4 +1,4 @@
-"""Requests of principals with different rights, which pykraft and Apache Kafka's controller must answer alike."""
+"""Requests from principals with different ACLs, to compare pykraft's responses with those of Kafka's controller."""
 
 from __future__ import annotations
 
@@ -83,7 +83,9 @@ from tests.with_kafka.kafka.acl_entries import (
 from tests.with_kafka.kafka.case import BROKER_ID, Answers, Case
 
 PRINCIPALS = ("User:alice", "User:bob", "User:denied", "User:operator", "User:root", "Group:alice")
-"""The principals, in order: with topic rights, with none, with DENY ACLs, with cluster rights, super user, group."""
+"""The principals that send requests. `alice` has topic permissions, `bob` has none, `denied` has DENY ACLs, `operator`
+has cluster permissions, and `root` is a super user.
+"""
 TOPICS = ("orders", "payments", "shared", "open", "hosted", "hosted6")
 """The topics that ACLS refers to, and `open`, which has no ACL."""
 OWN_TOPICS = ("a-by-id", "a-by-name", "open-by-id", "open-by-name")
@@ -134,7 +136,7 @@ def create_acls(creations: tuple[AclCreation, ...]) -> CreateAclsRequestData:
 
 
 def probe_acl(number: int) -> AclCreation:
-    """Return an ACL with which `probe` detects that the ACLs created along with it are in force."""
+    """Return a marker ACL to create along with others. The request from `probe` shows when it has taken effect."""
     return entry("User:probe", ALTER, name=f"probe-{number}", permission=DENY)
 
 
@@ -151,7 +153,7 @@ def topics() -> Case:
 
 
 def forwarded_cases(round_name: str) -> Iterator[Case]:
-    """Every API that a broker forwards, from every principal."""
+    """Yield a request of every API that a broker forwards, from every principal."""
     for principal in PRINCIPALS:
         for name, request, version in (*_topic_requests(), *_cluster_requests(), *_token_requests(principal)):
             yield Case(f"{round_name}, {principal}: {name} v{version}", request, version, principal)
@@ -290,7 +292,7 @@ def direct_cases(round_name: str) -> Iterator[Case]:
 
 
 def broker_cases() -> Iterator[Case]:
-    """Requests that only brokers and controllers send, after User:ANONYMOUS has lost the right to them."""
+    """Yield requests that only brokers and controllers send, for use after User:ANONYMOUS has lost CLUSTER_ACTION."""
     fetched = [FetchTopic(topic="t", partitions=[FetchPartition(partition=0)])]
     requests: list[tuple[Message, int]] = [
         (FetchRequestData(topics=fetched, max_wait_ms=0), 12),

@@ -1,6 +1,7 @@
-"""Requests about brokers and about partitions on several of them: one real broker, and stand-ins.
+"""Requests about brokers and replicated partitions, for a cluster with one real broker and several stand-ins.
 
-Stand-ins have no process: these requests register them, send their heartbeats and act as partition leaders.
+A stand-in is a broker without a process: these requests register it, send its heartbeats and act for it as a partition
+leader.
 """
 
 from __future__ import annotations
@@ -99,7 +100,7 @@ def _feature_ranges(release: Release) -> list[tuple[str, int, int]]:
 
 
 def registration_cases(release: Release, cluster_id: str) -> Iterator[Case]:
-    """Refused and accepted registrations; STAND_INS and FENCED are registered at the end."""
+    """Yield valid and invalid registrations, after which the brokers in STAND_INS and FENCED are registered."""
     version = release.latest(ApiKey.BROKER_REGISTRATION)
 
     def case(name: str, request: BrokerRegistrationRequestData, at: int = version) -> Case:
@@ -421,7 +422,10 @@ def _may_go(answer: Message) -> bool:
 
 
 def seen_by_brokers(when: str) -> Iterator[Case]:
-    """Yield Metadata and DescribeCluster requests to the real broker. Their random controller id is not compared."""
+    """Yield Metadata and DescribeCluster requests to the real broker.
+
+    The controller id in the responses is random, so it is not compared.
+    """
     left_out = LEFT_OUT | {"controllerId"}
     every_topic = MetadataRequestData(topics=None, allow_auto_topic_creation=False)
     yield Case(f"metadata {when}", every_topic, 12, through_broker=True, left_out=left_out)

@@ -36,7 +36,7 @@ from tests.support import waiting
 
 DEADLINE_S = 150.0
 ELECTION_S = 4.0
-"""How long a partition without a leader is watched after its last replica of the ISR has left the cluster."""
+"""How long to wait for an unclean election after a partition has lost its last in-sync replica."""
 PROBED = "probed"
 """The topic on which failover is probed. An unclean election may truncate it."""
 MESSAGES = 20
@@ -75,7 +75,7 @@ class BuiltCluster:
     # -- the hosts -------------------------------------------------------------------------------------------------
 
     def install(self, node_id):
-        """Give a stopped node the release in `versions`."""
+        """Set up a stopped node to run the Kafka release `self.versions[node_id]` at its next start."""
         name = f"{'controller' if node_id == CONTROLLER else 'broker'}-{node_id}"
         folder = self.lab.folder / name
         arguments = [str(folder / "server.properties")]
@@ -105,7 +105,7 @@ class BuiltCluster:
         ]
 
     def adopt(self, path: Path, operator):
-        """Replace the commands of a new plan by calls of the address `operator`, and shorten the plan's waits."""
+        """Edit a new migration plan so that its commands call the URL `operator` and its waiting periods are zero."""
         self._path, self._plan = path, read_plan(path)
         text = re.sub(
             r"(?m)^(format|restart|stop|check) = ('''[\s\S]*?'''|\"\"\"[\s\S]*?\"\"\"|.*)$",
@@ -144,7 +144,7 @@ class BuiltCluster:
         tools.run(tools.STORAGE, "format", *arguments, *options, version=self.versions[node_id])
 
     def replace_broker(self, id_):
-        """Give a broker empty disks, and start it with its present file."""
+        """Restart a broker with empty log directories and its current server.properties."""
         self.nodes[id_].stop()
         for directory in self.blueprint.log_directories(id_, self.places):
             shutil.rmtree(directory)
@@ -164,7 +164,7 @@ class BuiltCluster:
         self.wait_in_sync()
 
     def add_stray_znodes(self):
-        """Create the blueprint's stray broker config znode, if it has one. No broker can start while that exists."""
+        """Create a stray broker config znode if the generated cluster calls for one. It keeps brokers from starting."""
         if "named-broker" in self.blueprint.changes:
             self._in_zookeeper(lambda client: client.create(NAMED_BROKER, b'{"version":1,"config":{}}'))
 
@@ -197,7 +197,7 @@ class BuiltCluster:
             client.close()
 
     def set_quota(self, rate):
-        """Set the only quota of a client id, or remove it for None."""
+        """Set producer_byte_rate, the only quota of one test client id. A `rate` of None removes it."""
         change = quotas.OpData("producer_byte_rate", float(rate or 0), rate is None)
         request = quotas.AlterClientQuotasRequestData(
             [quotas.EntryData([quotas.EntityData("client-id", "a b")], [change])]
@@ -250,9 +250,10 @@ class BuiltCluster:
         assert end.result(DEADLINE_S).offset == self.written
 
     def under_faults(self, *, kills):
-        """Silence the leader of PROBED. Then silence the new leader, the last replica in sync, and revive the old one.
+        """Measure the failover time of the topic PROBED, and find out whether an unclean election takes place.
 
-        With `kills` the cluster is left with one broker. Otherwise the brokers are paused, which spares two starts.
+        This takes down the leader, then its successor (the last in-sync replica), and brings the first back. With
+        `kills` the brokers are killed, and one stays down. Otherwise they are paused, which saves two starts.
         """
         self.wait_in_sync()
         first = self._view(BROKERS[0])[1][PROBED].leader_id

@@ -1,6 +1,6 @@
-"""A request that pykraft and Apache Kafka's controller must answer alike, and the requests that prepare a cluster.
+"""Defines `Case`, a request that is sent to both pykraft and Kafka, and the requests that prepare a cluster.
 
-The requests themselves are in the modules called `*_cases`, each about one part of what a controller does.
+The cases themselves are in the `*_cases` modules, one for each area of the controller.
 """
 
 from __future__ import annotations
@@ -30,10 +30,11 @@ Answers = Mapping[str, Message]
 
 @dataclass(frozen=True)
 class Case:
-    """A request, or a function that builds it from the earlier answers; with `principal` it is sent in an Envelope.
+    """A request to which pykraft and Kafka's controller must give the same response.
 
-    With `through_broker` it is sent to the broker, which forwards it or answers itself. `left_out` are the fields of
-    the answer that may differ. The request is repeated `until` this condition holds for the answer.
+    `request` may be a function that builds it from earlier responses. With `principal` it is sent in an Envelope, and
+    with `through_broker` it goes to the broker, which forwards or handles it. `left_out` lists the response fields that
+    may differ. With `until`, the request is repeated until the response meets that condition.
     """
 
     name: str

@@ -66,11 +66,14 @@ def error_texts(value: Any) -> list[tuple[int, str | None]]:
 
 
 def text_difference(theirs: Any, ours: Any) -> str | None:
-    """The first error message of pykraft's that does not begin with Kafka's, in answers that are equal otherwise."""
+    """Describe the first pykraft error message that does not start with Kafka's message, or return None.
+
+    The two responses must be equal apart from their messages.
+    """
     for (code, kafkas), (_, own) in zip(error_texts(theirs), error_texts(ours), strict=True):
         if code == ErrorCode.NONE or kafkas == "" or (kafkas is None and code == ErrorCode.UNKNOWN_SERVER_ERROR):
             continue
-        # Without a message clients show that of the code.
+        # Without a message, clients show the error code's default message.
         begin = DEFAULT_MESSAGES.get(ErrorCode(code)) if kafkas is None else kafkas
         is_replaced = any(re.search(pattern, kafkas or "") for pattern in OWN_TEXTS)
         if not is_replaced and own != kafkas and (begin is None or own is None or not own.startswith(begin)):
@@ -79,12 +82,12 @@ def text_difference(theirs: Any, ours: Any) -> str | None:
 
 
 def key_text(value: Any) -> str:
-    """A text that is the same for equal values."""
+    """Return a value as JSON with sorted keys, for sorting and comparing."""
     return json.dumps(value, sort_keys=True)
 
 
 def error_codes(value: Any) -> Iterator[int]:
-    """Every error code in the JSON of an answer."""
+    """Return every error code in a JSON response."""
     if isinstance(value, dict):
         for key, part in value.items():
             if key == "errorCode":
@@ -97,7 +100,7 @@ def error_codes(value: Any) -> Iterator[int]:
 
 
 def leaves(value: Any, path: str = "") -> set[str]:
-    """The smallest parts of an answer with their paths, to show how two answers differ."""
+    """Flatten a JSON response into "path value" strings, to show how two responses differ."""
     if isinstance(value, list) and any(isinstance(part, list | dict) for part in value):
         return {leaf for part in value for leaf in leaves(part, path)}
     if isinstance(value, dict) and any(isinstance(part, list | dict) and part for part in value.values()):
@@ -106,6 +109,6 @@ def leaves(value: Any, path: str = "") -> set[str]:
 
 
 def shown_difference(theirs: Any, ours: Any) -> str:
-    """The parts that only one of two answers has."""
+    """Describe the values that occur in only one of two responses."""
     only_theirs, only_ours = leaves(theirs), leaves(ours)
     return f"Kafka {sorted(only_theirs - only_ours)[:9]}, pykraft {sorted(only_ours - only_theirs)[:9]}"

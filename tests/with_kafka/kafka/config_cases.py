@@ -1,4 +1,4 @@
-"""Configs of topics, brokers, client metrics and groups: their values, who may have them, changes, descriptions."""
+"""Requests that validate, alter and describe the configs of topics, brokers, client metrics and groups."""
 
 from __future__ import annotations
 
@@ -224,7 +224,7 @@ def resource_cases() -> Iterator[Case]:
 
 
 def config_change_cases() -> Iterator[Case]:
-    """Changes of configs, each followed by a description."""
+    """Yield requests that alter configs, each followed by DescribeConfigs, and other requests that return configs."""
     for index, resources in enumerate(CONFIG_CHANGES):
         yield Case(f"config change {index}", incremental_change(*resources), index % 2)
         yield Case(f"topics after change {index}", description((TOPIC, "t1"), (TOPIC, "t2")), 4)

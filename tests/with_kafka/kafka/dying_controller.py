@@ -1,7 +1,7 @@
-"""`pykraft` that kills itself at one exact moment: dying_controller.py MOMENT [pykraft's arguments].
+"""Runs `pykraft` and kills it at an exact moment. Usage: dying_controller.py MOMENT [pykraft's arguments].
 
-MOMENT is a state of the migration driver: it dies on entering it. Or COPYING: it dies when part of the copy is on disk
-and its transaction is still open.
+If MOMENT is a state of the migration driver, the process dies on entering that state. If it is COPYING, the process
+dies when part of ZooKeeper's metadata is in the log and the transaction is still open.
 """
 
 from __future__ import annotations

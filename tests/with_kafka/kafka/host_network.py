@@ -1,4 +1,4 @@
-"""Hosts with names, each a network namespace on one bridge. Use this only in a process that ISOLATED has started."""
+"""Simulates named hosts as network namespaces on one bridge. Use it only in a process started with `ISOLATED`."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ import pytest
 from pykraft.lab.process import Process
 
 ISOLATED = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
-"""Runs a command with a network, mounts and processes of its own, which all end with it."""
+"""The command prefix that runs a program in its own network, mount and PID namespaces, which end with it."""
 SUBNET = "10.77.0"
 
 

@@ -32,14 +32,14 @@ LEFT_OUT: Final = frozenset({"brokerEpoch", "epoch", "port", "offset"})
 
 @dataclass(frozen=True)
 class WrittenBatch:
-    """The records of a batch as sorted text without offsets, and where in the file it begins."""
+    """A batch of the metadata log: its position in the file, and its records as sorted text without offsets."""
 
     position: int
     records: tuple[str, ...]
 
 
 class WrittenLog:
-    """The log of a controller in `folder` that has one segment and no snapshot."""
+    """Reads a controller's metadata log in `folder`. The log must have one segment and no snapshot."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / SEGMENT
@@ -66,7 +66,7 @@ class WrittenLog:
         return comparable(_named(image_to_json(image), self._names()), LEFT_OUT)
 
     def batches(self, position: int = 0) -> list[WrittenBatch]:
-        """The batches from `position` on that have other records than NoOp records."""
+        """Return the batches from the file position `position` on, without their NoOp records. Skip empty batches."""
         names = self._names()
         batches = []
         for start, records in self._records():

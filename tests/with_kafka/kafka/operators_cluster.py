@@ -1,4 +1,4 @@
-"""Real brokers with files such as operators have: generated ids, a chroot, SASL, ACLs, two disks and policies."""
+"""Real brokers with production-like settings: generated ids, a chroot, SASL, ACLs, two disks and policies."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def java_login(user: str) -> dict[str, str]:
 
 
 class OperatorsCluster:
-    """Three running brokers, and a host for one controller. `operate` executes the commands of an adopted plan."""
+    """Three running brokers, and a host for one controller. `operate` executes the migration plan's commands."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -135,7 +135,7 @@ class OperatorsCluster:
         ]
 
     def adopt(self, path: Path, operator: str) -> None:
-        """Replace the commands of a new plan by calls of the address `operator`, and shorten the plan's waits."""
+        """Edit a new migration plan so that its commands call the URL `operator` and its waiting periods are zero."""
         self._path, self._plan = path, read_plan(path)
         text = re.sub(
             r"(?m)^(format|restart|stop|check) = .*$",

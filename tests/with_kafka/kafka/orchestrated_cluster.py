@@ -1,4 +1,4 @@
-"""A cluster of real brokers in ZooKeeper mode, with a plan whose commands a test carries out."""
+"""A cluster of real brokers in ZooKeeper mode, with a migration plan whose commands the test process executes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support import operating, waiting
 TOPIC: Final = "orders"
 PARTITIONS: Final = 4
 RATE: Final = 20
-"""Messages a second. With 100, five brokers spend as much processor time on them as on their restarts."""
+"""Messages produced per second. At 100, five brokers use as much CPU time for messages as for their restarts."""
 FIRST_CONTROLLER: Final = 3000
 DEADLINE_S: Final = 120.0
 LOOK_PAUSE_S: Final = 0.2
@@ -33,10 +33,10 @@ until = partial(waiting.until, deadline_s=DEADLINE_S)
 
 
 class Cluster:
-    """Brokers of a release in ZooKeeper mode, and controllers that have not run yet.
+    """Running ZooKeeper-mode brokers, and KRaft controllers that have not been started yet.
 
-    Each topic has `replication` replicas, all but one of which have to be in sync. `on_restart` gets the id of a node
-    that was restarted, before the command of the plan ends; `formats` are the controllers that were formatted.
+    Each topic has `replication` replicas, all but one of which must be in sync. `on_restart` is called with the id of a
+    restarted node before the migration plan's command returns. `formats` lists the formatted controllers.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class Cluster:
         self.create(TOPIC)
 
     def operate(self, action: str, node_id: int) -> bool:
-        """Carry out a command of the plan."""
+        """Execute a command of the migration plan, such as `restart`, on a node. Return whether it succeeded."""
         is_done = self.nodes.operate(action, node_id)
         if action == "restart":
             self.on_restart(node_id)
@@ -94,7 +94,7 @@ class Cluster:
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """Fails at the end when a partition had fewer replicas in sync than producers with acks=all need."""
+        """Watch the ISRs during the block, and fail afterwards if any fell below min.insync.replicas."""
         seen, below, is_over = set[str](), dict[str, str](), threading.Event()
 
         def watch() -> None:
@@ -132,7 +132,7 @@ def isrs(topics: dict[str, Any]) -> dict[str, list[int]]:
 
 @contextmanager
 def orchestrated(directory: Path, plan: Path, version: str = jars.DEFAULT_VERSION, **options: Any) -> Iterator[Cluster]:
-    """A cluster in `directory` and its `plan`; the options are those of `Cluster`."""
+    """Yield a running `Cluster`, created with `options`, and write its migration plan to the file `plan`."""
     made: list[Cluster] = []
 
     def act(action: str, node_id: int) -> bool:

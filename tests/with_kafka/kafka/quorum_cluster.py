@@ -91,7 +91,7 @@ class Cluster:
         return [node.address for node in self.quorum.nodes.values()]
 
     def kill_leader(self) -> None:
-        """Kill the active controller, create a topic without it, and restart it until it has caught up."""
+        """Kill the active controller, create a topic while it is down, restart it, and wait until it has caught up."""
         killed = self.quorum.kill_leader()
         self.create_topic(f"without-{killed}-{time.monotonic_ns()}")
         self.quorum.restart(killed)
@@ -99,14 +99,15 @@ class Cluster:
     def elect(self, make: str) -> None:
         """Make a controller of the implementation `make` the leader of a quorum of three.
 
-        Killing the leader is not enough, since either follower can win. So the rivals fall behind first.
+        Killing the leader is not enough, since either follower can win. So followers of another implementation are
+        first paused until their logs lag.
         """
         quorum = self.quorum
         while quorum.makes[leader := quorum.wait_leader()] != make:
             rivals = [node for id_, node in quorum.nodes.items() if id_ != leader and quorum.makes[id_] != make]
             for rival in rivals:
                 rival.process.pause()
-            for _ in range(2):  # The first may be the answer to a Fetch that was under way.
+            for _ in range(2):  # A pending Fetch may still deliver the first topic to a paused follower.
                 self.create_topic(f"ahead-{time.monotonic_ns()}")
             quorum.nodes[leader].kill()
             for rival in rivals:
@@ -119,7 +120,7 @@ class Cluster:
 
     @contextmanager
     def creating_topics(self) -> Iterator[list[str]]:
-        """Another thread creates topic after topic while the block runs; gives those that were acknowledged."""
+        """Keep creating topics in another thread during the block. Yield the growing list of acknowledged topics."""
         created: list[str] = []
         ended = threading.Event()
 
@@ -138,6 +139,6 @@ class Cluster:
             creating.result()
 
     def registrations(self) -> tuple[set[str], int]:
-        """The topics, and the epoch of the broker."""
+        """Return the topic names and the broker's epoch, as the active controller sees them."""
         image = facts_when(self.controllers, "a controller leads").image
         return set(image.topics_by_name), image.brokers[BROKER_ID].epoch

@@ -1,7 +1,7 @@
-"""Requests that are in flight at once, over several connections, half of them through the broker.
+"""Races: concurrent requests over several connections, half of which go through the broker.
 
-Their order is undefined, so only the set of answers must be equal. When the requests of one race differ, the answers of
-each side must be possible for some order of the requests.
+Their order is undefined, so Kafka's and pykraft's responses are compared regardless of order. If a race mixes different
+requests, each cluster's responses must be consistent with some serial order.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from tests.with_kafka.kafka.topic_cases import TIMEOUT_MS, creation, topic
 
 CONNECTIONS = 8
 RACER = 30
-"""The id of a broker that only races use."""
+"""The id of the broker that the concurrent requests register and unregister. No other case uses it."""
 
 Shown = Any
 """A response as JSON, without the fields that may differ between clusters."""
@@ -59,10 +59,11 @@ Outcomes = list[tuple[Case, Shown]]
 
 @dataclass(frozen=True)
 class Race:
-    """Requests in flight at once: a run of them for each connection.
+    """A set of concurrent requests. `runs` holds one sequence of requests for each connection.
 
-    Without `is_possible` the sets of answers of both sides must be the same; with it each side's answers and the image
-    after them must pass. `before` and `after` are sent one by one, and must be answered alike.
+    By default, Kafka and pykraft must give the same responses in any order. If `is_possible` is given, it checks each
+    cluster's responses and resulting image instead. The cases in `before` and `after` are sent one at a time, and must
+    get equal responses.
     """
 
     name: str
@@ -280,7 +281,7 @@ def _moves_come_and_go(outcomes: Outcomes, image: MetadataImage) -> bool:
 
 
 def differences(clusters: Clusters, race: Race) -> list[str]:
-    """Runs a race on both sides; returns one line for each unexpected result."""
+    """Send a race's concurrent requests to Kafka and to pykraft, and return one line for each unexpected result."""
     found = clusters.differences(race.before)
     outcomes: dict[str, Outcomes] = {}
     for name, cluster in (("Kafka", clusters.kafka), ("pykraft", clusters.pykraft)):

@@ -1,8 +1,7 @@
-"""`pykraft` that writes down what it sends ZooKeeper-mode brokers about a topic: recording_controller.py FILE TOPIC
-[pykraft's arguments].
+"""Runs `pykraft` and records what it sends to ZooKeeper-mode brokers about one topic.
 
-One JSON line for each UpdateMetadata and LeaderAndIsr request with that topic, when the broker has answered it: which
-broker was sent which leaders and epochs.
+Usage: recording_controller.py FILE TOPIC [pykraft's arguments]. Once a broker has responded to an UpdateMetadata or
+LeaderAndIsr request for TOPIC, FILE gets a JSON line with the broker, the leaders and the epochs.
 """
 
 from __future__ import annotations

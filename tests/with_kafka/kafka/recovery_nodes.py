@@ -31,7 +31,7 @@ TOOLS = {
 
 
 def run_printed(text, tool, version, **variables):
-    """Run each line of printed steps that calls one of Kafka's tools."""
+    """Run each line of the recovery instructions `text` that calls the Kafka script `tool`."""
     lines = re.findall(rf"^{tool} (.*)", text, re.MULTILINE)
     assert lines, f"no step has {tool}"
     for line in lines:
@@ -40,7 +40,10 @@ def run_printed(text, tool, version, **variables):
 
 @contextmanager
 def recovery_nodes(tmp_path, version, *, is_dynamic=False, settings=None):
-    """Yield running nodes. Their files are not in `tmp_path`, which no other user may enter, but their logs are."""
+    """Start three Kafka nodes, and yield them.
+
+    Their process logs go to `tmp_path`. Their data goes elsewhere, because other users cannot access `tmp_path`.
+    """
     jars.ensure(version)
     with tempfile.TemporaryDirectory(prefix="pykraft-recovery-") as work, ExitStack() as stack:
         Path(work).chmod(0o755)

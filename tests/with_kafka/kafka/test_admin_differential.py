@@ -1,17 +1,18 @@
-"""pykraft compared with Apache Kafka's controller of 3.9.1, each with one real broker of the same release;
-in the nightly profile also with those of 3.6.2 and of 4.0.2 to 4.4.0.
+"""Compares pykraft with Apache Kafka's controller, each with one real broker of the same release.
 
-The same requests get the same answers, write the same records and give the same image, whether they are sent to the
-controller's listener or through the broker, one by one or many at once. Error messages of pykraft begin with Kafka's.
-Documentation, random ids, ports and times are left out of the comparison.
+Every build tests 3.9.1. The nightly profile adds 3.6.2 and 4.0.2 to 4.4.0.
 
-Where pykraft follows 3.9 while it runs as release 3.6 is listed in FOLLOWS_3_9. Left out of the script, because pykraft
-differs from Kafka on purpose:
+The same requests must produce the same responses, records and image, whether they go to the controller's listener or
+through the broker, one by one or concurrently. pykraft's error messages must begin with Kafka's. Documentation, random
+ids, ports and times are not compared.
 
-- A request for too many partitions of a topic that exists: Kafka answers UNKNOWN_SERVER_ERROR and creates 10 000.
-- A new target for a partition that moves already, when the target adds or removes nothing by itself: Kafka keeps the
-  replicas that the old one was adding or removing, and ends with them.
-- Requests after one with too many ACLs was refused: Kafka treats these ACLs as existing (so this one comes last).
+FOLLOWS_3_9 lists the cases in which pykraft behaves like 3.9 even when it emulates 3.6. These requests are not tested,
+because pykraft intentionally differs from Kafka:
+
+- Adding too many partitions to an existing topic. Kafka returns UNKNOWN_SERVER_ERROR and creates 10,000.
+- Changing an ongoing reassignment to a target that itself adds or removes no replica. Kafka keeps the old
+  reassignment's adding or removing replicas, and completes with them.
+- Any request after a rejected CreateAcls with too many ACLs. Kafka treats those ACLs as existing, so it is sent last.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""On separate hosts, a controller advertises what Kafka's does. The test runs this module in namespaces."""
+"""On separate hosts, pykraft advertises the same addresses as Kafka's controller.
+
+The test runs this module as a program, with network namespaces as hosts.
+"""
 
 import shutil
 import socket
@@ -32,7 +35,9 @@ PORTS = {"CONTROLLER": 9093, "BROKERS": 9094}
 """The ports of the controller's listeners. Brokers use the second, unless the controller joins an existing quorum."""
 BOUND_HOSTS = {"empty": "", "wildcard": "0.0.0.0", "name": "{host}"}
 QUORUMS = {"standalone": "3.9.1", "initial-controllers": "3.9.1", "no-initial-controllers": "4.4.0", "static": "3.9.1"}
-"""The release for each way to format. In 3.9.1, only a leader updates its entry in the voter set."""
+"""The Kafka release to test for each way of formatting the quorum. In 3.9.1, only a leader updates its entry in the
+voter set.
+"""
 COMMON = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,BROKERS:PLAINTEXT"}
 
 
@@ -75,7 +80,10 @@ class Site:
         self.data.rename(self.directory / "formatted")
 
     def observe(self, controller):
-        """Return the addresses on the first host, and after a restart on the second. A broker must join on both."""
+        """Run the controller on one host and then on another, and return its advertised addresses on each.
+
+        A broker must be able to register both times.
+        """
         shutil.rmtree(self.data, ignore_errors=True)
         shutil.copytree(self.directory / "formatted", self.data)
         if self.joins:
@@ -142,7 +150,10 @@ class Site:
             return await leader.ask(request, response_type)
 
     async def add_voter(self):
-        """Add the controller by its IP address, which it then has to replace with its own endpoints."""
+        """Add the controller as a voter under its IP address, and return whether the quorum has two nodes.
+
+        The controller is then expected to replace that address with its advertised endpoints.
+        """
         key = ReplicaKey(TESTED_ID, read_meta_properties(self.data / str(TESTED_ID)).directory_id)
         voter = VoterNode(key, {"CONTROLLER": (socket.gethostbyname(self.host), PORTS["CONTROLLER"])})
         await self.send(add_raft_voter(CLUSTER_ID, voter), AddRaftVoterResponseData)

@@ -40,13 +40,13 @@ HOSTS: Final = ("10.0.0.9", "10.0.0.8", "fd00::9", "fd00::8", "::ffff:10.0.0.9")
 
 @dataclass
 class Sides:
-    """Both controllers, which have got the same requests."""
+    """Kafka's controller and pykraft, which receive the same requests."""
 
     kafka: ServedSide
     pykraft: ServedSide
 
     def differences(self, group: Iterable[Case]) -> list[str]:
-        """Sends each case to both; returns one line for each that they answer differently."""
+        """Send each case to both controllers, and return one line for each case whose responses differ."""
         found = []
         for case in group:
             theirs, ours = (_shown(case, side.ask(case)) for side in (self.kafka, self.pykraft))
@@ -55,7 +55,7 @@ class Sides:
         return found
 
     def establish(self, number: int, acls: tuple[AclCreation, ...], principal: str | None) -> None:
-        """Create entries and wait until they are in force on both sides."""
+        """Create ACLs on both controllers, and wait until they take effect."""
         request = cases.create_acls((*acls, cases.probe_acl(number)))
         for side in (self.kafka, self.pykraft):
             assert _codes(side, Case("acls", request, 3, principal)) == {ErrorCode.NONE}
@@ -146,7 +146,7 @@ def test_wildcard_topic_acls_apply_as_in_kafka(sides: Sides) -> None:
 
 
 def test_broker_requests_without_cluster_action_are_rejected_as_in_kafka(sides: Sides) -> None:
-    """Runs last: from here on no request from a broker is served, not even one forwarded for a super user."""
+    """This test must run last: afterwards the controllers reject every broker request, even a super user's Envelope."""
     for side in (sides.kafka, sides.pykraft):
         assert _codes(side, Case("removal", cases.delete_anonymous(), 3, "User:root")) == {ErrorCode.NONE}
         _wait_for(side, cases.heartbeat(), ErrorCode.CLUSTER_AUTHORIZATION_FAILED)

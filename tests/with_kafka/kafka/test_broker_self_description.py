@@ -1,4 +1,4 @@
-"""A broker lists the APIs, describes its layout and responds to the oldest versions as Kafka's of its release does."""
+"""pykraft's broker matches Kafka's in its API versions, its config sources and its responses to the oldest versions."""
 
 from contextlib import closing
 
@@ -30,7 +30,7 @@ def described(side):
 
 
 def oldest_versions(side):
-    """Return the responses to the versions that only releases before 4.0 have."""
+    """Send requests in API versions that Kafka 4.0 removed, and return the responses."""
 
     def list_offsets(**wanted):
         topics = [{"name": "t", "partitions": [wanted]}]

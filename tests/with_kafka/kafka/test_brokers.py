@@ -1,6 +1,6 @@
-"""Real KRaft brokers with pykraft: from their registration to a kill, and with pykraft itself killed.
+"""Tests real KRaft brokers with pykraft as their controller, from registration to killed brokers and controllers.
 
-One cluster of two 3.9.1 brokers serves all tests of this module; a producer and a consumer run all the while.
+All tests share one cluster of two 3.9.1 brokers, with a producer and a consumer running throughout.
 """
 
 from __future__ import annotations
@@ -227,10 +227,10 @@ def test_kafkas_storage_tool_and_metadata_shell_read_the_data_directory(cluster:
 
 
 def look_with_shell(data: Path, *paths: str) -> str:
-    """What Kafka's shell shows of a log; it is started again until it finds all `paths`.
+    """Return the output of `cat PATHS` in kafka-metadata-shell, and retry until the shell finds all `paths`.
 
-    It may answer from the part of the log that it has applied so far, and it waits for ever when it has applied the log
-    before it knows where that ends (MetadataShell.waitUntilCaughtUp, SnapshotFileReader.ShutdownEvent).
+    The shell may respond before it has loaded the whole log. It also hangs if it finishes loading before it learns the
+    log's end (MetadataShell.waitUntilCaughtUp, SnapshotFileReader.ShutdownEvent).
     """
     (segment,) = data.glob("__cluster_metadata-0/*.log")
     arguments = ("--snapshot", str(segment), "cat", *paths)

@@ -1,4 +1,4 @@
-"""`pykraft conformance` finds nothing wrong with Apache Kafka's own controller but what is known."""
+"""`pykraft conformance` reports only the known deviations for Apache Kafka's own controller."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A real broker registers with a controller that runs the file of a common distribution.
+"""A real broker registers with pykraft when pykraft runs on the properties file of a common Kafka distribution.
 
-Every build uses the file with TLS, JKS stores and passwords from a provider; the nightly run uses all.
+Every build tests the file with TLS, JKS stores and passwords from a config provider. The nightly run tests all files.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Apache Kafka passes `pykraft conformance endpoint`. Every build has one short run, and the workflows."""
+"""Apache Kafka passes `pykraft conformance endpoint`. Only the nightly profile runs the suite at full length."""
 
 import pytest
 

@@ -1,5 +1,8 @@
-"""Generated clusters on real Kafka: the dry run blocks for the known reasons, and after their remedies the cluster
-migrates, rolls back, finalizes, and behaves as before. `run` itself compares settings, ACLs, quotas and offsets."""
+"""Migrates randomly generated clusters of real Kafka brokers.
+
+The dry run must report the expected blockers. Once they are fixed, the cluster must migrate, roll back and finalize
+without a change in behaviour. `pykraft migration run` itself compares settings, ACLs, quotas and offsets.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +66,10 @@ def happen(cluster):
 
 
 def begin(cluster, operator):
-    """Follow the remedy of each blocker until the controllers run. Return False if a blocker has no quick remedy."""
+    """Assert that the migration's dry run reports the expected blockers, and fix them.
+
+    Return False if a blocker has no quick fix.
+    """
     blueprint, dry_run = cluster.blueprint, ("run", "PLAN.toml", "--until", "finalized", "--dry-run")
     assert operator(*dry_run)[1] == blueprint.hazards(), operator.output
     if blueprint.repaired().hazards():
@@ -82,9 +88,10 @@ def begin(cluster, operator):
 
 
 def roll_back(cluster, operator):
-    """Roll back, unless a replaced KRaft broker makes pykraft refuse while the controllers still run.
+    """Roll the migration back, unless pykraft refuses because a KRaft broker was replaced.
 
-    Kafka's controller does not write the removal of a last quota to ZooKeeper. The printed remedy is its restart.
+    If a client's last quota was removed, Kafka's controller does not write that to ZooKeeper. The controller is then
+    restarted first, as the dry run advises.
     """
     blueprint, dry_run = cluster.blueprint, ("rollback", "PLAN.toml", "--dry-run")
     files = [blueprint.file(id_, cluster.places) for id_ in BROKERS]

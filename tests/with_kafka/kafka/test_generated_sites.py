@@ -1,4 +1,4 @@
-"""Migrations of secured sites with an identity for each host. A client that writes and reads gives the verdict."""
+"""Migrates generated secured clusters in which each host has its own credentials, while a client writes and reads."""
 
 import re
 import time
@@ -27,7 +27,7 @@ def named_links(output):
 def run_into_the_mistake(site):
     """Run the migration, and return whether it stops and blames exactly the misconfigured connection.
 
-    It is run several times, because a slow node may end a run before that.
+    The command is retried, because a slow node can make it time out before it reaches that connection.
     """
     for _ in range(RUNS_MAX):
         if site.run("kraft-brokers", STALL_S):

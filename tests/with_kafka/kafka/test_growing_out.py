@@ -30,12 +30,12 @@ OURS_AGAIN: Final = 7
 THEIRS: Final = (11, 12, 13)
 BROKER_ID: Final = 2
 UPGRADES: Final = {"3.9.1": "3.9", "4.4.0": "4.4"}
-"""The releases of Kafka's controllers, and what the cluster, at 3.9-IV0, is upgraded to in the end."""
+"""Maps each tested Kafka release to the --release-version to which the cluster is finally upgraded from 3.9-IV0."""
 
 
 @contextmanager
 def undisturbed(lab: Lab, broker: Node, controllers: list[str], topic: str) -> Iterator[None]:
-    """While the block runs, clients lose nothing and the broker stays registered; afterwards topics can be created."""
+    """Assert that no message is lost and the broker keeps its epoch during the block, then create a topic."""
     create_topic(broker, topic)
     epoch = facts_when(controllers, "a controller leads").image.brokers[BROKER_ID].epoch
     workload = Workload(lab.folder / topic, broker.address, topic, 2, rate=100, group=topic, librdkafka=True)
@@ -98,9 +98,9 @@ def test_kafkas_controllers_take_a_running_cluster_over(version: str, tmp_path: 
 
 
 def hand_over(ours: str, first: Node, version: str) -> str:
-    """Add the first of Kafka's controllers with Kafka's tool, and have `pykraft outgrow` do the rest, as a user would.
+    """Move the quorum from pykraft to Kafka's controllers, and return the brokers' new bootstrap servers.
 
-    Returns the bootstrap servers that it gives for the brokers.
+    kafka-metadata-quorum adds the first controller, and `pykraft outgrow` does the rest.
     """
     facts_when([ours], "Kafka's controllers follow", lambda found: found.observers.keys() == set(THEIRS))
     own_settings = ("--command-config", str(first.folder / "server.properties"))

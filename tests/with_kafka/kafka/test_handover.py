@@ -1,7 +1,7 @@
-"""A controller's directory goes from pykraft to Apache Kafka's own controller and back, with the brokers running.
+"""pykraft and Kafka's controller take turns on the same data directory while the brokers keep running.
 
-Each release runs with its own brokers, one of them in ZooKeeper mode, under dual writes; or all in KRaft mode, where
-the voters are in the log (kraft.version 1). A producer and a consumer run all the while and account for every message.
+Each release is tested with its own brokers: either in dual write, with one broker in ZooKeeper mode, or fully in KRaft
+mode with a dynamic quorum (kraft.version 1). A producer and a consumer run throughout and account for every message.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Cluster:
 
     @property
     def is_dynamic(self) -> bool:
-        """Whether the voters are in the log; without ZooKeeper they are."""
+        """Whether the quorum is dynamic (kraft.version 1), as it is in the test clusters without ZooKeeper."""
         return self.zookeeper is None
 
     @property
@@ -164,7 +164,7 @@ class Cluster:
         self.created[name] = brokers
 
     def image(self) -> LogImage:
-        """The log as the release's own tool prints it."""
+        """Return the metadata image built from the output of this release's kafka-dump-log."""
         (segment,) = self.log_directory.glob("*.log")
         text = tools.run(
             tools.DUMP_LOG, "--cluster-metadata-decoder", "--files", str(segment), version=self.release.version
@@ -241,9 +241,9 @@ def offset_and_epoch(checkpoint: str) -> tuple[str, str]:
 def cluster_of(
     release: Release, folder: Path, brokers: tuple[int, ...] = BOTH, *, dynamic_quorum: bool = False
 ) -> Iterator[tuple[Cluster, Workload]]:
-    """pykraft with two brokers, and clients that work with a topic on `brokers`.
+    """Start pykraft, two brokers, and clients of a topic with replicas on `brokers`. Yield (cluster, clients).
 
-    The first broker is in ZooKeeper mode, except with `dynamic_quorum`.
+    The first broker is in ZooKeeper mode, unless `dynamic_quorum` is set.
     """
     jars.ensure(release.version)
     with Lab(folder, release.version) as lab:
@@ -364,10 +364,9 @@ def test_a_dynamic_quorums_data_directory_moves_from_pykraft_to_kafka_and_back(
 def test_pykraft_resumes_the_dual_writes_that_a_restarted_kafka_3_4_controller_stops(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
-    """A restart of 3.4's own controller ends its dual writes; pykraft continues them.
+    """After each start, Kafka 3.4 begins dual writes only once all brokers with replicas are in ZooKeeper mode.
 
-    3.4 begins dual writes, at every start, only when all brokers with replicas are in ZooKeeper mode; and it never
-    writes what changed before that.
+    It never writes earlier changes to ZooKeeper.
     """
     assert kafka_class_path
     with cluster_of(RELEASE_3_4, tmp_path, (ZK_BROKER_ID,)) as (cluster, workload):
@@ -440,7 +439,7 @@ def test_pykraft_repairs_what_a_controller_of_3_4_copied_wrongly(tmp_path: Path,
 
 
 def hold_producer_ids(connect: str, first: int, last: int) -> None:
-    """Write what a broker writes when it takes a block of producer ids."""
+    """Set /latest_producer_id_block as a ZooKeeper-mode broker does when it takes a block of producer ids."""
     block = {"version": 1, "broker": ZK_BROKER_ID, "block_start": str(first), "block_end": str(last)}
     client = zookeeper_client(connect)
     client.start()

@@ -1,7 +1,7 @@
-"""Real brokers are migrated by a controller that ends at each point of its work, in each state of the migration.
+"""Migrates real brokers with a controller that is terminated at each point of its work, in each migration state.
 
-Only with PYKRAFT_PROFILE=nightly: each state has a cluster of its own. With simulated brokers the same runs in every
-build, see tests/faults/test_migration_matrix.py.
+These tests need PYKRAFT_PROFILE=nightly, as each state takes its own cluster. Every build runs the same cases with
+simulated brokers in tests/faults/test_migration_matrix.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Kafka's own command-line tools, unchanged, on pykraft and on Kafka's controller: each command prints the same.
+"""Kafka's unmodified command-line tools print the same output with pykraft as with Kafka's controller.
 
-Two clusters of two 3.9.1 brokers serve this module; the tools of other releases are in test_kafka_tools_releases.py.
-Each command works on what earlier ones left, as for a user.
+The tests share two clusters of two 3.9.1 brokers, so each command sees the changes of earlier commands.
+test_kafka_tools_releases.py covers other releases.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ToolSides]:
 
 
 def create(sides: ToolSides, topic: str, assignment: str) -> None:
-    """Create a topic with the same placement on both sides; returns when the brokers know it."""
+    """Create a topic with the same replica assignment in both clusters, and wait until the brokers know it."""
     sides.same("topics", *B, "--create", "--topic", topic, "--replica-assignment", assignment, contains=["Created"])
     sides.same("topics", *B, "--describe", "--topic", topic, contains=[f"Topic: {topic}"], settles=True)
 
@@ -522,7 +522,7 @@ def no_times(text: str) -> str:
 
 
 def by_token(sides: ToolSides, side: ToolSide, tokens: tuple[str, ...]) -> None:
-    """Notes the token's secret, and writes the settings of a client that logs in with it."""
+    """Store the HMAC of alice's delegation token in `side`, and write a client config that logs in with the token."""
     found = sides.run(side, *tokens, "--describe", "--owner-principal", "User:alice").stdout
     match = re.search(r"^(\S{22}) +(\S{86}==) ", found, re.MULTILINE)
     assert match is not None, found

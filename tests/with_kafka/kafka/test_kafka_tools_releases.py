@@ -1,4 +1,4 @@
-"""Kafka's own command-line tools of other releases, with their own brokers, on pykraft and on Kafka's controller."""
+"""Compares the output of Kafka's tools with pykraft and with Kafka's controller, for releases other than 3.9.1."""
 
 from __future__ import annotations
 

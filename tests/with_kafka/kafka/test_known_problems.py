@@ -1,4 +1,7 @@
-"""Real brokers have the same problems under Kafka's controller and with `like_kafka`, and the guide's repairs work."""
+"""Known migration problems occur both with Kafka's controller and with pykraft's `like_kafka` option.
+
+The tests use real brokers, and also check that the documented repairs work.
+"""
 
 import pytest
 
@@ -11,7 +14,7 @@ from tests.testing.migration.twins import TIMEOUT_S, reaches
 
 WAYS = {"kafka": {"controller": "kafka", "like_kafka": True}, "like-kafka": {"like_kafka": True}, "default": {}}
 NEVER_S = 3
-"""How long a test watches for what must not happen."""
+"""How long a test waits before it concludes that something does not happen."""
 
 
 def migration(way, tmp_path):

@@ -1,8 +1,7 @@
-"""A real KRaft broker of each release on pykraft, which runs as the same release.
+"""Runs a real KRaft broker of each Kafka release against pykraft, which emulates the same release.
 
-From its format to its third start: registered, unfenced, a topic, messages, configs, a clean shutdown, a kill. Brokers
-with several log directories (3.7 and later) lose one of them at the end, and some get it back. PYKRAFT_PROFILE=nightly
-runs every release.
+The tests cover formatting, registration, unfencing, topics, messages, configs, a clean shutdown and a kill. From 3.7
+on, one log directory then fails, and for some releases it is restored. PYKRAFT_PROFILE=nightly runs every release.
 """
 
 from __future__ import annotations
@@ -107,7 +106,7 @@ def used_directories(c: Controller) -> set[bytes]:
 
 
 def cordon_all_directories(c: Controller, broker: Node, folder: Path) -> None:
-    """A broker whose directories are all cordoned (from 4.3 on) gets no new replicas, and gets them again later."""
+    """Assert that a broker gets no new replicas while all its log directories are cordoned (Kafka 4.3 and later)."""
     until(lambda: (found := registration(c)) is not None and found.cordoned_directories == (), "its cordoned ones")
     node = {"type": "broker", "name": "1"}
     topic = {"name": "later", "partitions": 1, "replication_factor": 1}

@@ -1,6 +1,7 @@
-"""A real broker on pykraft from metadata.version 3.4-IV0 to 4.4-IV2, level by level, and from 3.9.1 to 4.4.0.
+"""Upgrades metadata.version from 3.4-IV0 to 4.4-IV2, level by level, and a real broker from 3.9.1 to 4.4.0.
 
-Messages flow all the way; every record of the log has the version that its level of metadata.version gives it.
+Messages must keep flowing, and each metadata record must have the version that the metadata.version at its time
+requires.
 """
 
 from __future__ import annotations

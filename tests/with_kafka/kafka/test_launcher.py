@@ -119,7 +119,7 @@ def test_the_jar_of_0_6_0_starts_todays_controller(tmp_path, agent, monkeypatch)
 
 
 def test_a_secured_cluster_migrates_after_a_restart_without_the_fault_plan_that_paused_it(tmp_path, launcher, agent):
-    """The controller's login at ZooKeeper is only in the JAAS file, and only an argument enables the migration."""
+    """The controller gets its ZooKeeper login only from the JAAS file, and the migration is enabled with --override."""
     plan = tmp_path / "hold the copy.toml"
     page = (Path(__file__).parents[3] / "docs/launcher.md").read_text()
     plan.write_text(page.partition("```toml")[2].partition("```")[0])

@@ -1,4 +1,4 @@
-"""Scripts find the launcher's log lines where they find Kafka's. At night, Kafka's controller takes the same tests."""
+"""The launcher writes its log lines to the same places as Kafka. The nightly run also tests Kafka's controller."""
 
 import pytest
 

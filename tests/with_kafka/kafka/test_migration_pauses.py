@@ -1,4 +1,4 @@
-"""`kafka_migration` lets a cluster of real brokers settle only if a node has stopped or started."""
+"""`kafka_migration` waits for a real cluster to stabilize only after a node has stopped or started."""
 
 from pykraft.testing import kafka_migration
 

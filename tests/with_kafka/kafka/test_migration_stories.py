@@ -1,4 +1,4 @@
-"""In a generated migration, pykraft's records, znodes and requests differ from Kafka's only in the listed ways."""
+"""In a generated migration, pykraft's records, znodes and requests match Kafka's, apart from known differences."""
 
 import pytest
 

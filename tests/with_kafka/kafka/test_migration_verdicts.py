@@ -1,4 +1,4 @@
-"""The verdicts of the migration tools on Kafka's own ZooKeeper, controller and brokers."""
+"""Checks what the migration commands report about a real ZooKeeper, Kafka controller and Kafka brokers."""
 
 import json
 

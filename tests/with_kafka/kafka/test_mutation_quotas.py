@@ -45,18 +45,18 @@ Entity = dict[str, str | None]
 
 @dataclass
 class Sides:
-    """Both controllers, which have got the same requests."""
+    """Kafka's controller and pykraft, which receive the same requests."""
 
     kafka: ServedSide
     pykraft: ServedSide
     probes: int = 0
 
     def ask(self, who: str, request: Message, version: int) -> tuple[list[int], int]:
-        """Send a request of a user to both; returns the codes and the throttle time, which must agree."""
+        """Send a request to both controllers as `who`. Return the error codes and throttle time, which must agree."""
         case = Case(f"{who} {type(request).__name__} v{version}", request, version, f"User:{who}")
         theirs, ours = ((_codes(answer), _wait_ms(answer)) for answer in (self._answer(s, case) for s in self._both()))
         assert ours[0] == theirs[0], f"{case.name}: Kafka {theirs}, pykraft {ours}"
-        # Both began to count at slightly different times.
+        # The controllers started their quota windows at slightly different times.
         assert abs(ours[1] - theirs[1]) < 1_000 * DEADLINE_S, f"{case.name}: Kafka {theirs}, pykraft {ours}"
         assert (ours[1] > 0) == (theirs[1] > 0), f"{case.name}: Kafka {theirs}, pykraft {ours}"
         return theirs
@@ -172,7 +172,7 @@ def test_validation_errors_take_precedence_over_throttling(sides: Sides) -> None
 
 
 def test_user_client_id_and_default_quotas_have_the_same_precedence_as_in_kafka(sides: Sides) -> None:
-    """Quotas of all levels are set and removed; the tokens in a bucket stay."""
+    """The test sets and removes quotas at each level. A token bucket keeps its balance across these changes."""
 
     def throttled(who: str) -> bool:
         return sides.ask(who, creation("new"), 7)[0] == [THROTTLED]

@@ -28,7 +28,7 @@ OLD, NEW = "3.8.1", "3.9.1"
 DEADLINE_S = 120
 SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
-"""The replicas of each topic. Broker 1 puts one topic of each similar pair into each of its log directories."""
+"""The replicas of each topic. Broker 1 puts the `a` and `b` topic of each pair into different log directories."""
 
 
 class Kafka:
@@ -105,7 +105,7 @@ class Pykraft:
 
 
 def observations(target):
-    """Go through the four faults. Returns for each the kinds of record that it caused, and what a client sees then."""
+    """Inject the four faults in turn. For each, return the record types that it caused and what a client then sees."""
     found, mark = {}, 0
 
     def image():

@@ -1,7 +1,7 @@
-"""Brokers in ZooKeeper mode from before 3.6.2 keep their ISRs whole under pykraft: through restarts, moves, deletions.
+"""ZooKeeper-mode brokers older than 3.6.2 keep full ISRs under pykraft through restarts, reassignments and deletions.
 
-They ignore a LeaderAndIsr of a leader epoch that they have already (KAFKA-16121), and before 3.6.1 they do not delete
-topics that are missing in a FULL one (KAFKA-15605).
+These brokers ignore a LeaderAndIsr request with a leader epoch that they already have (KAFKA-16121). Before 3.6.1 they
+also do not delete topics that are missing from a FULL request (KAFKA-15605).
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ from .operators_questions import TIMEOUT_S, Questions
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """The running brokers, and their PLAN.toml in the working directory, with only commands and waits edited."""
+    """Start the brokers, and generate PLAN.toml in the working directory. Only its commands and waits are edited."""
     jars.ensure(jars.DEFAULT_VERSION)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("pykraft.migration_tools.orchestrator.behaviour_check.CONFIRM_S", 3.0)

@@ -1,7 +1,7 @@
-"""`pykraft migration run` and `agent` as processes, on real brokers and controllers, while something fails.
+"""Runs `pykraft migration run` and `agent` as processes against real brokers and controllers, and injects failures.
 
-One whole migration for each kind of failure. No message is lost, and no partition falls below min.insync.replicas.
-With simulated nodes the same runs in every build: tests/rehearsal/test_simulated_nodes.py.
+Each kind of failure gets a whole migration. No message may be lost, and no partition may fall below
+min.insync.replicas. Every build runs the same cases with simulated nodes in tests/rehearsal/test_simulated_nodes.py.
 """
 
 from __future__ import annotations
@@ -131,9 +131,10 @@ def test_a_migration_finishes_if_the_leading_agent_is_killed_at_each_step(cluste
 
 @pytest.mark.parametrize("pykraft", [True])
 def test_a_migration_finishes_if_zookeeper_is_cut_off_in_each_stage(cluster: Cluster, plan: Path) -> None:
-    """The orchestrator and the controller are cut off from a stage's first restart until the lock has expired.
+    """The orchestrator and the controller lose ZooKeeper at each stage's first restart, until the lock expires.
 
-    Kafka's controller may not go on after that: see "Resume after an interruption" in docs/migration.md.
+    The controller is pykraft, because Kafka's may stall after that: see "Resume after an interruption" in
+    docs/migration.md.
     """
     is_cut = threading.Event()
 

@@ -1,4 +1,4 @@
-"""A real broker with the properties of `kraft_quorum` follows a failover, and so do the test's rules and waits."""
+"""After a failover in `kraft_quorum`, a real broker, the fault rules and the wait methods all use the new leader."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Quorums of three controllers, pykraft's and Apache Kafka's, of which one after the other is killed while it leads.
+"""Repeatedly kills the leader of a quorum of three pykraft and Apache Kafka controllers.
 
-Topics are created through a real broker meanwhile, and a client produces with acks=all. Nightly with more releases of
-Kafka, and with more kills.
+Meanwhile topics are created through a real broker, and a client produces with acks=all. The nightly run has more Kafka
+releases and more kills.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from .quorum_cluster import DEADLINE_S, Cluster, facts_when, until
 
 KILLS: Final = 25 if NIGHTLY else 3
 RELEASES: Final = {"3.9.1": "3.9-IV0", **({"4.4.0": "3.9-IV0", "3.4.1": "3.4-IV0"} if NIGHTLY else {})}
-"""The metadata.version of a quorum with controllers of these releases of Kafka."""
+"""Maps each tested Kafka release to the metadata.version of the quorum that includes its controllers."""
 QUORUMS: Final = [(PYKRAFT, release, release) for release in RELEASES] + ([(PYKRAFT,) * 3] if NIGHTLY else [])
 TOPIC: Final = "events"
 DYNAMIC: Final = "4.4.0"
-"""A release whose voters can move from the configuration to the log."""
+"""A Kafka release that can upgrade a static quorum to a dynamic one."""
 
 
 @pytest.mark.parametrize("makes", QUORUMS, ids="-".join)

@@ -1,4 +1,4 @@
-"""The scenarios end well with real brokers and a real ZooKeeper, too."""
+"""The scenarios in `pykraft.scenarios` also succeed with real brokers and a real ZooKeeper."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`pykraft record` captures a real broker's traffic with Kafka's controller, and pykraft responds alike to it."""
+"""`pykraft record` captures a real broker's traffic with Kafka's controller, and pykraft gives the same responses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.command import PYKRAFT
 CONTROLLER_ID: Final = 3000
 PASSWORD: Final = "correct horse"
 EXPLAINED: Final[dict[str, str]] = {}
-"""By API, what pykraft answers differently on purpose."""
+"""The APIs to which pykraft intentionally responds differently from Kafka, each with an explanation."""
 
 
 def administer(shell: AdminShell) -> None:

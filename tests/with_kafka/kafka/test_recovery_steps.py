@@ -42,7 +42,7 @@ def require_messages(client, via, topic, *acknowledged):
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
 def test_recovery_keeps_all_messages_despite_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, capsys):
-    """Unclean elections are on, and the worst replicas start first."""
+    """Unclean leader election is enabled, and the broker with the lagging replica starts first."""
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:
         cluster_id, settings = new_cluster_id(), QUICK | {"unclean.leader.election.enable": "true"}
@@ -185,7 +185,7 @@ def test_recovery_from_a_log_that_is_behind_the_brokers_disks_keeps_all_messages
 def test_recovery_keeps_the_intact_copy_of_a_replica_that_was_moving_between_log_dirs(
     tmp_path, kafka_class_path, capsys
 ):
-    """Each topic has one torn copy, in the directory that the metadata log names, which Kafka would load."""
+    """Each replica's truncated copy is in the directory that the metadata log assigns, so Kafka would load it."""
     with Lab(tmp_path, "3.9.1") as lab:
         cluster_id, disks = new_cluster_id(), tmp_path / "disks"
         controller = lab.kraft_controller(3000, cluster_id, extra=QUICK, wait=False)
@@ -268,7 +268,7 @@ def test_recovery_of_combined_broker_and_controller_nodes_keeps_all_messages(tmp
 
 @pytest.mark.nightly
 def test_recovery_during_a_migration_keeps_all_messages(tmp_path, kafka_class_path, capsys):
-    """The controller goes on from a copy that ZooKeeper is not ahead of. An older copy leads to a rollback."""
+    """The migration continues from a recovered log that is as recent as ZooKeeper. An older log needs a rollback."""
     with Lab(tmp_path, "3.9.1") as lab:
         zookeeper, port = lab.zookeeper().address, free_port()
         broker = lab.zk_broker(1, zookeeper, controllers=f"3000@{HOST}:{port}", extra=QUICK)

@@ -1,4 +1,4 @@
-"""`pykraft migration rehearse --release` with the files of a cluster that the lab did not build."""
+"""`pykraft migration rehearse --release` works with the files of a cluster that `pykraft lab` did not configure."""
 
 import json
 import socket

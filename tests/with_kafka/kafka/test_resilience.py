@@ -42,14 +42,14 @@ MOMENTS = (
 )
 """When the controller dies, in the order in which a migration gets there; see dying_controller.py."""
 CLAIMS = 6
-"""The least number of times that the controller claims ZooKeeper: in each run that gets so far, and in the last."""
+"""The minimum number of times that the controller takes over /controller in ZooKeeper across all its restarts."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.2)
 
 
 @dataclass
 class Cluster:
-    """A cluster in dual-write mode and the topics that were acknowledged to it."""
+    """A cluster in dual-write mode, and the topics whose creation it has acknowledged."""
 
     lab: Lab
     zookeeper: Node
@@ -60,7 +60,7 @@ class Cluster:
     acknowledged: dict[str, str] = field(default_factory=dict)
 
     def restart_to_die(self, moment: str | None) -> None:
-        """Kill the controller if it still runs, and start one that kills itself at that moment (None: it does not)."""
+        """Kill and restart the controller so that it kills itself at `moment`, or runs normally if that is None."""
         process = self.controller.process
         if process.running:
             process.kill()
@@ -70,7 +70,7 @@ class Cluster:
         process.start()
 
     def state_event(self, state: str, since: int) -> dict[str, Any]:
-        """Wait for the driver to enter a state, by events from number `since` on."""
+        """Wait for the event that the migration driver has entered `state`. Ignore the first `since` events."""
         return self.controller.process.wait_event(
             lambda event: event["event"] == "migration_state" and event["state"] == state,
             f"entered {state}",
@@ -107,7 +107,7 @@ class Cluster:
         return read_tree(self.zookeeper.address)
 
     def require_agreement(self) -> None:
-        """ZooKeeper and the log have the same content, and every acknowledged topic is in both."""
+        """Assert that ZooKeeper and the metadata log agree, and that both have every acknowledged topic."""
         left: list[str] = []
 
         def agree() -> bool:
@@ -238,7 +238,7 @@ def test_the_cluster_survives_an_expired_session(cluster: Cluster) -> None:
 
 
 def test_no_message_was_lost_during_the_controller_and_zookeeper_failures(cluster: Cluster) -> None:
-    """Runs last: the clients worked through all of the above."""
+    """This test must run last, because it checks the clients that ran during the module's other tests."""
     cluster.require_whole()
     for workload in cluster.workloads:
         accounts = workload.finish()

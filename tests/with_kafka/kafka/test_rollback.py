@@ -145,7 +145,7 @@ class Cluster:
                 return
 
     def require_topics(self) -> None:
-        """All topics that were ever created are in ZooKeeper, with the same ids."""
+        """Assert that every topic created so far is in ZooKeeper with its original id."""
         tree = read_tree(self.zookeeper.address, "/brokers/topics")
         found = {name: tree[f"/brokers/topics/{name}"].json()["topic_id"] for name in self.topics}
         assert found == self.topics
@@ -167,7 +167,10 @@ class Cluster:
         return False
 
     def partitions(self) -> list[dict[str, Any]]:
-        """The partitions of every topic that was ever created, from a broker; a leaderless one for a missing topic."""
+        """Fetch the partitions of all created topics from a broker.
+
+        If the request fails or a topic is missing, return a single leaderless placeholder.
+        """
         unknown = {"leader": -1, "isr": []}
         try:
             topics = self.shell.call("describe_topics")
@@ -210,7 +213,7 @@ class Command:
         ]
 
     def stage(self, name: str) -> tuple[int, str, str]:
-        """Exit code of `status`, and the state and detail of a stage."""
+        """Run `pykraft migration status`, and return its exit code and the state and detail of the stage `name`."""
         code, printed = self("migration", "status", *self.nodes, "--json")
         (stage,) = [stage for stage in json.loads(printed)["stages"] if stage["stage"] == name]
         return code, stage["state"], stage["detail"]
@@ -346,7 +349,7 @@ def test_c67_a_new_migration_does_not_start_from_the_leftovers_of_a_rolled_back_
 
 
 def test_a_rollback_with_a_broker_in_kraft_mode_keeps_all_topics(cluster: Cluster, pykraft: Command) -> None:
-    """The second attempt makes a new copy: its log has the topics that were created between the attempts."""
+    """This second migration copies ZooKeeper again, so its log has the topics created since the first rollback."""
     cluster.fresh_controller()
     cluster.zk_mode(0, 1, migrating=True)
     pykraft.wait_stage("dual-write")

@@ -1,7 +1,7 @@
-"""A broker of pykraft's responds to every short SASL exchange as Kafka's does.
+"""pykraft's broker responds to every short sequence of SASL requests as Kafka's broker does.
 
-Two differences remain. Where both end the connection of a client that breaks the order, the last responses may differ.
-And pykraft responds to a second ApiVersions before the authentication, for which Kafka closes the connection.
+There are two exceptions. When both brokers disconnect a client for an out-of-order request, their last responses may
+differ. And pykraft responds to a second ApiVersions before authentication, whereas Kafka closes the connection.
 """
 
 import pytest

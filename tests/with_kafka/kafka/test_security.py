@@ -29,7 +29,7 @@ JAAS: Final = "listener.name.controller.{}.sasl.jaas.config"
 
 
 def as_options(settings: dict[str, object]) -> dict[str, Any]:
-    """Kafka's keys as arguments of `controller` and `kafka_cluster`."""
+    """Convert Kafka settings to keyword arguments for `controller` and `kafka_cluster`, with underscores for dots."""
     return {key.replace(".", "_"): value for key, value in settings.items()}
 
 
@@ -38,7 +38,7 @@ def trust(folder: Path) -> dict[str, object]:
 
 
 def with_certificates(folder: Path) -> tuple[dict[str, object], dict[str, object]]:
-    """The settings of the controller and of a broker that shows a certificate."""
+    """Return the controller's and the broker's settings for mutual TLS."""
     own = {"ssl.keystore.type": "PKCS12", "ssl.keystore.password": PASSWORD}
     keys = {**own, "ssl.keystore.location": pkcs12_file(folder, PASSWORD), **trust(folder)}
     rules = {"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:^.*O=trustme.*$/broker/,DEFAULT"}
@@ -174,7 +174,9 @@ SECURE_ZOOKEEPER: Final = {
 
 
 def test_a_migration_works_with_tls_on_every_connection(lab: Lab, tmp_path: Path) -> None:
-    """ZooKeeper asks for certificates; the broker's only listener and the controller's ask for passwords, over TLS."""
+    """ZooKeeper requires client certificates. The broker's and the controller's listeners require passwords
+    over TLS.
+    """
     zookeeper_port, port = free_port(), free_port()
     store, ca = pkcs12_file(tmp_path, PASSWORD), trust_file(tmp_path)
     files = {"ssl.keyStore.location": store, "ssl.trustStore.location": ca}

@@ -1,4 +1,7 @@
-"""A migration across hosts that lose power and return at other addresses. The test runs this module in namespaces."""
+"""Migrates a cluster whose hosts lose power and return at other addresses.
+
+The test runs this module as a program, with network namespaces as hosts.
+"""
 
 import json
 import sys

@@ -1,8 +1,8 @@
-"""Many short migrations on a loaded machine, in which brokers are killed: no consumer may stand still.
+"""Runs many short migrations with broker kills on a loaded machine, and checks that no consumer stalls.
 
-Once in some sixty migrations a consumer of librdkafka read exactly to the start of a new leader epoch and nothing after
-it. When that happens again, the failure says what each broker's Metadata said at that moment, what pykraft had sent the
-brokers, and what librdkafka said of itself; its log is in the folder of the test. Only in the nightly profile.
+The test looks for a rare stall (about one migration in sixty) in which a librdkafka consumer stops at the start of a
+new leader epoch. A failure reports each broker's Metadata response, what pykraft sent to the brokers, and librdkafka's
+state. librdkafka's log is in the test's directory. Only the nightly profile runs this module.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.support import waiting
 
 MIGRATIONS = 60
 AT_ONCE = 2
-"""Clusters that run at the same time, and so load the machine for each other."""
+"""The number of clusters that run concurrently, to put the machine under load."""
 RECORDING_CONTROLLER = Path(__file__).with_name("recording_controller.py")
 CONTROLLER_ID = 3000
 JAVA, LIBRDKAFKA = "java", "librdkafka"
@@ -172,9 +172,9 @@ class ShortMigration:
         waiting.until(holds, what, deadline_s=DEADLINE_S, poll_s=0.25)
 
     def wait_flowing(self) -> None:
-        """Wait until all clients go on and librdkafka's has received what is acknowledged, of every partition.
+        """Wait until all clients make progress and librdkafka's consumer has received every acknowledged message.
 
-        Raises LabError when one stands still.
+        Raises LabError if a client stalls.
         """
         for workload in self.workloads.values():
             workload.wait_flowing(DEADLINE_S)

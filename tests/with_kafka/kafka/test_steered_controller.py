@@ -21,7 +21,7 @@ pytestmark = pytest.mark.kafka
 DEADLINE_S: Final = 120.0
 BROKER: Final = 2
 HEARTBEAT_INTERVAL_MS: Final = 2000
-"""`broker.heartbeat.interval.ms` when nobody sets it."""
+"""The default of `broker.heartbeat.interval.ms`."""
 DELAY_S: Final = 3
 
 

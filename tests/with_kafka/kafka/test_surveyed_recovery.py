@@ -1,4 +1,4 @@
-"""Recovers Apache Kafka's nodes with nothing but survey files and the pasted steps."""
+"""Recovers Apache Kafka's nodes using only the files from `log survey` and the commands that `log recover` prints."""
 
 import json
 import re
@@ -160,7 +160,7 @@ def test_combined_nodes_with_damaged_disks_are_recovered_from_survey_files(versi
 
 @pytest.mark.nightly
 def test_a_healthy_cluster_with_retention_and_compaction_has_no_loss(tmp_path, kafka_class_path):
-    """With -s the test prints how much had to be saved."""
+    """With `pytest -s`, the test prints how many bytes of replica data the recovery backs up."""
     settings = {
         "log.retention.ms": 5000,
         "log.retention.check.interval.ms": 1500,

@@ -1,4 +1,4 @@
-"""A migration of real brokers that an earlier release has taken to dual write is ended by this checkout's code."""
+"""The current code finalizes or rolls back a real migration that an earlier pykraft release took to dual write."""
 
 import io
 import subprocess
@@ -24,7 +24,7 @@ VERSIONS = [release.version for release in since("0.3.0")]
 
 
 def extract(release, directory):
-    """Write the source of a release, and return the command that runs it. A shallow clone fails here."""
+    """Extract a pykraft release's source from git, and return the command that runs it. Fails in a shallow clone."""
     unpack(since(release)[0].commit, directory, "pykraft")
     python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P"]
     assert str(directory) in subprocess.check_output([*python, "-c", "import pykraft; print(pykraft)"], text=True)

@@ -76,7 +76,7 @@ _OWN_WORDS: Final = (
 
 @dataclass
 class ToolSide:
-    """One cluster. `places` replace the words in braces of an argument: broker, controller, sasl, folder, …"""
+    """One of the two compared clusters. `places` fills placeholders such as `{broker}` in tool arguments."""
 
     places: dict[str, str]
 
@@ -97,7 +97,7 @@ class ToolSide:
 
 @dataclass
 class ToolSides:
-    """Both clusters, and one JVM that runs the tools on both."""
+    """A cluster with Kafka's controller, a cluster with pykraft, and one JVM that runs Kafka's tools against both."""
 
     shell: AdminShell
     kafka: ToolSide
@@ -106,7 +106,7 @@ class ToolSides:
     folder: Path
 
     def run(self, side: ToolSide, tool: str, *arguments: str) -> ToolResult:
-        """Run a tool on one side."""
+        """Run a Kafka tool against one of the two clusters."""
         main = ELSEWHERE.get(self.version, {}).get(tool) or TOOLS[tool]
         return self.shell.run_tool(main, *map(side.argument, arguments))
 
@@ -128,13 +128,14 @@ class ToolSides:
         ordered: bool = True,
         settles: bool = False,
     ) -> str:
-        """Run a command on both sides: both must exit with `code` and print the same text, which contains `contains`
-        and not `without`. Returns the output of Kafka's side.
+        """Run a Kafka tool against both clusters, assert that the output is the same, and return the output for Kafka.
 
-        `refused`: the controller refuses the command; the reasons may differ but both contain these words, everything
-        else is the same. Without `ordered` the order of lines may differ. With `settles` the command changes nothing
-        and is repeated until it prints the expected text. That holds for every query that must succeed, because a
-        broker applies a change some time after the controller has acknowledged it.
+        The tool must exit with `code`, and print every string in `contains` and none in `without`. Use `refused` when
+        the controller rejects the command: the error messages may then differ, but must contain these strings. If
+        `ordered` is false, the order of lines may differ.
+
+        With `settles`, a read-only command is retried until it prints the expected text. Queries that must succeed are
+        retried automatically, because a broker applies a change some time after the controller has acknowledged it.
         """
         settles = settles or (code == 0 and not refused and not QUERIES.isdisjoint(arguments))
         deadline = time.monotonic() + SETTLE_DEADLINE_S
@@ -194,7 +195,7 @@ def _without_reasons(text: str) -> str:
 
 @contextmanager
 def tool_sides(folder: Path, version: str, release: str | None, broker_ids: tuple[int, ...]) -> Iterator[ToolSides]:
-    """Both clusters with their brokers registered; `release` is the one that pykraft runs as."""
+    """Run one cluster with Kafka's controller and one with pykraft, which emulates `release`."""
     jars.ensure(version)
     cluster_id = new_cluster_id()
     with ExitStack() as stack:

@@ -54,7 +54,7 @@ def creation(*topics: CreatableTopic, validate_only: bool = False) -> Message:
 
 
 def topic_id(answers: Answers, case_name: str, name: str) -> bytes:
-    """The id that a topic got in the answer to an earlier case."""
+    """Return the id of topic `name` from the response to an earlier case."""
     answer = answers[case_name]
     assert isinstance(answer, CreateTopicsResponseData)
     return next(found.topic_id for found in answer.topics if found.name == name)

@@ -74,8 +74,10 @@ class BothSides:
         self.had_elr.update(topic_id for topic_id, _ in self.image.with_elr)
 
     def run(self, what: str, theirs: Answer, operation: Operation, version: int = 0, *, whole: bool = True) -> Any:
-        """Run the operation in pykraft and compare the records, with `whole` also the answer. Returns our response,
-        None for an error of the whole request."""
+        """Run an operation in pykraft, and compare its records with Kafka's. With `whole`, also compare the response.
+
+        Return pykraft's response, or None if the whole request fails.
+        """
         self.history.append(what)
         ctx = OperationContext(
             image=self.image,

@@ -39,8 +39,8 @@ class Producer:
 class History:
     """A seeded sequence of log operations. `lines` are its commands for Kafka, and `states` are pykraft's results.
 
-    With `is_on_request`, the log is cleaned as by a test's explicit call. Kafka does the same when each batch is a
-    segment.
+    With `is_on_request`, pykraft cleans the log as it does when a test requests that explicitly. Kafka gives the same
+    result if each batch has its own segment.
     """
 
     def __init__(self, seed):
@@ -189,9 +189,10 @@ class History:
             self._expire()
 
     def _delete(self):
-        """Delete records, but neither aborted ones nor a part of a transaction.
+        """Advance the log start offset at random, unless that deletes aborted records or part of a transaction.
 
-        Kafka's cleaner still sees those while their segment exists, takes them for committed, and keeps a marker.
+        Kafka's cleaner still sees such records while their segment exists, treats them as committed, and keeps a
+        marker.
         """
         log, ended = self.log, self.log.producers.transactions._ended
         offset = self.rng.choice(self._boundaries(log.start_offset, log.last_stable_offset))

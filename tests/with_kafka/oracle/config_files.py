@@ -1,4 +1,4 @@
-"""Seeded settings of a controller, in many spellings and with some mistakes."""
+"""Generates controller settings from a seed, in many spellings and with some mistakes."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ class Generator:
         self.settings |= self.pick(self.pick(*changes), scalar)
 
     def with_providers(self, settings):
-        """Move some values, or parts of them, to providers."""
+        """Replace some values, or parts of them, with config provider placeholders."""
         self.folder.mkdir()
         file, directory, env = self.pick(("file", "dir", "env"), ("strimzifile", "d", "my.env"))
         lines = []

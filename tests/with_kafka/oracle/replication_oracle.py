@@ -80,7 +80,7 @@ class ReplicationOracle:
         self._log.close()
 
     def do(self, api: str, **arguments: Any) -> Answer:
-        """Run one operation; its records are replayed."""
+        """Run one operation in Kafka's managers, which also replay the resulting records."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(json.dumps({"api": api, **arguments}) + "\n")
@@ -104,7 +104,7 @@ class ReplicationOracle:
         return self.do(name, version=version, request=jsonconv.to_json(request, version))
 
     def replay(self, written: list[ApiMessageAndVersion]) -> None:
-        """Replay records that were not written by its own operations."""
+        """Make Kafka's managers replay records that the test supplies."""
         self.do(
             "replay",
             records=[

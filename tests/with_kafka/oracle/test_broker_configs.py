@@ -1,4 +1,4 @@
-"""Each release has the configs that its KafkaConfig and LogConfig define."""
+"""pykraft's config definitions for each Kafka release match that release's KafkaConfig and LogConfig."""
 
 import pytest
 

@@ -1,10 +1,10 @@
-"""Kafka's own broker code gets the requests of the channels to ZooKeeper-mode brokers, in generated stories.
+"""Feeds pykraft's requests for ZooKeeper-mode brokers to Kafka's own broker code, in random dual-write runs.
 
-The checks are in the package `zk_brokers`, each with the problems that it excuses:
+The checks are in the package `zk_brokers`, where each describes the problems that it tolerates:
 
-* `zookeeper_order.py`: no request has a new replica before ZooKeeper has had its config, and has responded.
+* `zookeeper_order.py`: a new replica is sent only after ZooKeeper has stored its topic's config and has responded.
 * `cache.py`: after every request, a broker lists the topics that a client can expect. This runs on several releases.
-* `broker.py`: a broker never deletes a log that it should keep, and ends with the log's replicas and no old log.
+* `broker.py`: a broker never deletes a log that it should keep, and ends with its assigned replicas and no stray log.
 """
 
 import logging
@@ -92,7 +92,7 @@ def test_zookeeper_mode_brokers_stay_consistent_after_each_request_and_converge_
 
 
 def test_with_like_kafka_zookeeper_is_also_written_before_brokers_get_a_new_replica(run_story):
-    """These runs have no failover, since Kafka's controller can send a change of its full sync before it is written."""
+    """The test has no failover, since Kafka's controller may then notify brokers before it has synced ZooKeeper."""
     found = [line for seed in seeds(3, nightly=30) for line in run_story(seed, like_kafka=True)]
     assert [line for line in found if "unwritten config" in line or "no response from ZooKeeper" in line] == []
 

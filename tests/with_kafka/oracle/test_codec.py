@@ -1,7 +1,7 @@
-"""Every message and record in every version: our bytes and JSON against those of Kafka's own classes, both ways.
+"""Compares pykraft's bytes and JSON with those of Kafka's classes, for every message and record in every version.
 
-Hypothesis creates the values; Kafka's classes of a release run in one Java process. They read our bytes and must write
-the same bytes and print our JSON; they read our JSON and must write our bytes; we read what they wrote.
+Hypothesis generates the values, and one JVM runs a release's classes. From pykraft's bytes, Kafka must produce the same
+bytes and pykraft's JSON. From pykraft's JSON, it must produce pykraft's bytes. pykraft also reads Kafka's output.
 """
 
 from __future__ import annotations
@@ -113,8 +113,10 @@ BINARY_NODES: Final = frozenset({"3.4.1"})
 
 
 class Case(NamedTuple):
-    """A value, its bytes, the JSON that Kafka should print for it, and the JSON to send to Kafka (`sent`), None where
-    that is impossible: JSON has no unknown tagged fields, and Kafka's reader accepts neither NaN nor infinity."""
+    """A message with its bytes, the JSON that Kafka should print (`shown`), and the JSON to send to Kafka (`sent`).
+
+    `sent` is None if Kafka cannot read the message from JSON: with unknown tagged fields, NaN or infinity.
+    """
 
     value: Message
     version: int
@@ -196,7 +198,7 @@ def with_binary_nodes(sent: Any, cls: type[AnyStruct]) -> Any:
 
 
 def ranges(class_path: str) -> dict[type[Message], range]:
-    """The versions of every class in a release; none where the release does not have it."""
+    """Return each message class's versions in a Kafka release. The range is empty if the release lacks the class."""
     classes = every_class()
     answers = ask(class_path, [f"versions\t{cls.__name__}" for cls in classes])
     found = {}
@@ -217,7 +219,7 @@ def questions(every: list[Case], release: str) -> list[str]:
 
 
 def differences(every: list[Case], answers: list[list[str]], other_names: dict[str, str]) -> Iterator[str]:
-    """Where Kafka's results for our bytes and our JSON differ from ours."""
+    """Yield a line for each message that Kafka decodes or encodes differently from pykraft."""
     of_json = iter(answers[len(every) :])
     for case, answer in zip(every, answers, strict=False):
         names = case.class_name not in other_names

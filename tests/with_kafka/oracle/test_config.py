@@ -1,6 +1,6 @@
-"""A file means to pykraft what it means to java.util.Properties and to Kafka's KafkaConfig.
+"""pykraft interprets a properties file in the same way as java.util.Properties and Kafka's KafkaConfig.
 
-One JVM per release reads all files: 300 configurations, and 2 000 with PYKRAFT_PROFILE=nightly.
+One JVM per release reads all files: 300 configurations, or 2,000 with PYKRAFT_PROFILE=nightly.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The copy, dual write and the full sync against those of Kafka 3.9.1, on generated metadata in a real ZooKeeper.
+"""Compares pykraft's metadata copy, dual write and full sync with Kafka 3.9.1's, using a real ZooKeeper.
 
-Both controllers start from the same znodes and get the same records. The classes of a starting broker then read both
-ZooKeepers in several orders. Where their results differ, a known problem of Kafka's must explain it, and pykraft's
-result must be what the log has.
+Both controllers start from the same generated znodes and get the same records. Kafka's broker startup classes then read
+both results, in several orders. Any difference must be explained by a known Kafka problem, and pykraft's result must
+match the metadata log.
 """
 
 import base64
@@ -227,7 +227,10 @@ def differing(facts, others):
 
 
 def group(subject):
-    """Return a config entity, merging all IP entities into one, since a broker spells addresses unlike the log."""
+    """Return the key under which a config entity is compared.
+
+    All IP entities share one key, because a broker formats addresses differently from the metadata log.
+    """
     is_address = subject[0] == "ips" or (subject[0] == "failure" and subject[1].startswith("ips/"))
     return ("ips",) if is_address else subject
 

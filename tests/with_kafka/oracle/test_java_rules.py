@@ -1,6 +1,7 @@
-"""Java's rules in `pykraft.common.java`, and the checks built on them, against Java and Kafka 3.9.1.
+"""Compares `pykraft.common.java`, and the validation built on it, with the JVM and Kafka 3.9.1.
 
-Each rule gets valid texts with up to two random edits. No name is looked up: Java has an empty hosts file.
+Each function gets valid strings with up to two random edits. The JVM has an empty hosts file, so it makes no DNS
+lookups.
 """
 
 import json
@@ -129,7 +130,7 @@ def questions(rng):
 
 
 def is_plainly_escaped(text):
-    """Whether no escape has a sign or a digit of another script, on which releases of Java disagree."""
+    """Return whether every %-escape is free of signs and non-ASCII digits, which Java releases treat differently."""
     return all(part[:2].isascii() and not part.startswith(("+", "-")) for part in text.split("%")[1:])
 
 

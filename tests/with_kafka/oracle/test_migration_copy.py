@@ -1,6 +1,6 @@
-"""The preflight against the reader of Kafka 3.9.1's controller and a real ZooKeeper, in one JVM.
+"""Compares the migration preflight's findings with how Kafka 3.9.1's controller reads a real ZooKeeper.
 
-Every field of each kind of znode gets each of VALUES in turn, and every kind of entity each of NAMES.
+Every field of each kind of znode is set to each of VALUES in turn, and every kind of entity is given each of NAMES.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Kafka 3.9's KafkaConfig accepts every file that a migration writes, unless the dry run has refused.
+"""If a migration passes its dry run, Kafka 3.9's KafkaConfig accepts every properties file that it writes.
 
-One JVM reads the files of 120 clusters, and of 1 000 with PYKRAFT_PROFILE=nightly.
+One JVM reads the files of 120 clusters, or of 1,000 with PYKRAFT_PROFILE=nightly.
 """
 
 from __future__ import annotations

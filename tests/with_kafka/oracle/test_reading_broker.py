@@ -1,7 +1,8 @@
-"""The model of a reading broker against ZkConfigManager and LogManager of Kafka 3.9.1, on one real ZooKeeper.
+"""Compares the model of how a broker reads configs from ZooKeeper with Kafka 3.9.1's ZkConfigManager and LogManager.
 
-Both take the steps of a start together, in Kafka's order. Between two steps, znodes are written and deleted at random,
-announced or not. So the values at the end are often wrong, and must be wrong in the same way.
+Both go through a broker's startup in lockstep, on one real ZooKeeper. Between steps, znodes are written and deleted at
+random, with or without a change notification. The final values are therefore often stale, but they must be equal in
+both.
 """
 
 import json
@@ -21,7 +22,7 @@ CHROOT = "/kafka"
 
 
 class Znodes:
-    """The real ZooKeeper, as the model reads it."""
+    """Gives the broker model read access to a real ZooKeeper. A missing znode raises KeyError."""
 
     def __init__(self, address):
         self.client = KazooClient(address + CHROOT)
@@ -108,7 +109,7 @@ class BothBrokers:
         finish(self._model.follow_notifications())
 
     def facts(self):
-        """Return the values of Kafka's classes and of the model, by subject and key."""
+        """Return the config values that Kafka's classes and the broker model have applied, each by entity and key."""
         facts = self._oracle.call("endBroker", CHROOT, users=self._metadata.users)
         kafkas = {(tuple(subject), key): text.removesuffix(".0") for subject, key, text in facts}
         models = {

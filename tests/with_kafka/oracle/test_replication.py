@@ -1,6 +1,6 @@
-"""Random histories of brokers and partitions: our records and answers compared with Kafka's own managers, step by step.
+"""Runs random broker and partition operations in pykraft and in Kafka's managers, comparing records and responses.
 
-Intended differences are left out of the scripts or of the comparison; comments name them.
+Intentional differences are either not generated or not compared, as comments in the code explain.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ FREQUENT: Final = {
     "config",
     "fence",
 }
-"""Steps that every script contains."""
+"""The kinds of operation that every random sequence must contain."""
 MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
 TOPIC, BROKER = 2, 4
 
@@ -202,7 +202,7 @@ class Script:
         return answer is None or bool(answer.should_shut_down)
 
     def die_and_return(self) -> None:
-        """A broker sends nothing until its session has expired, while the others do; then it registers again."""
+        """Let one broker's session expire while the other brokers send heartbeats, then register it again."""
         broker = self.broker()
         if broker is None:
             return

@@ -1,4 +1,4 @@
-"""Every config that Kafka defines as a PASSWORD is secret, with any prefix, and the others are shown."""
+"""pykraft hides every config of type PASSWORD in Kafka, under any prefix, and shows the other known configs."""
 
 import subprocess
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""JAAS, regular expressions, key stores, tokens and SCRAM mean to pykraft what they mean to Java and Kafka."""
+"""pykraft handles JAAS, regular expressions, key stores, tokens and SCRAM in the same way as Java and Kafka."""
 
 import subprocess
 from itertools import permutations, product
@@ -227,7 +227,7 @@ def test_key_stores_are_read_or_refused_as_by_kafka(java, tmp_path):
 
 
 def test_kafka_derives_the_expected_principal_for_each_oauth_test_case(java, tmp_path):
-    """tests/security/test_oauth.py holds pykraft to the same cases."""
+    """tests/security/test_oauth.py runs the same cases against pykraft."""
     different = []
     for name, settings, keys, message, principal in bearer_cases.cases():
         roles = {"process.roles": "controller", "node.id": "1"}
@@ -256,7 +256,7 @@ def test_scram_interoperates_with_kafkas_client_and_server(java, mechanism, user
 
 
 def test_kafka_accepts_and_rejects_the_scram_test_cases_as_expected(java):
-    """tests/security/test_scram.py holds pykraft to the same cases."""
+    """tests/security/test_scram.py runs the same cases against pykraft."""
 
     def send(text):
         return (java("server", text) or ["r=rejected,s="])[0]

@@ -26,7 +26,7 @@ CODE_POINTS = (
 )  # fmt: skip
 """The Unicode ranges from which characters are drawn. Small ranges with special rules are listed separately."""
 ZEROS = "0000\u0660\u0966\uff10"
-"""The digit 0 of some scripts."""
+"""The digit zero in ASCII, which is repeated to make it more likely, and in three other Unicode scripts."""
 UNESCAPED = string.ascii_letters + string.digits + "._-"
 MECHANISMS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 QUOTA_BITS = {
@@ -48,7 +48,7 @@ def escaped(name):
 
 
 class Generator:
-    """The metadata of one seed. `addresses` has the address of each ip entity, and `users` every user's name."""
+    """Generates metadata from a seed. `addresses` has the address of each IP entity, and `users` the user names."""
 
     def __init__(self, seed):
         rng = self._rng = Random(seed)
@@ -153,7 +153,7 @@ class Generator:
         return self._rng.choice([*choices.items()])
 
     def _entity(self):
-        """Return an entity as (type, name) pairs, and a key of its quotas."""
+        """Return a random quota entity as (type, name) pairs, and a quota key that is valid for it."""
         rng = self._rng
         user, client = ("user", rng.choice([*self.users, None])), ("client-id", rng.choice([*self._clients, None]))
         ip = ("ip", rng.choice([*self.addresses, None]))

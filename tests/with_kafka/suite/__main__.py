@@ -101,7 +101,7 @@ def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) 
 
 
 async def _run(rows: Mapping[str, Row], setup: Setup, folder: Path, options: argparse.Namespace) -> dict[str, Outcome]:
-    """Run these classes in `--jobs` JVMs at a time, and print the row of each when its JVM has ended."""
+    """Run Java test classes in `--jobs` parallel JVMs, and print each class's results when its JVM exits."""
     outcomes: dict[str, Outcome] = {}
     left = list(rows)
     todo = iter([left[start : start + options.together] for start in range(0, len(left), options.together)])
@@ -134,7 +134,7 @@ def _problems(name: str, outcome: Outcome) -> Iterator[str]:
 
 
 def _record(name: str, outcome: Outcome, options: argparse.Namespace, begun_s: float) -> None:
-    """Append the results of a class to the file from which `tools/test` makes its verdict."""
+    """Append a Java test class's results to the file that `tools/test` summarizes at its end."""
     times, flags = (begun_s, time.time()), ["--cluster"] * options.cluster + ["--kafka"] * options.kafka
     command = shlex.join(["tools/test", "suite", "--version", options.version, *flags, name])
     flaky = "\n".join(f"FLAKY, passed the second time: {name}.{test}" for test in outcome.flaky)

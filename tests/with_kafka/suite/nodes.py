@@ -1,6 +1,7 @@
-"""Runs the controllers and brokers of one JVM's tests in one process, which spares each test the start of Python.
+"""Runs all pykraft controllers and brokers for one JVM's tests, so that no test has to start Python itself.
 
-Prints its port. Each connection sends a line of JSON, [function, node, arguments...], and gets the result or the error.
+The program prints its port. A client sends one JSON line, [function, node, arguments...], and gets the result or the
+error.
 """
 
 import json
@@ -37,7 +38,9 @@ AS_MAPPING_RULES = {
         "RULE:^O=A server.CN=.*$/server/,RULE:^O=A .*.CN=super-user$/server/,DEFAULT"
     ),
 }
-"""The mapping rules that replace the tests' TLS principal builders. PykraftBroker.java runs those for PLAINTEXT."""
+"""Maps a Java test's TLS principal builder class to equivalent ssl.principal.mapping.rules. Principal builders for
+PLAINTEXT run in PykraftBroker.java instead.
+"""
 
 log = logging.getLogger(__name__)
 stacks, brokers = {}, {}
@@ -135,7 +138,7 @@ def metadata_offset(node):
 
 
 def replica(node, topic, index):
-    """Return what tests read of a broker's replica, or None if the broker has none."""
+    """Return the state of a broker's replica for the Java tests, or None if the broker does not host it."""
     with suppress(ApiError):
         found = brokers[node][1].replicas.find(topic, index)
         return {

@@ -33,7 +33,7 @@ FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNN
 """The JVM options that the Kerberos server of some tests needs, as in Kafka's build."""
 JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
 REPEATED_MAX: Final = 10
-"""The most failed tests that are run a second time, as in Kafka's own build (its Jenkinsfile)."""
+"""Failed tests are retried only if there are at most this many, as in Kafka's own build (its Jenkinsfile)."""
 CAUGHT_DEFECT: Final = "(caught defect)"
 """The name of a placeholder failure that every class of a JVM gets if pykraft has logged an internal error there."""
 DEFECTS_FILE: Final = "caught-defects.txt"
@@ -50,9 +50,10 @@ class Setup:
 
 @dataclass
 class Outcome:
-    """What became of the tests of a class: how many passed, why others failed, and why others were left out.
+    """The results of a Java test class: the number of passed tests, and the failed and skipped tests with reasons.
 
-    `flaky` are those of the passed ones that failed at first, and why. `methods` select the failed ones for a run.
+    `flaky` maps tests that passed only on retry to their first failure. `methods` has the JUnit selectors for rerunning
+    the failed tests.
     """
 
     passed: int = 0
@@ -70,10 +71,10 @@ class Outcome:
 
 
 async def run_classes(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
-    """Run these classes, or single tests: `CLASS#METHOD(PARAMETER TYPES)`, in one JVM.
+    """Run Java test classes, or single tests given as `CLASS#METHOD(PARAMETER TYPES)`, in one JVM.
 
-    Tests that fail run once more in another one: they were written for a build that does so, and some of them race with
-    the brokers. `folder` gets the reports and all logs. Nothing that it started runs afterwards.
+    Failed tests are retried once in a new JVM, as in Kafka's build, because some of them race with the brokers. Reports
+    and logs go to `folder`. No process is left running afterwards.
     """
     outcomes = await _run_once(setup, names, folder)
     methods = sorted({method for outcome in outcomes.values() for method in outcome.methods})
@@ -177,7 +178,7 @@ def read_report(report: Path) -> dict[str, Outcome]:
 
 
 def _display_name(case: ET.Element) -> str:
-    """The name of the method with its variant, which JUnit writes among the output."""
+    """Return a test method's name, followed by its parameters as JUnit's `display-name` line gives them."""
     marker = "display-name: "
     method = (case.get("name") or "").partition("(")[0]
     for line in _output(case).splitlines():

@@ -1,4 +1,4 @@
-"""The table of Kafka's test classes and of how many tests passed last: `classes/VERSION.txt`."""
+"""Reads and writes `classes/VERSION.txt`, which lists Kafka's test classes with their latest pass counts."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def keep(version: str, row: Row, directory: Path | None = None) -> None:
 
 
 def total(rows: Iterable[Row]) -> Row:
-    """Return a row that sums the classes run with pykraft. Kafka's column is summed only if it has all of them."""
+    """Return a row of totals for the classes run with pykraft.
+
+    Kafka's total is unknown unless all of these classes have also run with Kafka.
+    """
     ran = [row for row in rows if row.pykraft != NOT_RUN]
     return Row(
         f"{len(ran)} classes",

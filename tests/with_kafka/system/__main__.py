@@ -24,7 +24,7 @@ RESULTS = runner.WORK / "results"
 
 
 def main():
-    """Return 1 if a test failed, 2 if the tests cannot run, and 130 after an interrupt."""
+    """Run the system tests. Return 1 if a test failed, 2 if the tests cannot run, and 130 after an interrupt."""
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     options = _options()

@@ -1,4 +1,4 @@
-"""Reads from the directory of a run whether the test passed, and whose controller it tested."""
+"""Reads a system test's output directory to determine whether it passed, and whether pykraft or Kafka was tested."""
 
 import json
 from textwrap import shorten
@@ -10,7 +10,7 @@ EXCEPTION_CHARACTERS_MAX = 300
 
 
 def failure(directory, controller):
-    """Return why the run does not count as a pass with `controller`, a key of CONTROLLER_MARKS, or None."""
+    """Return None if the system test passed and really ran `controller` ("pykraft" or "Kafka"), or else the reason."""
     reports = directory.glob(f"{DRIVER}/mnt/*--*/report.json")
     tests = [test for report in reports for test in json.loads(report.read_text())["results"]]
     if not tests:

@@ -21,7 +21,7 @@ from tests.with_kafka.system.isolation import RUN
 TESTS = "/opt/kafka-dev/tests/kafkatest"
 DRIVER = "driver"
 CONTROLLER_LOGS = "mnt/.controllers"
-"""Where a host keeps a link to the output of each controller that it starts. The tests' clean-up leaves it."""
+"""The directory in which a host links to the output of each controller. It survives the tests' clean-up."""
 TEST_TIMEOUT_S = 3600
 SSH_PORT = 22
 KEY = RUN / "key"

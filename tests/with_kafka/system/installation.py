@@ -14,7 +14,7 @@ from tests.with_kafka.suite.class_paths import KERBEROS
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 SUPPORTED_RELEASE = "3.9"
-"""Other branches have other modules, and another release of ducktape."""
+"""The Kafka branch whose system tests can run. Other branches need different modules and another ducktape release."""
 
 
 def source_version(source):

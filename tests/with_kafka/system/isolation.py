@@ -1,4 +1,4 @@
-"""The namespaces that protect the machine from tests which kill by name, empty /mnt and change the firewall."""
+"""Isolates Kafka's system tests in namespaces, since they kill processes by name, empty /mnt and alter the firewall."""
 
 import os
 import shutil
@@ -52,7 +52,7 @@ def require_isolation(needed_paths):
 
 
 def sandbox(directory, opt):
-    """Return the start of a command that has no route out, writes only to `directory`, and finds `opt` in /opt."""
+    """Return the command prefix for a sandbox with no outside network, only `directory` writable, and `opt` in /opt."""
     command = [*READ_ONLY, "--cap-add", "ALL"]
     for private in (*PRIVATE_DIRECTORIES, "/opt"):
         command += ["--tmpfs", private]
@@ -66,7 +66,7 @@ def sandbox(directory, opt):
 
 
 def host(name):
-    """Return the start of a command, inside the sandbox, with its own name, processes, /mnt and /tmp."""
+    """Return the command prefix for a host inside the sandbox, with its own host name, processes, /mnt and /tmp."""
     command = [*READ_ONLY, "--unshare-pid", "--proc", "/proc", "--hostname", name, "--cap-drop", "ALL"]
     for capability in HOST_CAPABILITIES:
         command += ["--cap-add", f"CAP_{capability}"]

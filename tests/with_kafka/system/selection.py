@@ -20,7 +20,7 @@ def rows():
 
 
 def choose(words):
-    """Return the selected tests that contain one of `words`. Any other word must be ducktape's name of a test."""
+    """Return the listed tests whose names contain one of `words`. A word with no match must be a full ducktape id."""
     chosen = []
     for word in words:
         matches = [word] if word in rows() else [name for name in rows() if word in name]

@@ -87,7 +87,10 @@ class Client:
         admin.elect_leaders(ElectionType.PREFERRED).result(DEADLINE_S)
 
     def writer_with_one_ack(self):
-        """Return a function that writes to partition 0 with acks=1, and keeps to its leader until that refuses."""
+        """Return a function that produces to partition 0 with acks=1.
+
+        Periodic metadata refresh is off, so the producer keeps using a leader until that broker rejects a write.
+        """
         producer = Producer(self._settings | {"acks": 1, "topic.metadata.refresh.interval.ms": -1})
 
         def write(value):

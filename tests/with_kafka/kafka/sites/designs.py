@@ -24,8 +24,8 @@ MISTAKES = list(product(Link, AUTHENTICATIONS))
 class Design:
     """Describes a secured cluster, and a misconfiguration (`mistake`) on one kind of its connections (`link`).
 
-    A mistake that `is_late` comes with a restart of the controller in dual write. The operator resolves a stopped
-    migration by a rollback if `rolls_back` is set, and otherwise by a repair.
+    With `is_late`, the misconfiguration is introduced by a controller restart during dual write. When the migration
+    stalls, the operator rolls it back if `rolls_back` is set, and otherwise repairs the configuration.
     """
 
     authentication: str

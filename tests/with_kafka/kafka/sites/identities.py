@@ -1,7 +1,8 @@
-"""The keys, logins and known names of each host of a site, which are files at the same relative paths on all hosts.
+"""Writes the keys, logins and hosts file of each host in a secured cluster, at the same relative paths on all hosts.
 
-A mistake is in the files of the connecting host, so that no server.properties shows it. That host then has a
-certificate of another CA or the login of another user, which only the servers outside the mistake accept.
+An injected misconfiguration goes into these files on the connecting host, so no server.properties shows it. That host
+gets a certificate from another CA or another user's login. Only the servers of the connections that are meant to break
+reject this identity.
 """
 
 import socket
@@ -48,7 +49,7 @@ class Identities:
         return "GSSAPI" if self._design.authentication == "kerberos" and is_kafkas else "PLAIN"
 
     def is_lenient(self, host):
-        """Return whether a host accepts the wrong identity. Only the servers of the broken connections reject it."""
+        """Return whether a host accepts the misconfigured identity, because no connection to it is meant to break."""
         return host not in {target for _, target in self._design.broken}
 
     def super_users(self, host):
@@ -113,7 +114,7 @@ class Identities:
         return "".join(f"{name} {{ {module} }};\n" for name, module in sections.items())
 
     def login(self, host, listener):
-        """Return the JAAS line with which a host connects to a listener, and accepts others on its own."""
+        """Return a host's JAAS configuration for a listener, which serves for outgoing and incoming connections."""
         name = self._name(host, listener)
         if self.mechanism(listener) == "GSSAPI":
             return self._kerberos_login(f"{name}/{host}.test" if listener == ZOOKEEPER else f"kafka/{name}.test")

@@ -1,4 +1,4 @@
-"""Runs `pykraft` with the names in the file ./hosts, as -Djdk.net.hosts.file does for a JVM."""
+"""Runs `pykraft` so that it resolves `.test` host names from ./hosts, as -Djdk.net.hosts.file does for a JVM."""
 
 import runpy
 import socket

@@ -1,4 +1,4 @@
-"""The configuration files of the hosts of a site."""
+"""The configuration files for each host of a secured test cluster."""
 
 from functools import cache
 

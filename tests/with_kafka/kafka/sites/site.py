@@ -99,7 +99,7 @@ class Site:
         self.start(host)
 
     def change_identities(self, *, with_mistake):
-        """Make or repair the mistake, and restart the nodes that have used their former files."""
+        """Write the hosts' credentials with or without the misconfiguration, and restart the affected nodes."""
         self.identities.write(with_mistake=with_mistake)
         for host in dict(self.design.broken):
             if (self._lab.folder / host / f"{FILE}.before-migration").exists():
@@ -185,7 +185,7 @@ class Site:
             self._lab.own(Process("agent", command, self._lab.folder / host).start())
 
     def migration(self, *arguments, source=None):
-        """Run `pykraft migration`, from another `source` directory if there is one. Return whether it succeeded."""
+        """Run `pykraft migration`, and return whether it succeeded. `source` selects another pykraft source tree."""
         environment = [] if source is None else ["env", f"PYTHONPATH={source}"]
         with self._terminal.open("a") as terminal:
             print("$ pykraft migration", *arguments, file=terminal, flush=True)
@@ -218,7 +218,7 @@ class Site:
 
 @contextmanager
 def running_site(design, directory):
-    """Yield a site whose brokers run in ZooKeeper mode, with a client that writes."""
+    """Yield a secured cluster whose brokers run in ZooKeeper mode, with a client that keeps producing."""
     jars.ensure()
     with ExitStack() as stack:
         kdc = stack.enter_context(running_kdc(directory)) if design.authentication == "kerberos" else None

@@ -1,4 +1,4 @@
-"""A broker that runs Kafka's code in a random dual-write run: its disks, its network faults, and checks of it."""
+"""A broker for the random dual-write tests. It runs Kafka's code, injects network faults, and checks its logs."""
 
 import base64
 import math
@@ -23,14 +23,14 @@ SLOW_S = 0.05, 0.5, 5, 45
 
 
 class Given(NamedTuple):
-    """The newest state that a broker has applied to one of its logs."""
+    """The topic id and partition epoch that a broker last applied to one of its partition logs."""
 
     topic_id: str
     partition_epoch: int
 
 
 class Broker:
-    """A ZooKeeper-mode broker that runs Kafka's code. `story` has the Java process, fault rates and findings."""
+    """A ZooKeeper-mode broker that runs Kafka's code. `story` is the test run, with its JVM and fault rates."""
 
     def __init__(self, broker_id, story, directory):
         self.id = broker_id
@@ -102,7 +102,10 @@ class Broker:
         yield _Connection(self, self._starts)
 
     async def respond(self, starts, request, version, response_class):
-        """Deliver a request with random network faults. It is lost if the broker has restarted since `starts`."""
+        """Deliver a request with random network faults, and return the response.
+
+        `starts` is the broker's start count when the connection was opened. A restart since then loses the request.
+        """
         is_metadata = request.API_KEY == ApiKey.UPDATE_METADATA
         self._check_zookeeper_came_first(request)
         await self._travel(starts, "a request is lost")

@@ -1,8 +1,8 @@
-"""Checks what one broker tells clients after every UpdateMetadata, with the ZkMetadataCache of one Kafka release.
+"""Checks the metadata that a broker serves after each UpdateMetadata, using one Kafka release's ZkMetadataCache.
 
-No new controller knows the deletions that a broker has missed before the election, so a failover can leave a deleted
-partition in a cache. That is excused only if a twin of the cache keeps the partition too. The twin gets the same
-requests, except that each new controller begins as Kafka's does: with all metadata in a request of type UNKNOWN.
+A new controller does not know which deletions a broker missed before the election, so a failover can leave a deleted
+partition in the cache. That is accepted only if a second cache (the twin) keeps the partition too. The twin gets the
+same requests, except that each new controller begins as Kafka's does: with all metadata in a request of type UNKNOWN.
 """
 
 from functools import partial
@@ -16,7 +16,7 @@ from tests.with_kafka.oracle.zk_brokers.process import encoded
 
 
 class Cache:
-    """The cache of one incarnation of a broker. `run` runs a command of ZkCaches.java, and `report` takes a finding."""
+    """The metadata cache of one broker incarnation. `run` calls ZkCaches.java, and `report` records a problem."""
 
     def __init__(self, broker_id, release, run, story, report):
         self._run, self._run_twin = partial(run, broker_id=broker_id), partial(run, broker_id=-broker_id)
@@ -27,13 +27,19 @@ class Cache:
         self._topics_at_start = dict(story.topics)
         self._awaits_new_controller = False
         self._leftovers = set()
-        """The deleted topics and partitions that a failover has left in this cache and in its twin."""
+        """The deleted topics and partitions that a failover left in this cache, as it would under Kafka's
+        controller.
+        """
 
     def note_failover(self):
         self._awaits_new_controller = True
 
     def apply(self, request, summary, *, has_rejected):
-        """Apply an UpdateMetadata. A broker that `has_rejected` one lacks topics under Kafka's controller too."""
+        """Apply an UpdateMetadata request, and check the resulting cache.
+
+        Missing topics are tolerated if the broker `has_rejected` an earlier UpdateMetadata, since it would also lack
+        them under Kafka's controller.
+        """
         self._listed = self._run("request", **encoded(request, UPDATE_METADATA_VERSION))
         if kept := self._story.topics.keys() & self._listed["ids_without_offsets"]:
             self._report(f"deleted offsets: of the existing topics {kept}, by {summary}")
@@ -46,7 +52,7 @@ class Cache:
         self._awaits_new_controller &= request.type != RequestType.FULL
 
     def _check_nothing_is_hidden(self, summary):
-        """Report missing partitions of a topic that has existed since the broker's start, or that the broker lists."""
+        """Report partitions that the cache lacks although it lists their topic or the topic predates the broker."""
         story = self._story
         old_topics = [topic for topic_id, topic in self._topics_at_start.items() if topic_id in story.topics]
         reached("a restarted broker lists an old topic", old_topics)

@@ -1,6 +1,7 @@
-"""A seeded story: a controller in dual write, three brokers, a client that does not wait, and faults.
+"""A seeded random test run (a story): a controller in dual write, three brokers, a non-blocking client and faults.
 
-The controller is the real writer, migration runner and channels on a simulated ZooKeeper, with a virtual clock.
+The controller consists of pykraft's real writer, migration runner and broker channels. ZooKeeper and the clock are
+simulated.
 """
 
 import math
@@ -47,8 +48,9 @@ LEVEL = MetadataVersion.IBP_3_9_IV0.value
 class Story:
     """One seeded run of a controller in dual write, with three brokers and random operations and faults.
 
-    `findings` has what went wrong, and `lines` what happened. `warnings` returns the controller's warnings. `java` runs
-    the commands of ZkBrokers.java, and `caches` has such a function of ZkCaches.java for each release.
+    `findings` lists the problems found, and `lines` is a trace of the run. `warnings` returns the controller's
+    warnings. `java` runs commands in ZkBrokers.java, and `caches` maps each release to a function that runs commands in
+    ZkCaches.java.
     """
 
     def __init__(self, seed, java, caches, directory, warnings, *, like_kafka=False):
@@ -120,7 +122,7 @@ class Story:
         port.close()
 
     def _follow(self, image, _delta=None):
-        """Note the replicas that a committed change has added or taken away, by comparing all of them."""
+        """Record which replicas a committed change has added or removed, compared with the previous image."""
         epochs, replicas = {}, set()
         for topic in image.topics_by_id.values():
             for number, state in topic.partitions.items():

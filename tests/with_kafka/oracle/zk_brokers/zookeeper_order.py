@@ -1,6 +1,7 @@
-"""Checks that no broker hears of a new replica before ZooKeeper has had its topic's config and has responded.
+"""Checks that a new replica is sent to brokers only after ZooKeeper has stored its topic's config and has responded.
 
-The check watches the committed image, the znodes and the controller's ZooKeeper requests. It asks the driver nothing.
+The check observes the committed image, the znodes and the controller's ZooKeeper requests. It does not rely on the
+migration driver's state.
 """
 
 from dataclasses import dataclass
@@ -19,7 +20,9 @@ class _NewReplica:
     """The topic id and the number of the partition."""
     partition_epoch: int
     configs: list
-    """The configs that the topic's name has had in the log since the change. Writes are merged, so any is right."""
+    """Each config that a topic of this name has had since the replica was added. ZooKeeper may hold any of them,
+    because writes are merged.
+    """
     has_config: bool = False
     has_response: bool = False
 
@@ -35,7 +38,7 @@ class ZooKeeperOrder:
         """Whether ZooKeeper has rejected a write, and has lacked a topic's config ever since."""
 
     def watch(self, port):
-        """Observe the responses that a controller gets through this port."""
+        """Wrap the controller's ZooKeeper client `port` to observe the responses to its reads and writes."""
 
         def observed(send, *, is_write):
             async def send_and_observe(operations):
