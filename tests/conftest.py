@@ -1,4 +1,4 @@
-"""Shared by all tests: the tiers, their order and timeouts, and the fixtures on real Kafka."""
+"""pytest setup for all tests: tiers such as `fast` and `kafka`, their order and timeouts, and real Kafka fixtures."""
 
 from __future__ import annotations
 
