@@ -24,11 +24,15 @@ PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "w
 LINTERS: Final = ("import-linter",)
 """Development tools that are not installed, because no test runs them."""
 INSTALLED_LAST: Final = ("rich==",)
-"""Requirements installed in a second step: schemathesis declares a later rich, which only its command line needs."""
+"""Requirements installed in a second step, because schemathesis demands a newer `rich` than the tests need."""
 
 
 def requirements(kind: str) -> list[str]:
-    """Return what to install. Of the development tools only pytest counts as a dependency: users run the plugin."""
+    """Return the pip requirements for the `lowest` or `newest` environment.
+
+    `lowest` pins the dependencies to their minimum versions. It pins pytest too, because users run pykraft's pytest
+    plugin.
+    """
     content = tomllib.loads((HOME / "pyproject.toml").read_text())
     project = content["project"]
     used = [*project["dependencies"], *(each for extra in project["optional-dependencies"].values() for each in extra)]

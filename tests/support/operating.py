@@ -17,7 +17,7 @@ CONTROLLER: Final = (*BROKER, "stop", "format")
 def operated(act: Callable[[str, int], bool]) -> Iterator[str]:
     """Run an HTTP server that calls `act(action, node_id)` for a path such as /restart/0, and yield its URL.
 
-    The action is one of CONTROLLER. The request fails if `act` returns False.
+    The constant CONTROLLER lists the possible actions. The request fails if `act` returns False.
     """
 
     class Handler(BaseHTTPRequestHandler):

@@ -1,6 +1,7 @@
-"""How much the tests try: a fixed sample in every build, and more with PYKRAFT_PROFILE=nightly.
+"""Selects the tests' seeds and releases: a fixed sample in every build, and more with PYKRAFT_PROFILE=nightly.
 
-Nightly seeds begin at PYKRAFT_SEED, which `tools/test nightly` draws and prints. Only this module reads the variables.
+Nightly seeds begin at PYKRAFT_SEED, which `tools/test nightly` chooses and prints. Only this module reads these
+variables.
 """
 
 import os
@@ -20,7 +21,7 @@ def chosen(*always, nightly=()):
 
 
 def seeds(always, *, nightly):
-    """Return the seeds of a random test: the first `always` in every build, and `nightly` new ones at night.
+    """Return the seeds for a random test: `always` fixed seeds normally, or `nightly` fresh seeds in a nightly run.
 
     Name the test's parameter `seed`, so that its id is the same in every nightly run.
     """

@@ -1,4 +1,4 @@
-"""TCP relays to one port, which give real brokers and ZooKeeper's clients network faults."""
+"""TCP proxies that inject network faults into the connections of real brokers and ZooKeeper clients."""
 
 import re
 import select
@@ -16,9 +16,9 @@ READ_BYTES = 65_536
 
 
 def relay(port, blocked):
-    """Yield an address that leads to `port`, and closes the connections of the brokers whose ids are in `blocked`.
+    """Yield the address of a proxy to `port` that closes the connections of the brokers whose ids are in `blocked`.
 
-    The first number in the client id of a broker's connection is its id: `2`, `raft-client-2`, `broker-2-fetcher-0`.
+    A broker is identified by the first number in its client id: `2`, `raft-client-2`, `broker-2-fetcher-0`.
     """
 
     def serve(client, onward):
@@ -35,7 +35,7 @@ def relay(port, blocked):
 
 
 def relayed(port, is_cut):
-    """Yield an address that leads to `port`. A connection that is used while `is_cut` is set falls silent for ever."""
+    """Yield the address of a proxy to `port`. A connection used while `is_cut` is set stops forwarding for good."""
 
     def serve(client, onward):
         traffic = _traffic(client, onward)

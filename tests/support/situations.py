@@ -1,6 +1,6 @@
-"""Fails a generated test that never reaches a situation that it was written for.
+"""Fails a randomized test if none of its examples reaches a situation that the test is meant to cover.
 
-The test names its situations in the mark `reaches`, and calls `reached` in each example.
+The test lists these situations in the mark `reaches`, and calls `reached` when one occurs.
 """
 
 from collections import Counter
@@ -16,7 +16,7 @@ _counts = Counter()
 
 
 def reached(situation, condition=True):
-    """Count a situation of the running test, if the condition holds."""
+    """If `condition` holds, record that the running test has reached a situation listed in its `reaches` mark."""
     if condition:
         _counts[situation] += 1
 

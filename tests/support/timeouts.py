@@ -1,7 +1,7 @@
-"""The timeouts of the controllers that tests start in their own process.
+"""Sets long timeouts for in-process controllers, so that a slow machine causes no session expiry or election.
 
-No session expires and no election begins because the machine is slow. A test that waits for a session to expire, or
-for a lost leader to be replaced, has the mark `expiry`. Options that a test gives by itself always win.
+A test that waits for a session to expire, or for a lost leader to be replaced, needs the mark `expiry`. Options that a
+test sets explicitly take precedence.
 """
 
 from contextlib import contextmanager

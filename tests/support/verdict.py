@@ -1,10 +1,9 @@
-"""The end of `tools/test`: a line for each tier, each failed test with its command, and the counts of the whole run.
+"""Prints the summary of `tools/test`: a line per tier, each failed test with its command, and the totals.
 
-`python -m tests.support.verdict FILE` prints the verdict on the results in a file, and exits with 1 unless the run has
-passed.
+`python -m tests.support.verdict FILE` summarizes the results in FILE, and exits with 1 unless the run has passed.
 
-`python -m tests.support.verdict FILE TIER COMMAND…` runs one step of the run, and adds the result that the step has
-left out.
+`python -m tests.support.verdict FILE TIER COMMAND…` runs one step, and records its result in FILE if the command does
+not do so itself.
 """
 
 import shlex
@@ -20,7 +19,10 @@ PYTEST_SELECTED_NOTHING = 5
 
 
 def run_step(path, tier, command):
-    """Run a command. A linter counts as one test, and so does a test runner that fails without a failed test."""
+    """Run one step of `tools/test`, and append a result to `path` if the command does not record its own.
+
+    A linter counts as one test. A test runner that fails without reporting a failed test counts as one failure.
+    """
     before, begun_s = len(results.read(path)), time.time()
     code = subprocess.call(command)
     outcomes = {each.outcome for each in results.read(path)[before:]}
@@ -42,7 +44,7 @@ def counts(found):
 
 
 def lines(found):
-    """Yield the lines of the verdict."""
+    """Yield the lines of the summary that ends a test run."""
     for tier in dict.fromkeys(each.tier for each in found):
         own = [each for each in found if each.tier == tier]
         duration_s = max(each.ended_s for each in own) - min(each.begun_s for each in own)

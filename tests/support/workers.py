@@ -34,7 +34,7 @@ def host():
 
 
 def within_cgroups(machine, root=Path("/")):
-    """Return the part of a machine that this process's cgroups of version 1 or 2 allow, as in a container."""
+    """Return the machine's cores and memory, capped by this process's cgroup limits (v1 or v2), as in a container."""
     cores, memory_bytes = machine
     for directory in _cgroup_directories(root):
         match _limits(directory, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
@@ -53,7 +53,7 @@ def _cgroup_directories(root):
 
 
 def _limits(directory, *names):
-    """Return the numbers in those of the files that exist. `max` and -1 mean no limit, and are left out."""
+    """Return the numbers in the given cgroup files. Skip missing files, and `max` and -1, which mean no limit."""
     return [int(word) for name in names for word in _text(directory / name).split() if word.isdecimal()]
 
 

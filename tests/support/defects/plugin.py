@@ -42,7 +42,7 @@ class CaughtDefects:
             self._missing_patterns = set()
 
     def _check(self, item):
-        """Fail if a defect was logged since the last check that the test does not expect."""
+        """Fail the test if pykraft has logged an unexpected internal error since the last check."""
         unexpected = []
         for defect in filter(None, self._file.read().decode(errors="replace").split(sitecustomize.SEPARATOR)):
             matching = {pattern for pattern in _expected_patterns(item) if re.search(pattern, defect)}

@@ -1,4 +1,4 @@
-"""A defect that pykraft catches fails the test, wherever it is caught."""
+"""An internal error (a defect) fails the running test even if pykraft catches it."""
 
 import os
 import re

@@ -14,14 +14,15 @@ from tests.with_kafka.suite import class_paths, table
 
 HOME = Path(__file__).parents[3]
 REPEATED = [f"{kind}/kafka-{version}" for kind in ("controllers", "brokers") for version in ("3.9.1", "4.4.0")]
-"""The targets to which the conformance suite has to give the same verdicts, run after run."""
+"""The Kafka targets on which the conformance suite is repeated, to check that its results are stable."""
 CONFORMANCE_PARTS, CONFORMANCE_RUNS_PER_PART = 10, 2
 
 
 class Entry(NamedTuple):
-    """One test with one parameter set. Python runs its `command`; without one, `name` is a node id of pytest's.
+    """One test with one parameter set.
 
-    The entries of one `sequence` share a cluster and may depend on their order, so they only run together.
+    `command` has the Python arguments that run it. If that is empty, `name` is a pytest node id. Entries with the same
+    `sequence` share a cluster and may depend on their order, so they only run together.
     """
 
     tier: str

@@ -1,4 +1,4 @@
-"""Divides the tests into jobs of a few minutes, and orders the jobs: failed ones first, then the oldest. Pure."""
+"""Groups tests into jobs of a few minutes, ordered with failed jobs first, then the least recently run. Does no I/O."""
 
 from collections import defaultdict
 from typing import NamedTuple
@@ -17,12 +17,12 @@ GUESSED_S = {
     "conformance": 300,
     "suite": 60,
 }
-"""The duration of a test that has never run, by tier. Jobs of the same age run in this order."""
+"""The assumed duration of a test that has never run, by tier. The key order also breaks ties between jobs."""
 TIERS = tuple(GUESSED_S)
 
 
 class Job(NamedTuple):
-    """The entries that one process runs. A job that has failed keeps its seed, or a new one would hide the failure."""
+    """The tests that one process runs. A failed job keeps its seed, since a new seed could hide the failure."""
 
     entries: list
     failed_seed: int | None

@@ -11,7 +11,10 @@ from tests.support.results import PASSED
 
 
 def note_passed(found, history, commit_id):
-    """Record the passed tests that no nightly run has tried. They still count as oldest, having had no new seeds."""
+    """Record passes from an ordinary test run for tests that no nightly run has tried.
+
+    They get no timestamp and so stay due for a nightly run, because they have not been tested with new seeds.
+    """
     untried = (each.name for each in found if each.outcome == PASSED and not history[each.name].tried_s)
     history.save(dict.fromkeys(untried, LastRun(PASSED, commit_id=commit_id)))
 

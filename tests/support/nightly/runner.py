@@ -79,7 +79,8 @@ def _unreported(job, found, code, command, begun_s):
 def _last_runs(job, found, history, seed, commit_id, begun_s):
     """Return the new `LastRun` of each test of a job.
 
-    An interrupted test keeps its outcome, but waits for its next turn and for a large enough time budget.
+    An interrupted test keeps its previous outcome. Its timestamp and expected duration are updated, so it moves to the
+    back of the queue and runs again only when enough time is left.
     """
     runs = {
         name: LastRun(each.outcome, each.begun_s, each.ended_s - each.begun_s, commit_id, seed, each.detail)

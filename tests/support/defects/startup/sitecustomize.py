@@ -1,7 +1,7 @@
-"""Appends each defect that pykraft catches and logs to the file that CAUGHT_DEFECTS_FILE names.
+"""Appends each internal error (defect) that pykraft catches and logs to the file in $CAUGHT_DEFECTS_FILE.
 
-The tests put this directory on PYTHONPATH, so Python imports the module at the start of each subprocess.
-It wraps the methods of loggers, because a handler would get nothing from a command that has raised the log level.
+The tests put this directory on PYTHONPATH, so Python imports the module at the start of each subprocess. It wraps the
+methods of loggers, because a handler would get nothing from a command that has raised the log level.
 """
 
 import logging
@@ -16,7 +16,7 @@ PROGRAMMING_ERRORS = (ArithmeticError, AssertionError, AttributeError, LookupErr
 
 
 def environment_for(path):
-    """Return the variables with which a subprocess appends its defects to the file at `path`."""
+    """Return the environment variables that make a subprocess append its caught internal errors to `path`."""
     directory = __file__.rpartition(os.sep)[0]  # pathlib would slow down the start of each subprocess.
     python_path = filter(None, [directory, os.environ.get("PYTHONPATH")])
     return {VARIABLE: str(path), "PYTHONPATH": os.pathsep.join(python_path)}
