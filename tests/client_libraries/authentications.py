@@ -1,4 +1,4 @@
-"""Sees whether a client re-authenticates on the connection that it has."""
+"""Detects whether a client re-authenticates on an existing connection."""
 
 from pykraft.protocol.api import ApiKey
 

@@ -49,9 +49,9 @@ def pytest_generate_tests(metafunc):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
-    """Collect the clients' leftovers after their case, or their warnings would fail a later test.
+    """Garbage-collect the Kafka clients after each test, so that their warnings do not fail a later test.
 
-    A fixture cannot do that: until the case has ended, its arguments and its log records refer to the clients.
+    A fixture cannot do that: until the test has ended, its arguments and its log records refer to the clients.
     """
     result = yield
     if "clients" in getattr(item, "fixturenames", ()):

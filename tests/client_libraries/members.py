@@ -1,4 +1,4 @@
-"""Members of consumer groups: one of a real client that polls in a thread, and one that sends single requests."""
+"""Consumer group members for tests: a real client that polls in a thread, and a helper that sends raw requests."""
 
 import queue
 import threading

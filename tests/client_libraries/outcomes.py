@@ -23,7 +23,7 @@ def error_of(call):
 
 
 def only(futures):
-    """Return the result of the one future in a dictionary of confluent-kafka."""
+    """Return the result of the only future in a dictionary from confluent-kafka's admin client."""
     (future,) = futures.values()
     return future.result(DEADLINE_S)
 

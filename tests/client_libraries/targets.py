@@ -41,7 +41,9 @@ SETTINGS = {
     "broker.session.timeout.ms": 9000,
     "replica.lag.time.max.ms": 30_000,
 }
-"""The settings of both clusters. With Kafka's timeouts, a pause of the machine changes no leader and no ISR."""
+"""Settings for both pykraft's and Kafka's cluster. Kafka's default timeouts keep leaders and ISRs stable on a slow
+machine.
+"""
 AT_KAFKAS_DEFAULTS = (
     "allow.everyone.if.no.acl.found",
     "transaction.state.log.min.isr",
@@ -53,7 +55,7 @@ _topic_numbers = count(1)
 
 
 def fault_settings(is_kafka):
-    """Return short timeouts. JVMs pause for longer than pykraft does, so they get more time."""
+    """Return short timeouts for fault tests. Kafka gets longer ones than pykraft, because JVMs pause for longer."""
     return {
         "broker.session.timeout.ms": 3000,
         "broker.heartbeat.interval.ms": 250 if is_kafka else 100,
@@ -100,7 +102,7 @@ class Broker:
 
 
 class KafkaBroker:
-    """A real broker with the methods of pykraft's. `paused` and `cut` are the ids that the relays block."""
+    """A real Kafka broker with a pykraft broker's methods. TCP proxies block the ids in `paused` and `cut`."""
 
     def __init__(self, broker_id, node, paused, cut):
         self._id, self._node, self._paused, self._cut = broker_id, node, paused, cut
@@ -162,7 +164,7 @@ class Target:
         return seen[0]
 
     def create_topic(self, partitions=1, replicas=3, *, assignment=None, configs=None, name=None):
-        """Create a topic and return its name, once all healthy brokers know its leaders and these serve it."""
+        """Create a topic and return its name, once all healthy brokers know it and its leaders serve requests."""
         name = name or f"topic-{next(_topic_numbers)}"
         topic = CreatableTopic(
             name=name,

@@ -1,4 +1,4 @@
-"""Where pykraft's brokers differ from Kafka 3.9 on purpose, and what the releases after it add."""
+"""Tests where pykraft's brokers intentionally differ from Kafka 3.9, and features that later releases add."""
 
 import pytest
 

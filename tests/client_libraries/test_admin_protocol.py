@@ -1,4 +1,4 @@
-"""The admin APIs that brokers serve themselves, request by request: versions and errors that clients do not reach."""
+"""Tests the admin APIs that brokers handle themselves, with raw requests for versions and errors that clients hide."""
 
 import pytest
 

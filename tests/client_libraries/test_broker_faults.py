@@ -1,4 +1,4 @@
-"""Killed, stopped, lagging and cut-off brokers have the effects that they have in Kafka, for confluent-kafka."""
+"""confluent-kafka sees the same effects of killed, stopped, lagging and isolated brokers on pykraft as on Kafka."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Compaction, retention and the expiry of producer ids at the brokers' intervals, as clients see them."""
+"""Tests periodic compaction, retention and producer id expiry, as clients see them."""
 
 import time
 

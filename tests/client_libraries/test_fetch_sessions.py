@@ -191,7 +191,7 @@ def set_quota(target, client_id, key, value):
 
 
 def first_throttled(send):
-    """Return the first response with a throttle time: Kafka applies a quota a moment after it has responded."""
+    """Call `send` until a response has a throttle time, and return it. Kafka applies a new quota with a delay."""
     responses = []
     until(lambda: responses.append(send()) or responses[-1].throttle_time_ms, "throttling", deadline_s=DEADLINE_S)
     return responses[-1]
@@ -244,7 +244,7 @@ def set_broker_config(target, broker_id, key, value):
 
 @pytest.mark.parametrize(("side", "broker_id", "batches"), [("leader", 1, 0), ("follower", 2, 1)])
 def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, broker_id, batches):
-    """A leader also counts its empty responses, so it exceeds a rate of 1 byte/s before the first batch."""
+    """A throttled leader sends no batch at all, because its empty responses already exceed the rate of 1 byte/s."""
     set_broker_config(target, broker_id, f"{side}.replication.throttled.rate", "1")
     topic = target.create_topic(assignment=[[1]], configs={f"{side}.replication.throttled.replicas": f"0:{broker_id}"})
     unthrottled = target.create_topic(assignment=[[1, 2]])

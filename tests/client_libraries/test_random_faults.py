@@ -1,7 +1,7 @@
-"""pykraft's own cluster goes through seeded schedules: clients that do everything right come to no harm.
+"""Correctly configured clients lose no records while pykraft's cluster goes through seeded random faults.
 
-One short seed runs in every build, and 50 long ones with PYKRAFT_PROFILE=nightly. The clients' own view is checked
-beside the verdict, so that a fault in the cluster cannot hide behind one in the verdict.
+Every build runs one short seed, and PYKRAFT_PROFILE=nightly runs 50 long ones. The test checks what the clients
+received as well as the chaos run's report, so that a bug in the report cannot hide a bug in the cluster.
 """
 
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""Produce, Fetch, ListOffsets and their kin, request by request: every version, and the errors that clients hide."""
+"""Tests Produce, Fetch, ListOffsets and related APIs with raw requests: every version, and errors that clients hide."""
 
 import time
 

@@ -9,7 +9,7 @@ from tests.support.waiting import until
 
 
 def begin(clients, name, *records, **conf):
-    """Return a producer of confluent-kafka whose open transaction has the (topic, value) pairs."""
+    """Begin a confluent-kafka transaction, produce the (topic, value) pairs in it, and return the producer."""
     producer = clients.confluent_producer({"transactional.id": name, "log_level": 0, **conf})
     producer.init_transactions(DEADLINE_S)
     return send(producer, *records)
