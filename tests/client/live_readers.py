@@ -98,7 +98,7 @@ class LiveReaders:
         return offset
 
     def _shown(self, offset=None):
-        """Return the number and offset of the change that the page shows at `offset`, by default the newest change."""
+        """Return the number and offset of the change that `log view` shows at `offset` (default: the newest)."""
         link = self.view.wait_event(lambda event: True, "served the page", DEADLINE_S)["ui"]
         query = "" if offset is None else f"?at={offset}"
         with urllib.request.urlopen(f"{link}view{query}", timeout=DEADLINE_S) as response:

@@ -1,4 +1,4 @@
-"""A silent controller costs the search for the leader a short time, and never leads to a premature "no leader"."""
+"""An unresponsive controller delays the search for the leader only briefly, and causes no false "no leader" error."""
 
 from collections import Counter
 
