@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 
 ACCEPTED = 99
-"""The exit code of a command that went on to use the network."""
+"""The exit code for a command that accepted its file and went on to open a socket, start a program or sleep."""
 MEMORY_BYTES = 500 << 20
 PROCESSOR_S = 10
 WALL_S = 300

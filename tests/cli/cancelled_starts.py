@@ -1,6 +1,7 @@
-"""A program that runs a command again and again, with SIGTERM at another checkpoint of its start each time.
+"""Runs a command repeatedly, and sends SIGTERM at a different Trio checkpoint of its startup each time.
 
-Its arguments are a directory and the command's words. It prints each checkpoint, and fails if the command does not end.
+The arguments are a directory and the command line. The program prints each checkpoint, and fails if the command does
+not exit.
 """
 
 import faulthandler
@@ -21,13 +22,13 @@ from pykraft.faults import changes
 
 PACKAGE = str(Path(pykraft.__file__).parent)
 DEADLINE_S = 25
-"""Less than the timeout of a start, which would end a command that ignores the signal."""
+"""How long a command may run. It is below the startup timeout, which would hide that a command ignores SIGTERM."""
 DELIVERY_S = 0.02
 """How long a node's thread stays at its checkpoint, so that the main thread can pass the signal on."""
 
 
 class Terminator(trio.abc.Instrument):
-    """Sends SIGTERM when a task of any thread waits at a line that is not in `tried`, or else once `is_ready()`."""
+    """Sends SIGTERM when a Trio task first waits at a source line not in `tried`, or else once `is_ready()` is true."""
 
     def __init__(self, tried, is_ready):
         self.tried, self.is_ready = tried, is_ready

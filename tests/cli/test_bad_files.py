@@ -1,7 +1,7 @@
-"""No file that a user can hand to a command ends in a traceback, or takes all memory or time.
+"""No input file makes a command print a traceback or use unbounded memory or time.
 
-Each kind of file is tried with every bad file in one command, and with a huge one in every other command that reads
-it. With PYKRAFT_PROFILE=nightly, every command gets every bad file.
+For each kind of input, one command gets every bad file, and the other commands get only a huge file. With
+PYKRAFT_PROFILE=nightly, every command gets every bad file.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ DATA = {
 
 
 class Reader(NamedTuple):
-    """A command line that reads a file of some kind at `place`. `files` are the other files that it needs."""
+    """A command line under test, which reads a `kind` of file from the path `place`. It also needs `files`."""
 
     kind: str
     line: str
@@ -47,7 +47,7 @@ def each(kind: str, ending: str, *commands: str) -> list[Reader]:
 
 
 def named_in(kind: str, line: str, settings: str) -> Reader:
-    """Return the reader of a file that a properties file names."""
+    """Return a `Reader` for a command that gets the bad file's path from a setting in its properties file."""
     return Reader(kind, f"{line} settings", files={"settings": settings.replace(" ", "\n")})
 
 

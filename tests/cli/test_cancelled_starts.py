@@ -1,4 +1,4 @@
-"""A controller, a cluster and a replay stop at whichever checkpoint of their start SIGTERM arrives."""
+"""A controller, a cluster and a log replay stop on SIGTERM at any point of their startup."""
 
 import subprocess
 import sys

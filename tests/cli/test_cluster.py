@@ -1,4 +1,4 @@
-"""`pykraft cluster` as a process: its output, its options, its control interface, its journal and its page."""
+"""Tests `pykraft cluster` as a process: its output, options, HTTP control interface, request journal and web UI."""
 
 import json
 import re

@@ -35,7 +35,7 @@ METAVARS = {
     "--until": {"OFFSET|TIME", "TIME", "STAGE"},
     "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }
-"""The values that a flag takes in every command that has the flag."""
+"""The metavars that a flag may have in any command's help."""
 RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--node", "--patience", "--run"}
 RETIRED |= {"--settle", "--silence", "--stage"}
 WITHOUT_JSON_FLAG = {"controller", "log serve", "log view", "journal view"}

@@ -1,4 +1,4 @@
-"""How commands end: interrupted, without stdout, or with an environment that cannot work. Never with a traceback."""
+"""Commands exit without a traceback when they are interrupted, have no stdout, or run in an unusable environment."""
 
 from __future__ import annotations
 

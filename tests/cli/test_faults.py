@@ -17,7 +17,7 @@ from tests.support.command import started
 
 @pytest.fixture
 def control(tmp_path: Path) -> Iterator[list[str]]:
-    """The options for a running controller whose control interface wants a token."""
+    """Run a controller whose HTTP control interface requires a token, and yield the options for connecting to it."""
     options = ["--listen", "127.0.0.1:0", "--data", str(tmp_path / "data"), "--control", "0.0.0.0:0"]
     with started("controller", *options) as command:
         ready = command.ready

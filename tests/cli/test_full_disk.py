@@ -22,7 +22,7 @@ pytestmark = pytest.mark.integration
 
 
 def on_full_disk(*words, room_bytes=500):
-    """Return the stderr of a command, which must fail."""
+    """Run a command with files limited to `room_bytes`, assert that it exits with 2, and return its stderr."""
     limit = partial(resource.setrlimit, resource.RLIMIT_FSIZE, (room_bytes, room_bytes))
     command = [PYKRAFT[0], "-B", *PYKRAFT[1:], *map(str, words)]
     done = subprocess.run(command, capture_output=True, text=True, preexec_fn=limit, timeout=DEADLINE_S, check=False)

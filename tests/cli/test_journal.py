@@ -1,4 +1,4 @@
-"""`pykraft journal` and `pykraft record`, from a controller's journal to the exit codes."""
+"""Tests the output and exit codes of `pykraft journal` and `pykraft record`."""
 
 from __future__ import annotations
 

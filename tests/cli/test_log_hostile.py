@@ -266,7 +266,7 @@ def test_diff_does_not_crash_on_an_invalid_image_file(tmp_path: Path, content: s
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS refuses a file name that is not UTF-8")
 def test_a_path_that_is_not_utf_8_works_with_ascii_output(tmp_path: Path) -> None:
-    """The name of a file may be no UTF-8, and the locale may have no letters beyond ASCII."""
+    """File names need not be valid UTF-8, and the output encoding may be limited to ASCII."""
     path = os.fsencode(tmp_path) + b"/\xff"
     Path(os.fsdecode(path)).mkdir()
     shutil.copy(CONTROLLER_LOG, Path(os.fsdecode(path)) / SEGMENT)

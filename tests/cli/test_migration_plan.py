@@ -53,7 +53,7 @@ def register(server, broker, host, public="127.0.0.9"):
 
 @pytest.fixture
 def zookeeper(monkeypatch, tmp_path):
-    """Two brokers whose files, in the current directory, have no ids."""
+    """An in-memory ZooKeeper with two brokers. Their properties files in the working directory have no broker.id."""
     server = small_zookeeper()
     monkeypatch.chdir(tmp_path)
     for broker, name in enumerate("ab"):

@@ -192,7 +192,7 @@ def test_a_failed_node_restart_is_retried_by_the_next_run(operator: Operator) ->
 def test_a_run_that_was_killed_before_it_changed_a_file_loses_nothing(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, written: int
 ) -> None:
-    """Before a run edits a properties file, it saves the new text and a backup. This run dies at either write."""
+    """`migration run` saves the new text and a backup before it edits a file. The test interrupts either write."""
     done: list[Path] = []
 
     def write(path: Path, text: str, encoding: str) -> None:

@@ -1,4 +1,4 @@
-"""`migration plan` and `run` read what the files do not show: dynamic configs, and the controllers' release."""
+"""`migration plan` and `run` consider dynamic configs and the controllers' release, which no properties file shows."""
 
 import json
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""`pykraft outgrow` on live controllers."""
+"""Tests `pykraft outgrow`, which hands a quorum over to new controllers, on running controllers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands whose output people pass on show no secret, no address after --anonymise, and no control character."""
+"""Output that users share contains no secrets, no control characters and, with --anonymise, no addresses."""
 
 import json
 import stat

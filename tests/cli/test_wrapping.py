@@ -1,4 +1,4 @@
-"""Commands fit their text to a terminal, and leave it whole in a pipe."""
+"""Commands wrap their output on a terminal, but not in a pipe."""
 
 from pathlib import Path
 
