@@ -18,7 +18,7 @@ _BLOCK: Final = re.compile(r"(?:^`([\w./-]+)`\n\n)?^```(\w+)\n(.*?)^```$", re.DO
 
 
 class Block(NamedTuple):
-    """A fenced code block of a Markdown page, with the file that the line before it names."""
+    """A fenced code block in Markdown. `file` is the path mentioned in the line before the block, if any."""
 
     file: str | None
     language: str

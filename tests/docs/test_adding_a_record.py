@@ -1,4 +1,4 @@
-"""docs/internals/adding-a-record.md, followed step by step: the made-up record passes the tests of every record."""
+"""Follows docs/internals/adding-a-record.md, and checks that the example record passes the generic record tests."""
 
 from __future__ import annotations
 

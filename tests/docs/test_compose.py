@@ -1,4 +1,4 @@
-"""The compose file: its linter, and whether its nodes fit together for a migration, without containers."""
+"""Lints docs/examples/compose.yaml, and checks that its settings allow a migration. No container is started."""
 
 from __future__ import annotations
 

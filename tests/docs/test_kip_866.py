@@ -1,4 +1,4 @@
-"""tests/migration/kip-866.md has every row once, each with a test, and the counterparts of Kafka's tests exist."""
+"""Each requirement in tests/migration/kip-866.md has a test, and each test listed in kafka_tests.md exists."""
 
 from __future__ import annotations
 

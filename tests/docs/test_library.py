@@ -16,7 +16,7 @@ PAGE: Final = (Path(__file__).parents[2] / "docs/library.md").read_text()
 
 
 def run_examples() -> dict[str, Any]:
-    """Run the page's examples as one doctest, and return the variables that they define."""
+    """Run the examples in docs/library.md as one doctest, and return the variables that they define."""
     examples = "\n".join(re.findall(r"```pycon\n(.*?)```", PAGE, re.DOTALL))
     text = examples.replace("/var/kafka/metadata", str(CONTROLLER_DATA))
     defined: dict[str, Any] = {}

@@ -15,7 +15,7 @@ PAGE = "migration.md"
 
 
 def shown(language: str, page: str = PAGE) -> list[str]:
-    """The text of each block of the page in this language."""
+    """Return the text of each code block in `language` on a documentation page."""
     return [block.text for block in blocks(page) if block.language == language]
 
 

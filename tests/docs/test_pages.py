@@ -72,7 +72,7 @@ ALL: Final = {
 PAGES: Final = {
     name: text for name, text in ALL.items() if not re.search(r"tutorials/|adding-an?-(api|case|record)", name)
 }
-"""The pages whose blocks are tested here. test_tutorials.py and test_adding_*.py follow the others."""
+"""The Markdown pages whose code blocks are tested here. test_tutorials.py and test_adding_*.py cover the rest."""
 
 
 def blocks(text: str, language: str) -> list[str]:

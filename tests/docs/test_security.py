@@ -1,4 +1,4 @@
-"""The settings that docs/security.md shows work as they stand there."""
+"""The settings in docs/security.md work exactly as printed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 
 @pytest.mark.integration
 async def test_a_client_reaches_a_controller_with_the_documented_security_settings(tmp_path: Path) -> None:
-    """The page's first properties block configures the controller, and its second configures the client."""
+    """The first properties block in docs/security.md configures the controller, and the second the client."""
     key_file(tmp_path).rename(tmp_path / "controller.pem")
     trust_file(tmp_path)
     text = PAGE.read_text("utf-8").replace("/etc/kafka", str(tmp_path)).replace("9093", "0")

@@ -1,4 +1,6 @@
-"""The site builds without warnings, loads nothing from elsewhere, and is readable in both colour schemes."""
+"""The documentation site builds without warnings, loads no external resources, and is readable in light and
+dark mode.
+"""
 
 import os
 import re

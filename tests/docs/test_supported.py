@@ -1,4 +1,7 @@
-"""The hand-written tables of tools/generators/supported.py agree with a controller; the lint covers the rest."""
+"""The tables of settings in tools/generators/supported.py match the controller's behaviour.
+
+The lint step checks the generated tables.
+"""
 
 import re
 

@@ -1,4 +1,4 @@
-"""The reference's table of default timeouts has every call with a `timeout_s`, and the code's default."""
+"""The documented table of default timeouts lists every function with a `timeout_s`, with its actual default."""
 
 import inspect
 import re
