@@ -1,4 +1,4 @@
-"""The admin benchmark: when an operation counts as done, when costs count as flat, and one small run."""
+"""Tests the admin benchmark: when an operation is complete, when a cost counts as constant, and one small run."""
 
 from __future__ import annotations
 

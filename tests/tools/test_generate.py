@@ -1,4 +1,4 @@
-"""`tools/generate` finds and repairs generated files. The lint runs its check on the checkout."""
+"""`tools/generate` detects and rewrites outdated generated files. The lint step runs this check on the repository."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tools.generators.output import Output
 
 @pytest.fixture
 def directory(tmp_path, monkeypatch):
-    """A directory with a current, a stale, a left-over and a foreign file. One more is missing."""
+    """A directory with an up-to-date, an edited, an obsolete and a missing generated file, plus an unrelated file."""
     texts = {tmp_path / f"{name}.md": name for name in ("current", "stale", "missing")}
     for name, text in {"current.md": "current", "stale.md": "edited", "gone.md": "", "own.txt": ""}.items():
         (tmp_path / name).write_text(text)

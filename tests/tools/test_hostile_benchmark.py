@@ -1,4 +1,4 @@
-"""The benchmark of costly requests: what a percentile means, and one small run of all of them."""
+"""Tests the benchmark of expensive requests: its percentile calculation, and one small run of every request."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ exit 0
 
 @pytest.fixture
 def run(tmp_path):
-    """Run a script of tools/ on a PATH without Java. Returns the result and the calls of the stand-ins."""
+    """A function that runs a script from tools/ with stub programs and no Java. It returns (result, stub calls)."""
     for directory in "tools", "bin":
         (tmp_path / directory).mkdir()
     for name in "setup", "test", "demo":

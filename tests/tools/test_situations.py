@@ -1,4 +1,4 @@
-"""A generated test passes only if its own examples reach each of its situations."""
+"""A randomized test passes only if its examples reach every situation listed in its `reaches` mark."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""The last lines of `tools/test` count every test, and name every failure with a command."""
+"""The summary of `tools/test` counts every test, and lists each failure with a command that reruns it."""
 
 import sys
 from pathlib import Path

@@ -25,7 +25,7 @@ def pip(*arguments):
 
 @pytest.fixture(scope="module")
 def newest():
-    """The newest version of each dependency. pip prefers its source archive to the wheel of an older version."""
+    """The newest version of each dependency, which pip would choose even if only an older version has a wheel."""
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))["project"]
     report = json.loads(pip("install", "--dry-run", "--ignore-installed", "--report", "-", *project["dependencies"]))
     return ["{name}=={version}".format(**each["metadata"]) for each in report["install"]]
