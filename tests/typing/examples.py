@@ -1,7 +1,7 @@
-"""Uses of pykraft as a user writes them, each with the type that the checkers must find.
+"""Typical uses of pykraft, each with the type that type checkers must infer.
 
-mypy and pyright check this file in their strict modes, and test_typing.py runs it. A `type: ignore` stands where a
-checker must complain: an ignore that nothing needs is an error too.
+mypy and pyright check this file in strict mode, and test_typing.py runs it. A `type: ignore` marks a line that they
+must reject, since an unused ignore is an error too.
 """
 
 from __future__ import annotations

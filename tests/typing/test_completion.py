@@ -35,7 +35,9 @@ project, environment = jedi.Project(".", added_sys_path=sys.argv[1:]), jedi.Inte
 scripts = (jedi.Script(text, path="t.py", project=project, environment=environment) for text in json.load(sys.stdin))
 print(json.dumps([[each.name for each in script.complete()] for script in scripts]))
 """
-"""A program that prints Jedi's completions. It runs apart, as Jedi cannot read plugins that pytest has rewritten."""
+"""A program that prints Jedi's completions. It needs its own process, as Jedi cannot read plugins that pytest has
+rewritten.
+"""
 
 
 def test_jedi_completes_public_names_arguments_and_message_fields(tmp_path):
