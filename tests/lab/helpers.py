@@ -21,7 +21,7 @@ def ensure_more(version, folder, wanted):
 
 
 def ensure_metadata_shell(version=jars.DEFAULT_VERSION):
-    """Return the class path of `kafka-metadata-shell`, which is a separate artifact and part of a download."""
+    """Return the class path of `kafka-metadata-shell`. Fetch its Maven artifact unless a Kafka download provides it."""
     if version in downloads.downloads():
         return jars.class_path(version)
     wanted = [("org.apache.kafka", "kafka-shell", version), *jars._logging(version)]

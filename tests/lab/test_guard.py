@@ -1,4 +1,4 @@
-"""No process of a lab outlives it, with or without the calls and files that only Linux has."""
+"""A lab's processes end when the lab does, with or without Linux's /proc and pidfds."""
 
 import os
 import shutil

@@ -15,7 +15,7 @@ VERSION = "3.9.1"
 
 @pytest.fixture
 def libs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The class path of a release that has no archive yet, and no real jars."""
+    """The class path of a fake Kafka release with no jars and no class data sharing archive."""
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path / "jars"))
     monkeypatch.setattr(jars, "java", lambda: __file__)
     (tmp_path / "jars" / VERSION).mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""The lab's processes: watched, ended, and gone when the one that started them is gone."""
+"""Tests how the lab monitors and stops its subprocesses, and reads their output."""
 
 from __future__ import annotations
 

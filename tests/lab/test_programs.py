@@ -13,7 +13,7 @@ from tests.lab.helpers import ensure_metadata_shell
 
 @pytest.fixture(autouse=True)
 def machine(tmp_path, monkeypatch):
-    """A machine without programs and jars."""
+    """Simulate a Linux machine with an empty PATH and no Kafka jars."""
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path / "jars"))
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     monkeypatch.delenv("JAVA_HOME", raising=False)

@@ -1,4 +1,4 @@
-"""Several controllers as processes: the lab finds the one that leads, ends it, and brings it back."""
+"""The lab finds, kills and restarts the leader of a quorum of controller processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The wait until clients can use a broker, against pykraft's brokers with changed Metadata."""
+"""Tests waiting until clients can use a broker. Fault rules make pykraft's brokers return incomplete Metadata."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""What a run shows: the dashboard at several moments and as a picture, and plain lines."""
+"""Tests the progress output of a lab migration: the dashboard, its SVG export, and the plain-text view."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ DUAL_WRITE = Status(state="DUAL_WRITE", zookeeper_writes=35, written_offset=90, 
 
 
 class Run:
-    """A dashboard with a clock that stands still until it is set; `text` is what stays on the screen."""
+    """A migration dashboard with a manual clock. `text` closes it and returns its final output."""
 
     def __init__(self, svg: Path | None = None) -> None:
         self.now_s = 0.0

@@ -1,4 +1,4 @@
-"""What is read from a running controller: log lines of Kafka's, events of pykraft's, the end of the metadata log."""
+"""Tests how the lab monitors a controller through Kafka's log lines, pykraft's events and the metadata log."""
 
 from __future__ import annotations
 
