@@ -1,4 +1,4 @@
-"""Kafka's controller and its brokers read the same text of a config differently, and pykraft's tools follow each."""
+"""Kafka's controller and brokers parse some config values differently, and pykraft reproduces both behaviours."""
 
 import pytest
 
