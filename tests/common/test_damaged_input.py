@@ -1,4 +1,4 @@
-"""pykraft's own parsers raise only their documented errors, whatever is done to valid input. Seeded."""
+"""pykraft's parsers raise only their documented errors on randomly damaged input. The damage is seeded."""
 
 import io
 import struct
