@@ -1,4 +1,4 @@
-"""Whatever Kafka does to a schema, released classes stay and their fields keep their positions."""
+"""When a Kafka schema changes, message classes that pykraft has released remain and keep their field order."""
 
 import json
 import shutil
