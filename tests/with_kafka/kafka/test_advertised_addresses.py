@@ -43,7 +43,7 @@ COMMON = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAI
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("quorum", "bound", "advertised"), list(product(QUORUMS, BOUND_HOSTS, ("unset", "alias"))))
-def test_the_voter_and_its_registration_have_kafkas_addresses(tmp_path, quorum, bound, advertised):
+def test_pykraft_advertises_the_same_voter_and_registration_addresses_as_kafka(tmp_path, quorum, bound, advertised):
     jars.ensure(QUORUMS[quorum])
     run_isolated(__name__, tmp_path, quorum, bound, advertised)
 

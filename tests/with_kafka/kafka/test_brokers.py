@@ -133,7 +133,7 @@ def test_brokers_forward_every_kind_of_metadata_change_to_the_controller(cluster
     assert "INVALID_TOPIC" in refused.value.error
 
 
-def test_kafkas_tools_talk_to_the_controller_itself(cluster: Cluster) -> None:
+def test_kafkas_tools_work_with_the_bootstrap_controller_option(cluster: Cluster) -> None:
     direct = ("--bootstrap-controller", cluster.controller.address)
     status = cluster.shell.tool(tools.METADATA_QUORUM, *direct, "describe", "--status")
     assert f"LeaderId:               {CONTROLLER_ID}" in status
@@ -185,7 +185,7 @@ def test_brokers_and_topics_survive_a_kill_and_restart_of_the_controller(cluster
     cluster.workload.wait_flowing()
 
 
-def test_kafkas_own_tool_reads_the_log(cluster: Cluster) -> None:
+def test_kafka_dump_log_reads_pykrafts_metadata_log(cluster: Cluster) -> None:
     (segment,) = cluster.controller.folder.glob("data/__cluster_metadata-0/*.log")
     text = tools.run(tools.DUMP_LOG, "--cluster-metadata-decoder", "--files", str(segment))
     for record in (

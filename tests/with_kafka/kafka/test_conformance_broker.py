@@ -59,7 +59,7 @@ def test_kafkas_zookeeper_mode_broker_passes_the_conformance_cases(
     passes(ZK_CASES, ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
 
 
-def test_the_release_of_a_zookeeper_mode_broker_is_found(lab, command, capsys):
+def test_the_conformance_suite_detects_the_release_of_a_zookeeper_mode_broker(lab, command, capsys):
     options = "--mode", "zk", "--zookeeper", lab.zookeeper().address, "--case", "Z-REG-01", "--json"
     assert main.main(["conformance", "broker", *options, "--", *command]) == 0
     assert json.loads(capsys.readouterr().out)["target"]["version"] == "3.9"

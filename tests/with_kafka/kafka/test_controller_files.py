@@ -12,7 +12,7 @@ from tests.with_kafka.kafka.own_process import DEADLINE_S
 
 
 @pytest.mark.parametrize("write", chosen(SHAPES[0], nightly=SHAPES[1:]))
-def test_a_real_broker_registers_with_a_controller_that_runs_a_distributions_file(lab, write, tmp_path):
+def test_a_real_broker_registers_with_a_controller_that_uses_a_kafka_distributions_config(lab, write, tmp_path):
     port, folder = free_port(), tmp_path / "controller-of-file"
     folder.mkdir()
     shape = write(folder, port)

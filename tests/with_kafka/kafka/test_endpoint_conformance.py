@@ -36,7 +36,7 @@ def assert_no_failure(directory, address, *words):
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("release", ["3.4.1", "3.9.1"])
-def test_kafka_with_zookeeper_has_no_failure(tmp_path, release):
+def test_kafka_in_zookeeper_mode_passes_the_endpoint_suite(tmp_path, release):
     prepare(release)
     with with_zookeeper(tmp_path, release) as addresses:
         assert_no_failure(tmp_path, addresses)
@@ -44,7 +44,7 @@ def test_kafka_with_zookeeper_has_no_failure(tmp_path, release):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_kafka_with_sasl_and_acls_has_no_failure_with_or_without_network_latency(tmp_path):
+def test_kafka_with_sasl_and_acls_passes_the_endpoint_suite_with_and_without_latency(tmp_path):
     prepare("4.4.0")
     with with_sasl_and_acls(tmp_path, "4.4.0") as near, proxied(near, Fault(latency_s=0.03)) as far:
         for addresses in near, far:

@@ -103,7 +103,7 @@ def roll_back_and_finalize(site):
 
 
 @pytest.mark.nightly
-def test_a_site_with_mutual_tls_is_rolled_back_and_then_finalized(tmp_path):
+def test_a_migration_with_mutual_tls_can_be_rolled_back_then_repeated_and_finalized(tmp_path):
     with running_site(Design("certificates", has_kafkas_controller=True), tmp_path) as site:
         assert site.run("kraft-brokers"), site.output
         assert "not checked" not in site.output
@@ -112,7 +112,7 @@ def test_a_site_with_mutual_tls_is_rolled_back_and_then_finalized(tmp_path):
 
 @pytest.mark.nightly
 @needs_kdc
-def test_agents_with_kerberos_outlast_their_tickets_and_a_restart_of_zookeeper(tmp_path):
+def test_migration_agents_survive_kerberos_ticket_expiry_and_a_zookeeper_restart(tmp_path):
     with running_site(Design("kerberos", has_kafkas_controller=False), tmp_path) as site:
         site.start_agents()
         assert site.run("quorum"), site.output

@@ -56,7 +56,7 @@ def test_kafkas_three_dual_write_problems_are_reproduced_by_like_kafka_and_avoid
 
 
 @pytest.mark.nightly
-def test_kafkas_controller_misses_changes_made_during_a_failover_without_zookeeper(tmp_path):
+def test_kafkas_controller_fails_to_sync_changes_after_a_failover_during_a_zookeeper_outage(tmp_path):
     with migration("kafka", tmp_path) as m:
         m.advance("dual-write")
         c = m.controller

@@ -105,7 +105,7 @@ def test_the_launched_controller_has_kafkas_metrics_and_exit_code(tmp_path, laun
         until(lambda: not is_open(node.port), "the controller has ended with its JVM", deadline_s=TIMEOUT_S)
 
 
-def test_the_jar_of_0_6_0_starts_todays_controller(tmp_path, agent, monkeypatch):
+def test_the_launcher_jar_from_pykraft_0_6_0_starts_the_current_controller(tmp_path, agent, monkeypatch):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     with Lab(tmp_path) as lab:
         node = lab.kraft_controller(3000, "", start=False)
@@ -118,7 +118,9 @@ def test_the_jar_of_0_6_0_starts_todays_controller(tmp_path, agent, monkeypatch)
         assert process.has_logged("(kafka.server.KafkaRaftServer)")
 
 
-def test_a_secured_cluster_migrates_after_a_restart_without_the_fault_plan_that_paused_it(tmp_path, launcher, agent):
+def test_a_secured_migration_pauses_under_a_fault_plan_and_resumes_after_a_restart_without_it(
+    tmp_path, launcher, agent
+):
     """The controller gets its ZooKeeper login only from the JAAS file, and the migration is enabled with --override."""
     plan = tmp_path / "hold the copy.toml"
     page = (Path(__file__).parents[3] / "docs/launcher.md").read_text()
@@ -158,7 +160,7 @@ def test_a_secured_cluster_migrates_after_a_restart_without_the_fault_plan_that_
         ({"kafka_opts": ["-Dzookeeper.client.secure=true"]}, "zookeeper.ssl.client.enable"),
     ],
 )
-def test_a_controller_that_cannot_start_ends_the_jvm_with_its_code(lab, launcher, agent, variables, named):
+def test_the_jvm_logs_the_reason_and_exits_2_if_the_controller_cannot_start(lab, launcher, agent, variables, named):
     process = Script(lab.kraft_controller(3000, "", start=False), agent).start(launcher, **variables)
     assert process.wait_exit(TIMEOUT_S) == 2
     assert any(" ERROR " in line and named in line for line in process.log.read_text().splitlines())

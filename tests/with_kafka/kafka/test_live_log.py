@@ -19,7 +19,7 @@ def snapshots_of(node):
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=("4.4.0",)))
-def test_follow_and_view_miss_and_repeat_nothing_in_failovers(version, tmp_path, kafka_class_path):
+def test_log_follow_and_log_view_show_each_change_exactly_once_across_failovers(version, tmp_path, kafka_class_path):
     """The commands are given one controller's address. They start once Kafka has a snapshot, and must load it first."""
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:

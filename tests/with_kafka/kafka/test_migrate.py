@@ -40,7 +40,7 @@ FINAL_CHECKS = {"all brokers are in KRaft mode", "admin changes are in the log a
 
 
 @pytest.mark.parametrize("kafka", chosen(MIXED, nightly=("3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1")))
-def test_a_zookeeper_cluster_in_use_moves_to_pykraft(
+def test_lab_migrate_moves_a_zookeeper_cluster_to_pykraft_without_disturbing_clients(
     kafka: str, tmp_path: Path, kafka_class_path: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     arguments = {

@@ -26,7 +26,9 @@ def start_clients(m):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("release", ["3.4.1", "3.7.2"])
-def test_the_first_write_waits_for_leader_and_isr(kafka_migration_factory, release, request):
+def test_a_delayed_leader_and_isr_request_delays_the_first_produce_to_a_new_topic(
+    kafka_migration_factory, release, request
+):
     """The example of docs/migration-testing.md, which every build runs with 3.9.1."""
     request.addfinalizer((m := kafka_migration_factory(release=release)).stop)
     m.advance("dual-write")
@@ -97,7 +99,7 @@ def test_a_secured_cluster_built_from_a_zookeeper_dump_reaches_dual_write(tmp_pa
 
 
 @pytest.mark.nightly
-def test_brokers_are_added_replaced_and_upgraded(tmp_path):
+def test_a_broker_can_be_added_and_upgraded_in_dual_write_and_replaced_after_finalizing(tmp_path):
     with testing.kafka_migration(
         tmp_path, brokers=1, release="3.8.1", log_dirs=2, topics={"orders": 1}, **twins.QUICK
     ) as m:
@@ -116,11 +118,11 @@ def test_brokers_are_added_replaced_and_upgraded(tmp_path):
 
 
 @pytest.mark.kafka_migration(topics={"orders": 1}, brokers=1)
-def test_a_restored_backup_stays_refused_after_a_restart(kafka_migration, tmp_path):
+def test_a_metadata_log_restored_from_a_stale_backup_is_still_refused_after_a_restart(kafka_migration, tmp_path):
     backups.refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
 
 
-def test_more_znodes_are_loaded_than_fit_into_a_transaction(lab):
+def test_copy_tree_loads_more_znodes_than_fit_in_one_zookeeper_transaction(lab):
     copy_tree(small_zookeeper(topics={"big": 5000}), (server := lab.zookeeper()).address)
     assert len(server.get_children("/brokers/topics/big/partitions")) == 5000
     with pytest.raises(KeyError):
@@ -181,7 +183,9 @@ def test_the_rollback_in_the_manual_works_with_real_brokers(tmp_path, way):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("controller", ["pykraft", "kafka"])
-def test_a_tests_own_faults_stop_neither_dual_write_nor_the_rollback(kafka_migration_factory, request, controller):
+def test_dual_write_and_rollback_succeed_despite_injected_errors_and_a_killed_controller(
+    kafka_migration_factory, request, controller
+):
     m = kafka_migration_factory(brokers=1, controller=controller, topics={"orders": 1})
     request.addfinalizer(m.stop)
     if controller == "pykraft":

@@ -12,7 +12,7 @@ from tests.support.profile import NIGHTLY, seeds
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=10))
-def test_a_generated_migration_differs_from_kafkas_only_in_the_listed_ways(lab, tmp_path, seed):
+def test_a_generated_migration_matches_kafkas_apart_from_known_differences(lab, tmp_path, seed):
     steps = 500 if NIGHTLY else 120
     server = lab.zookeeper(extra={"forceSync": "no"}).address
     recording = record(tmp_path / "kafka", server, lab.version, seed, steps)
@@ -33,7 +33,7 @@ def record_procedure(lab):
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=40))
-def test_a_procedure_with_mistakes_has_only_listed_differences(record_procedure, seed):
+def test_a_migration_with_operator_mistakes_matches_kafkas_apart_from_known_differences(record_procedure, seed):
     recording = record_procedure(draw_story(seed))
     assert procedures.compare(recording, like_kafka=True).unlisted is None
     assert procedures.compare(recording, like_kafka=False).unlisted is None

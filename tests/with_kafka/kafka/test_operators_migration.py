@@ -76,7 +76,7 @@ def behind(cluster: OperatorsCluster) -> list[int]:
 
 
 @pytest.mark.timeout(1800)
-def test_the_cluster_responds_alike_at_dual_write_after_a_rollback_and_after_finalizing(cluster, monkeypatch, capfd):
+def test_cluster_behaviour_is_unchanged_by_dual_write_rollback_and_finalization(cluster, monkeypatch, capfd):
     questions, files = Questions(cluster), [path.read_bytes() for path in cluster.files]
     workload = Workload(cluster.lab.folder, cluster.bootstrap, "orders", 4, rate=20, config=java_login("admin"))
     cluster.lab.own(workload.process)
@@ -122,7 +122,7 @@ def test_the_cluster_responds_alike_at_dual_write_after_a_rollback_and_after_fin
 
 
 @pytest.mark.nightly
-def test_a_topic_that_got_another_id_in_zookeeper_stops_the_run_before_any_restart(cluster, capfd):
+def test_a_changed_topic_id_in_zookeeper_stops_the_migration_before_any_restart(cluster, capfd):
     Questions(cluster)
 
     async def stored_id(port) -> str | None:

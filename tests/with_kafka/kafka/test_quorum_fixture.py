@@ -24,7 +24,7 @@ STEADY = {"controller_quorum_fetch_timeout_ms": 3000, "broker_session_timeout_ms
         for each in chosen("3.9.1", nightly=["4.4.0"])
     ],
 )
-def test_a_rule_made_before_the_kill_fires_at_the_new_leader(kraft_quorum, version, tmp_path):
+def test_a_fault_rule_added_before_a_failover_applies_on_the_new_leader(kraft_quorum, version, tmp_path):
     q = kraft_quorum
     path = tmp_path / "server.properties"
     path.write_text(str(q.broker_properties(BROKER, broker_heartbeat_interval_ms=500)))
@@ -60,7 +60,9 @@ def test_a_rule_made_before_the_kill_fires_at_the_new_leader(kraft_quorum, versi
 
 @pytest.mark.nightly  # one more broker
 @pytest.mark.kraft_quorum(**STEADY)
-def test_real_and_simulated_brokers_join_the_quorum_of_their_test(kafka_broker, simulated_brokers, kraft_quorum):
+def test_real_and_simulated_broker_fixtures_register_with_the_kraft_quorum_fixture(
+    kafka_broker, simulated_brokers, kraft_quorum
+):
     [simulated] = simulated_brokers(1)
     ports = kraft_quorum.read(lambda image: {key: each.listeners[0].port for key, each in image.brokers.items()})
     assert ports == {4: kafka_broker.port, 5: simulated.port}

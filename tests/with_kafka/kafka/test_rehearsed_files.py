@@ -11,7 +11,7 @@ from tests.rehearsal.secured_cluster import write_cluster
 
 
 @pytest.mark.nightly  # a minute
-def test_a_secured_clusters_files_can_be_rehearsed_with_real_kafka_nodes(tmp_path, capsys):
+def test_a_secured_clusters_migration_can_be_rehearsed_with_real_kafka_nodes(tmp_path, capsys):
     with socket.socket() as unused:
         unused.bind((HOST, 0))
         code = main([*write_cluster(tmp_path, unused.getsockname()[1]), "--release", "3.9.1"])

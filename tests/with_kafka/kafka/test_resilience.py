@@ -208,7 +208,7 @@ def test_a_controller_killed_in_dual_write_loses_no_acknowledged_topic(cluster: 
     cluster.wait_flowing()
 
 
-def test_zookeeper_may_be_down_for_half_a_minute_and_is_caught_up(cluster: Cluster) -> None:
+def test_topics_created_during_a_zookeeper_outage_are_written_to_zookeeper_afterwards(cluster: Cluster) -> None:
     cluster.zookeeper.kill()
     gone = time.monotonic()
     made = 0
@@ -223,7 +223,7 @@ def test_zookeeper_may_be_down_for_half_a_minute_and_is_caught_up(cluster: Clust
     cluster.require_whole()
 
 
-def test_the_cluster_survives_an_expired_session(cluster: Cluster) -> None:
+def test_dual_write_resumes_after_the_controllers_zookeeper_session_expires(cluster: Cluster) -> None:
     seen = cluster.zookeeper.process.log.read_text(errors="replace").count("Expiring session")
     cluster.controller.process.pause()
     try:

@@ -47,7 +47,7 @@ BROKER = {
 
 
 @pytest.mark.nightly
-def test_a_migration_outlasts_hosts_that_lose_power(tmp_path, kafka_class_path):
+def test_a_migration_survives_hosts_losing_power(tmp_path, kafka_class_path):
     run_isolated(__name__, tmp_path)
 
 

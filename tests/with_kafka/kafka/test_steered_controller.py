@@ -105,7 +105,7 @@ def test_a_broker_waits_for_a_delayed_heartbeat_response(c: Controller) -> None:
     assert the_next(c, "BrokerHeartbeat", late).time_ms >= late.time_ms + 1000 * DELAY_S
 
 
-def test_a_broker_reconnects_after_not_controller(c: Controller) -> None:
+def test_a_broker_reconnects_after_a_not_controller_error(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", broker=BROKER, error="NOT_CONTROLLER")
     rule.wait(DEADLINE_S)
     assert the_next(c, "BrokerHeartbeat", rule.requests[0]).sent.peer != rule.requests[0].sent.peer
@@ -133,7 +133,7 @@ def test_a_broker_resumes_fetching_after_fenced_leader_epoch(c: Controller) -> N
     assert the_next(c, "Fetch", rule.requests[0]).errors == []
 
 
-def test_a_broker_ignores_an_unrequested_should_shut_down(c: Controller) -> None:
+def test_a_broker_ignores_the_should_shut_down_flag_if_it_did_not_request_a_shutdown(c: Controller) -> None:
     from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 
     def shut_down(request: Request) -> BrokerHeartbeatResponseData:

@@ -159,7 +159,9 @@ def test_combined_nodes_with_damaged_disks_are_recovered_from_survey_files(versi
 
 
 @pytest.mark.nightly
-def test_a_healthy_cluster_with_retention_and_compaction_has_no_loss(tmp_path, kafka_class_path):
+def test_recovery_reports_no_lost_messages_for_a_healthy_cluster_with_retention_and_compaction(
+    tmp_path, kafka_class_path
+):
     """With `pytest -s`, the test prints how many bytes of replica data the recovery backs up."""
     settings = {
         "log.retention.ms": 5000,

@@ -91,7 +91,7 @@ def test_zookeeper_mode_brokers_stay_consistent_after_each_request_and_converge_
     assert not found, "\n".join([*found, f"The stories are in {tmp_path}."])
 
 
-def test_with_like_kafka_zookeeper_is_also_written_before_brokers_get_a_new_replica(run_story):
+def test_in_like_kafka_mode_zookeeper_is_written_before_brokers_learn_of_a_new_replica(run_story):
     """The test has no failover, since Kafka's controller may then notify brokers before it has synced ZooKeeper."""
     found = [line for seed in seeds(3, nightly=30) for line in run_story(seed, like_kafka=True)]
     assert [line for line in found if "unwritten config" in line or "no response from ZooKeeper" in line] == []

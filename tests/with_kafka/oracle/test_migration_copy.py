@@ -123,7 +123,7 @@ def test_a_znode_is_a_blocker_if_and_only_if_kafkas_copy_fails_or_is_wrong(kafka
     assert failed > 30
 
 
-def test_the_session_that_zookeeper_grants_is_read_from_its_response(kafka):
+def test_granted_sessions_returns_the_session_timeouts_that_zookeeper_negotiates(kafka):
     files = [{"zookeeper.session.timeout.ms": "90000"}, {"zookeeper.session.timeout.ms": "7000"}, {}]
 
     async def granted():

@@ -91,7 +91,7 @@ def test_the_runner_exits_2_without_running_tests_if_namespaces_are_unavailable(
 
 
 @pytest.mark.nightly
-def test_a_host_sees_no_route_and_no_process_of_the_machine_and_cannot_write_to_it(tmp_path):
+def test_a_sandboxed_host_has_no_routes_sees_no_outside_processes_and_cannot_write_the_checkout(tmp_path):
     try:
         runner.check_machine()
     except LabError as error:
