@@ -60,7 +60,7 @@ def test_expected_in_vain(): ...
 
 
 @pytest.mark.integration
-def test_only_tests_with_exactly_the_expected_defects_pass(tmp_path):
+def test_a_test_passes_only_if_pykraft_logs_exactly_the_internal_errors_that_it_expects(tmp_path):
     (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_addoption, pytest_configure\n")
     (tmp_path / "test_samples.py").write_text(SAMPLES)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3]), "COLUMNS": "200"}
