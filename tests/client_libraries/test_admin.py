@@ -143,7 +143,7 @@ def test_a_topic_is_created_grown_and_deleted(admin, target, name):
 
 
 @every_client
-def test_bad_topics_are_rejected(admin, name):
+def test_a_topic_with_an_invalid_name_config_or_replication_factor_is_rejected(admin, name):
     assert admin.create(name, 1, 4) == E.INVALID_REPLICATION_FACTOR
     assert admin.create("no spaces", 1, 1) == E.INVALID_TOPIC_EXCEPTION
     assert admin.create(name, 1, 1, {"retention.ms": "soon"}) == E.INVALID_CONFIG
@@ -313,7 +313,7 @@ def test_kafka_python_describes_features_and_the_quorum(clients):
 
 
 @every_client
-def test_a_producer_creates_its_topic(kind, target, clients, name):
+def test_producing_to_a_missing_topic_auto_creates_it(kind, target, clients, name):
     producer = getattr(clients, f"{kind}_producer")()
     if kind == "confluent":
         producer.produce(name, b"x")

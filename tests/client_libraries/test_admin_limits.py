@@ -65,7 +65,7 @@ def test_the_log_says_once_why_there_is_no_coordinator(target, caplog):
 
 
 @own_cluster(offsets_commit_timeout_ms=100)
-def test_release_3_does_not_apply_an_offset_commit_that_timed_out(target, name):
+def test_a_timed_out_offset_commit_is_not_applied_when_emulating_kafka_3(target, name):
     topic, group = target.create_topic(), RawGroup(target, name)
     follower = target.broker(next(each for each in target.broker_ids if each != group.coordinator))
     follower.pause_replication()

@@ -99,7 +99,7 @@ def test_metadata_reports_unavailable_leaders_and_replicas_while_a_broker_is_dow
     assert partitions(0) == {topic: (E.LEADER_NOT_AVAILABLE, [], []), other: (E.REPLICA_NOT_AVAILABLE, [1], [1])}
 
 
-def test_a_broker_does_not_describe_controllers(target):
+def test_a_broker_rejects_describe_cluster_for_the_controller_endpoint_type(target):
     response = target.send(1, DescribeClusterRequestData(endpoint_type=2), 1)
     assert response.error_code == E.MISMATCHED_ENDPOINT_TYPE
     assert response.error_message.endswith("of type BROKER, but we wanted an endpoint of type CONTROLLER")

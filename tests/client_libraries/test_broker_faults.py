@@ -136,7 +136,7 @@ def test_a_cut_off_leader_is_fenced_and_truncates_its_unreplicated_records_on_re
     assert read(client, topic, 2) == [b"a", b"b"]
 
 
-def test_a_reassignment_copies_the_records_and_ends_only_then(target, clients, client):
+def test_a_reassignment_completes_only_after_the_new_replica_has_caught_up(target, clients, client):
     topic = target.create_topic(assignment=[[1, 2]])
     for value in b"deleted", b"a", b"b":
         produce(target, topic, batch(value))

@@ -97,7 +97,7 @@ def test_a_tombstone_is_removed_by_the_second_compaction(target):
     eventually(lambda: stored(target, topic), [2, 3, 4])
 
 
-def test_records_within_the_compaction_lag_stay(target):
+def test_records_newer_than_min_compaction_lag_are_not_compacted(target):
     topic = create(target, COMPACTED | {"min.compaction.lag.ms": 7 * HOUR_MS})
     for hours in (9, 6, 3):
         write(target, topic, hours, (b"a", b"0"), (b"a", b"1"))

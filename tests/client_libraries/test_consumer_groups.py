@@ -82,7 +82,7 @@ def shares(*consumers):
     return sorted(len(each.partitions) for each in consumers), len(set().union(*(c.partitions for c in consumers)))
 
 
-def test_a_group_goes_on_from_its_committed_offsets(clients, group, topic, consume):
+def test_a_group_resumes_from_its_committed_offsets(clients, group, topic, consume):
     produce(clients, topic, b"a", b"b")
     first = consume()
     eventually(lambda: sorted(first.values), [b"a", b"b"])
@@ -109,7 +109,7 @@ def test_members_share_the_partitions_as_they_come_and_go(assignor, clients, gro
     eventually(lambda: shares(*consumers), ([2, 3], 5))
 
 
-def test_a_static_member_returns_to_its_partitions(clients, group, topic, consume):
+def test_a_static_member_that_rejoins_gets_its_previous_partitions(clients, group, topic, consume):
     static, other = consume(instance_id="one"), consume()
     eventually(lambda: shares(static, other), ([2, 2], 4))
     epoch, partitions = group.wait_stable(2).group_epoch, static.partitions
@@ -252,7 +252,7 @@ def test_offsets_in_a_transaction_need_the_members_epoch(clients, group, topic):
 @pytest.mark.pykraft_only
 @pytest.mark.faults
 @pytest.mark.cluster(min_insync_replicas=3)
-def test_a_change_that_is_not_committed_is_invisible_and_delays_heartbeats(target, group, topic):
+def test_heartbeats_fail_and_change_nothing_if_the_offsets_topic_is_below_min_isr(target, group, topic):
     first = group.enter("first", topic)
     follower = next(each for each in target.broker_ids if each != group.coordinator)
     target.broker(follower).shut_down()
@@ -320,7 +320,7 @@ def test_the_java_consumer_and_kafka_consumer_groups_work_with_the_consumer_prot
 @pytest.mark.oracle
 @pytest.mark.nightly
 @pytest.mark.pykraft_only
-def test_javas_share_and_streams_groups_fail_with_the_reason(target, topic, tmp_path):
+def test_java_share_and_streams_groups_fail_with_unsupported_version(target, topic, tmp_path):
     streams = ensure_more(VERSION, "streams", [("org.apache.kafka", "kafka-streams", VERSION)])
     source, class_path = Path(__file__).with_name("OtherGroups.java"), f"{jars.ensure(VERSION)}{os.pathsep}{streams}"
     command = [*quick_java(), "-cp", class_path, source, target.bootstrap_servers, topic]

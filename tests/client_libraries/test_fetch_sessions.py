@@ -82,7 +82,7 @@ def test_a_response_is_cut_off_at_the_limit_but_its_first_batch_is_whole(target,
         assert fetch(target, topic, partition_max_bytes=limit).records == whole[:expected]
 
 
-def test_a_later_partition_gets_nothing_rather_than_part_of_its_first_batch(target, topic):
+def test_a_second_partition_is_returned_empty_if_its_batch_would_exceed_max_bytes(target, topic):
     for partition in (0, 1):
         write(target, topic, partition, bytes(30))
     found = Session(target, topic).send({0: 0, 1: 0}, max_bytes=150)
@@ -101,7 +101,7 @@ def test_an_incremental_response_has_only_partitions_with_new_data(target, topic
     assert values(session.send({1: 1})[1]) == [b"b"]
 
 
-def test_a_write_to_a_session_partition_completes_an_incremental_fetch_that_omits_it(target, topic, session):
+def test_a_write_to_any_session_partition_completes_a_waiting_incremental_fetch(target, topic, session):
     with connect(target) as connection:
         request = session.request(max_wait_ms=LONG_MS)
         connection.send(request, 12)
@@ -146,7 +146,7 @@ def test_a_fetch_session_is_closed_when_all_its_partitions_are_forgotten(session
     assert session.id == 0
 
 
-def test_a_fetch_that_forgets_all_partitions_ends_the_session_but_gets_those_it_lists(session):
+def test_forgetting_all_partitions_ends_a_session_but_requested_ones_are_returned(session):
     assert list(session.send({0: 0}, forget=[0, 1, 2])) == [0]
     assert session.id == 0
 
@@ -158,7 +158,7 @@ def test_a_partition_error_is_repeated_in_incremental_responses_until_it_is_reso
 
 
 @pytest.mark.pykraft_only
-def test_rules_and_the_journal_see_all_partitions_of_a_session(target, topic, session):
+def test_fault_rules_and_the_journal_see_all_partitions_of_an_incremental_fetch(target, topic, session):
     c, code = target.handle, ErrorCode.NOT_LEADER_OR_FOLLOWER
     for _ in range(150):  # The broker shortens what it keeps of the session's requests.
         session.send({1: 0})
@@ -227,7 +227,7 @@ def test_a_consumer_above_its_quota_gets_an_empty_response(target, topic, name):
         assert (small.throttle_time_ms, len([*split_batches(small.responses[0].partitions[0].records)])) == (0, 1)
 
 
-def test_the_throttle_time_for_request_time_is_at_most_one_window(target, name):
+def test_the_request_percentage_quota_throttles_for_at_most_one_quota_window(target, name):
     set_quota(target, name, "request_percentage", 0.000_001)
     with connect(target, name) as connection:
         response = first_throttled(lambda: connection.ask(MetadataRequestData(topics=[]), 12, MetadataResponseData))
@@ -243,7 +243,7 @@ def set_broker_config(target, broker_id, key, value):
 
 
 @pytest.mark.parametrize(("side", "broker_id", "batches"), [("leader", 1, 0), ("follower", 2, 1)])
-def test_a_throttle_holds_back_a_new_replica_until_it_is_removed(target, side, broker_id, batches):
+def test_a_new_replica_catches_up_only_after_the_replication_throttle_is_removed(target, side, broker_id, batches):
     """A throttled leader sends no batch at all, because its empty responses already exceed the rate of 1 byte/s."""
     set_broker_config(target, broker_id, f"{side}.replication.throttled.rate", "1")
     topic = target.create_topic(assignment=[[1]], configs={f"{side}.replication.throttled.replicas": f"0:{broker_id}"})

@@ -40,7 +40,7 @@ def shares(*consumers):
 
 
 @every_client
-def test_a_group_goes_on_from_its_committed_offsets(kind, clients, group, topic, consume):
+def test_a_group_resumes_from_its_committed_offsets(kind, clients, group, topic, consume):
     produce(clients, topic, b"a", b"b", b"c")
     first = consume(kind)
     eventually(lambda: sorted(first.values), [b"a", b"b", b"c"])
@@ -64,13 +64,13 @@ def test_members_share_the_partitions_until_one_leaves(kind, group, consume):
     group.wait_state("Stable", 1)
 
 
-def test_different_clients_share_a_group(group, consume):
+def test_consumers_from_different_client_libraries_can_share_a_group(group, consume):
     consumers = [consume(kind) for kind in CLIENTS]
     eventually(lambda: shares(*consumers), [[], [0], [1]])
     group.wait_state("Stable", 3)
 
 
-def test_cooperative_members_keep_their_partitions(group, consume):
+def test_the_cooperative_sticky_assignor_splits_partitions_between_two_members(group, consume):
     first = consume("confluent", partition_assignment_strategy="cooperative-sticky")
     eventually(lambda: shares(first), [[0, 1]])
     second = consume("confluent", partition_assignment_strategy="cooperative-sticky")

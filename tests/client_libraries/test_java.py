@@ -210,7 +210,7 @@ def test_transactions_are_listed_described_and_aborted(target, clients, shell, t
 
 
 @pytest.mark.pykraft_only
-def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, shell, tmp_path):
+def test_a_consumer_with_the_kip_848_protocol_fails_with_unsupported_version(target, shell, tmp_path):
     settings = tmp_path / "consumer.properties"
     settings.write_text("group.protocol=consumer")
     done = shell.run_tool(

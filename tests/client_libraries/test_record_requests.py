@@ -84,7 +84,7 @@ def test_invalid_batches_are_rejected_and_nothing_is_stored(target, topic):
 
 
 @pytest.mark.parametrize("codec", [0, 3])
-def test_a_compacted_topic_rejects_records_without_keys_and_delete_records(target, codec):
+def test_a_compacted_topic_rejects_keyless_records_and_delete_records_requests(target, codec):
     topic = target.create_topic(assignment=[[1]], configs={"cleanup.policy": "compact"})
     result = produce(target, topic, batch(b"a" * 500, b"b", codec=codec))
     assert (result.error_code, [each.batch_index for each in result.record_errors]) == (
@@ -228,7 +228,7 @@ def test_searches_by_time_find_a_batch_whose_header_lacks_the_largest_timestamp(
     assert [list_offset(target, topic, each).offset for each in (time_ms + 2, -3)] == [2, 2]
 
 
-def test_a_batch_whose_header_lacks_the_largest_timestamp_is_checked_against_the_limit(target):
+def test_a_future_timestamp_is_rejected_even_if_the_batch_has_no_max_timestamp(target):
     topic = target.create_topic(assignment=[[1]], configs={"message.timestamp.after.max.ms": 600_000})
     late = patched(batch(b"a", timestamps_ms=[time.time_ns() // 1_000_000 + 6_000_000]), 35, b"\xff" * 8)
     assert produce(target, topic, late).error_code == ErrorCode.INVALID_TIMESTAMP

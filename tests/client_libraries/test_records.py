@@ -31,7 +31,7 @@ def rejection(call, *arguments):
     return ErrorCode(raised.value.code)
 
 
-def test_keys_headers_timestamps_and_tombstones_come_back(target, client):
+def test_keys_headers_timestamps_and_tombstones_are_consumed_as_produced(target, client):
     topic, time_ms = target.create_topic(), now_ms()
     records = [
         {"key": b"k", "value": b"v", "headers": [("h", b"1"), ("h", b"2")], "timestamp_ms": time_ms},
@@ -48,7 +48,7 @@ def test_keys_headers_timestamps_and_tombstones_come_back(target, client):
 
 
 @pytest.mark.parametrize("acks", [0, 1])
-def test_records_arrive_in_order_without_acks_all(target, client, acks):
+def test_records_arrive_in_order_with_acks_0_and_1(target, client, acks):
     topic = target.create_topic()
     offsets = client.produce(topic, numbered(20), acks=acks)
     assert not acks or offsets == list(range(20))
@@ -89,7 +89,7 @@ def test_a_record_that_violates_the_topics_configs_is_rejected(target, client, c
     assert client.produce(topic, numbered(1)) == [0]
 
 
-def test_deleted_records_are_gone_from_the_middle_of_a_batch(target, client):
+def test_delete_records_can_move_the_log_start_into_the_middle_of_a_batch(target, client):
     topic = target.create_topic()
     client.produce(topic, numbered(10))
     assert client.offsets(topic) == (0, 10)

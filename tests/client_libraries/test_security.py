@@ -89,7 +89,7 @@ def test_a_client_produces_and_consumes_in_a_group(clusters, clients, name, secu
 
 @integration
 @pytest.mark.parametrize("client", ROUND_TRIPS)
-def test_a_client_uses_scram(clusters, clients, name, client):
+def test_a_client_produces_and_consumes_with_scram_authentication(clusters, clients, name, client):
     c = clusters("sasl_plaintext")
     c.create_topic(name)
     settings = {key: "SCRAM-SHA-512" if each == "PLAIN" else each for key, each in c.client_settings(client).items()}
@@ -149,7 +149,7 @@ def test_a_client_without_its_certificate_is_rejected(clusters):
 
 
 @integration
-def test_oauthbearer_takes_unsigned_tokens_also_between_brokers(clients):
+def test_oauthbearer_accepts_unsigned_tokens_from_clients_and_brokers(clients):
     line = f'{OAUTH_MODULE} required unsecuredLoginStringClaim_sub="b";'
     with cluster(
         2,
