@@ -71,7 +71,7 @@ async def timed(search):
     return result, trio.current_time() - began_s
 
 
-async def test_no_address_after_a_healthy_leader_gets_a_request(network, autojump_clock):
+async def test_the_search_stops_at_the_first_address_that_responds_as_leader(network, autojump_clock):
     network.roles = {A: "follower", B: "leader", C: "follower"}
     assert await timed(LeaderSearch(ADDRESSES)) == (B, 0)
     assert network.attempts == {A: 1, B: 1}

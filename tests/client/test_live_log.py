@@ -51,7 +51,7 @@ def caught_up(live):
 
 
 @pytest.mark.expiry
-def test_follow_and_view_miss_and_repeat_nothing_in_a_failover(tmp_path):
+def test_log_follow_and_log_view_show_each_change_exactly_once_across_a_failover(tmp_path):
     with quorum(**SNAPSHOTS) as q:
         addresses = [each.address for each in q.controllers.values()]
         until(lambda: len(q.leader.read(lambda image: image.controllers)) == 3, "all are registered")
@@ -130,7 +130,7 @@ def without_files(text):
 
 
 @pytest.mark.parametrize("voters", [{}, {"controller_quorum_voters": "1@127.0.0.1:0"}], ids=["dynamic", "static"])
-def test_fetch_saves_the_history_before_the_newest_snapshot(voters, tmp_path, capsys, monkeypatch):
+def test_log_fetch_also_saves_the_records_that_precede_the_newest_snapshot(voters, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr(log_copy, "SEGMENT_BYTES", 1)
     with controller(node_id=1, **SNAPSHOTS, **voters) as c:
         set_quota([c.address], "early")
@@ -189,7 +189,7 @@ def test_records_above_the_high_watermark_are_left_out(tmp_path):
     assert log.image().offset == end - 1
 
 
-def test_a_quorum_that_lost_committed_records_is_an_error(tmp_path):
+def test_a_log_copy_fails_if_the_quorum_has_lost_records_that_were_already_copied(tmp_path):
     with controller() as c:
         for number in range(10):
             set_quota([c.address], f"user-{number}")

@@ -20,6 +20,6 @@ async def test_a_snapshot_is_downloaded_in_consecutive_chunks():
 
 
 @pytest.mark.parametrize(("size", "message"), [(8, "no data at byte 7 of 8"), (SNAPSHOT_BYTES_MAX + 1, "the limit is")])
-async def test_a_download_that_cannot_finish_fails(size, message):
+async def test_downloading_a_truncated_or_oversized_snapshot_raises_fetch_error(size, message):
     with pytest.raises(FetchError, match=message):
         await download(b"abcdefg", size)
