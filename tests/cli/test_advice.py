@@ -89,7 +89,7 @@ def test_a_usage_error_suggests_the_correct_command_line(error_of, line, advice)
         ("migration run slip.toml --dry-run", "pykraft migration plan"),
     ],
 )
-def test_an_error_makes_no_unfounded_suggestion(error_of, line, guess):
+def test_a_usage_error_suggests_nothing_if_there_is_no_plausible_correction(error_of, line, guess):
     assert guess not in error_of(line)
 
 
@@ -98,7 +98,7 @@ def test_the_error_for_a_non_log_file_suggests_the_data_directory_only_once(erro
     assert error_of(f"log {command} controller.journal").count("name the data directory") == 1
 
 
-def test_the_missing_directory_of_a_report_is_named_before_the_run(error_of, kraft_controller):
+def test_a_junit_xml_path_in_a_missing_directory_fails_with_advice_to_create_it(error_of, kraft_controller):
     line = f"conformance controller --bootstrap-controller {kraft_controller.address} --junit-xml reports/out.xml"
     assert "create the directory reports" in error_of(line)
 
@@ -126,7 +126,7 @@ def test_a_controller_given_a_report_as_its_fault_plan_logs_what_kind_of_file_it
         ("broker.id=1\nnode.id=1", False),
     ],
 )
-def test_a_controller_given_a_brokers_properties_advises_a_file_of_its_own(
+def test_a_controller_started_with_a_brokers_properties_advises_using_a_separate_file(
     tmp_path, caplog, mismatch, identity, is_brokers
 ):
     (tmp_path / "file").write_text(f"{identity}\nzookeeper.connect=zk:2181\nlog.dirs={tmp_path}/data\n{mismatch}\n")
@@ -135,7 +135,7 @@ def test_a_controller_given_a_brokers_properties_advises_a_file_of_its_own(
     assert bool(re.search("add (it|the node)", caplog.text)) != is_brokers
 
 
-def test_a_kafka_listener_given_as_control_address_is_named_in_the_error(error_of, kraft_controller):
+def test_passing_a_kafka_listener_as_the_http_control_address_gives_an_explanatory_error(error_of, kraft_controller):
     assert "not the one of a Kafka listener" in error_of(f"faults list --control {kraft_controller.address}")
 
 
@@ -192,7 +192,7 @@ def test_a_tar_archive_that_contains_a_properties_file_is_not_detected_as_proper
     assert file_kinds.kind_of(tmp_path / "copy.tar") is None
 
 
-def test_expected_file_kinds_refer_only_to_existing_arguments():
+def test_the_table_of_expected_file_kinds_lists_only_existing_cli_arguments():
     parser = main.make_parser(main.COMMANDS)
     load_all(parser)
     actions = [action for each in (parser, *subparsers(parser)) for action in each._actions]

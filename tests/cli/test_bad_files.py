@@ -201,7 +201,7 @@ def problem(run, code, stdout, stderr):
 
 @pytest.mark.integration
 @pytest.mark.timeout(900)
-def test_every_reader_survives_every_bad_file(tmp_path):
+def test_no_command_crashes_or_hangs_on_a_malformed_or_huge_input_file(tmp_path):
     first = {reader.kind: reader for reader in reversed(READERS)}
     runs = [
         {**reader._asdict(), "words": reader.line.split(), "bad": bad}

@@ -58,11 +58,11 @@ def test_following_an_idle_journal_ends_when_the_output_pipe_is_closed(tmp_path)
     assert without_reader("journal", "follow", path) == (0, b"")
 
 
-def test_exporting_a_page_to_a_closed_pipe_exits_0_silently():
+def test_log_view_export_to_a_closed_pipe_exits_0_silently():
     assert without_reader("log", "view", CONTROLLER_DATA, "--export", "/dev/stdout") == (0, b"")
 
 
-def test_a_chaos_run_loses_no_output_in_a_pipe_that_does_not_block(tmp_path):
+def test_pykraft_chaos_loses_no_output_when_stdout_is_a_non_blocking_pipe(tmp_path):
     done = tmp_path / "done"
     application = f"import os; [os.write(1, b'%099d\\n' % n) for n in range(1000)]; open({str(done)!r}, 'w')"
     reader, writer = os.pipe()

@@ -212,7 +212,7 @@ main(sys.argv[1:])
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
 
 
-def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics():
+def test_a_cluster_started_from_a_log_serves_its_topics_and_reports_omitted_metadata():
     with started(*CLUSTER, "--from-log", CONTROLLER_DATA, "--until", "-1s", "--json") as running:
         ready = running.ready
         assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [

@@ -28,7 +28,9 @@ def printed(shell: str, capsys: pytest.CaptureFixture[str]) -> str:
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_every_shell_gets_every_subcommand(shell: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_completion_script_of_each_shell_includes_the_subcommands(
+    shell: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     script = printed(shell, capsys)
     assert all(word in script for word in ("preflight", "bisect", "delete-controller"))
 

@@ -63,7 +63,7 @@ def test_a_flag_takes_the_same_kind_of_value_everywhere() -> None:
     ] == []
 
 
-def test_no_help_shows_an_old_spelling() -> None:
+def test_help_texts_do_not_mention_retired_flag_names() -> None:
     assert [
         (name, word)
         for name, parser in COMMANDS.items()
@@ -106,7 +106,7 @@ def test_released_flags_and_their_abbreviations_keep_their_meaning(commit: str) 
     assert set(lost) <= {"pykraft lab up --control (--controller)"}, sorted(lost)
 
 
-def test_an_alias_is_accepted_but_not_shown() -> None:
+def test_a_flag_alias_is_accepted_but_hidden_from_the_help() -> None:
     parser = Parser()
     for flag in ("--release", "--rate"):
         parser.add_argument(flag)
@@ -117,7 +117,7 @@ def test_an_alias_is_accepted_but_not_shown() -> None:
 
 
 @pytest.mark.parametrize("name", GROUPS)
-def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
+def test_a_command_group_without_a_subcommand_lists_its_subcommands(name: str, capsys) -> None:
     printed = " ".join(error_of(name.removeprefix("pykraft"), capsys).split())
     (commands,) = (each for each in COMMANDS[name]._actions if isinstance(each, argparse._SubParsersAction))
     assert commands._choices_actions

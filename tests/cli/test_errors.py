@@ -22,17 +22,17 @@ def test_expected_errors_are_printed_without_a_traceback(capsys):
     assert capsys.readouterr().err == "pykraft log: no such file\npykraft log: disk full\n"
 
 
-def test_an_illegal_transition_keeps_its_traceback():
+def test_an_illegal_transition_error_propagates_with_its_traceback():
     with pytest.raises(IllegalTransitionError):
         run("controller", raising(IllegalTransitionError.__new__(IllegalTransitionError)))
 
 
-def test_a_bug_beside_an_expected_error_keeps_its_traceback():
+def test_an_exception_group_propagates_if_it_contains_an_unexpected_error():
     with pytest.raises(ExceptionGroup):
         run("log", raising(ExceptionGroup("both", [UsageError("no such file"), KeyError(1)])))
 
 
-def test_a_missing_package_is_named_with_its_extra(monkeypatch):
+def test_the_error_for_a_missing_package_says_which_extra_to_install(monkeypatch):
     require_extra("trio", "tls", "--tls")
     monkeypatch.setitem(sys.modules, "trio", None)
     with pytest.raises(

@@ -43,7 +43,7 @@ def test_a_log_command_on_a_full_disk_names_its_output_path_and_leaves_no_partia
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
 
-def test_a_page_export_on_a_full_disk_names_the_temporary_directory(tmp_path):
+def test_log_view_export_on_a_full_disk_reports_the_temporary_directory(tmp_path):
     (line,) = on_full_disk("log", "view", CONTROLLER_DATA, "--export", tmp_path / "page.html").splitlines()
     assert line.endswith(repr(tempfile.gettempdir()))
 

@@ -17,7 +17,7 @@ COMMANDS = {each.prog: each for each in subparsers(PARSER)}
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_help_has_an_example_that_the_command_takes(name: str) -> None:
+def test_each_commands_help_has_an_example_with_valid_arguments(name: str) -> None:
     text = COMMANDS[name].epilog or ""
     _, said, examples = text.partition("example")
     assert said, f"{name} --help has no example"

@@ -278,7 +278,7 @@ def test_serve_reports_its_end_offset_and_exits_0_on_sigterm(until: list[str]) -
 
 
 @pytest.mark.integration
-def test_the_counts_in_a_pages_summary_name_their_unit(tmp_path):
+def test_the_log_view_summary_labels_offline_and_under_replicated_counts_as_partitions(tmp_path):
     page = tmp_path / "page.html"
     incident = Path(__file__).parents[1] / "data/incident/follower"
     assert main(["log", "view", "--export", str(page), str(incident)]) == 0

@@ -60,7 +60,7 @@ def test_a_paused_replay_advances_over_http_with_faults_journal_and_ui(tmp_path)
         assert any("NOT_CONTROLLER" in each.errors for each in read_journal(file, "journal"))
 
 
-def test_a_pace_prints_each_change_and_recorded_addresses_get_a_warning():
+def test_a_paced_replay_prints_each_change_and_warns_if_isolate_is_not_set():
     with started(*SERVE, "--from", "230", "--pace", "10000") as replay, broker_of(replay.ready):
         offsets = []
         while (event := json.loads(replay.line()))["event"] != "served":

@@ -293,7 +293,9 @@ def test_status_reports_the_state_of_every_migration_stage(run: Run, zookeeper: 
         (ZkMigrationState.POST_MIGRATION, 3, 0),
     ],
 )
-def test_c39_the_gauges_have_kafkas_names_and_numbers(state: ZkMigrationState, value: int, lag: int) -> None:
+def test_c39_migration_metrics_have_the_same_names_and_values_as_in_kafka(
+    state: ZkMigrationState, value: int, lag: int
+) -> None:
     """ZkMigrationState 4 means a ZooKeeper-mode controller: no KRaft controller reports it, and no log holds it."""
     image = MetadataImage()
     image.apply(ZkMigrationStateRecord(zk_migration_state=state), 0, 1)
@@ -460,7 +462,7 @@ def test_zk_diff_shows_znodes_written_by_other_tools_without_secrets(
     assert "/admin/reassign_partitions" in printed
 
 
-def test_every_line_of_a_dump_is_json_of_its_own(run: Run, zookeeper: FakeZooKeeper) -> None:
+def test_zk_dump_prints_one_json_object_per_line(run: Run, zookeeper: FakeZooKeeper) -> None:
     load(zookeeper, tree("after-dual-writes"))
     code, printed = run("zk", "dump", "--zookeeper", "zk")
     assert code == 0

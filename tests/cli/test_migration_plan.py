@@ -154,7 +154,7 @@ def test_a_setting_that_differs_between_brokers_is_reported_and_left_out(zookeep
     assert "default.replication.factor" not in KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")
 
 
-def test_a_dynamic_quorum_is_formatted_with_its_voters(zookeeper, tmp_path):
+def test_the_format_command_for_a_dynamic_quorum_lists_the_initial_controllers(zookeeper, tmp_path):
     replace_in_files(tmp_path, "version=3.8", "version=3.9")
     assert plan(*FILES, "--quorum", "dynamic", voters="3000@c1,3001@[::1]") == 0
     remote = shlex.split(parse_plan((tmp_path / "PLAN.toml").read_text()).controllers.format)[-1]
@@ -164,7 +164,7 @@ def test_a_dynamic_quorum_is_formatted_with_its_voters(zookeeper, tmp_path):
     assert "controller.quorum.voters" not in KafkaConfig.read(tmp_path / "nodes/controller-3000.properties")
 
 
-def test_no_file_is_overwritten(zookeeper, tmp_path, capsys):
+def test_migration_plan_does_not_overwrite_existing_properties_files(zookeeper, tmp_path, capsys):
     (tmp_path / "nodes").mkdir()
     (own := tmp_path / "nodes/controller-3000.properties").write_text("mine")
     (copy := tmp_path / "nodes/broker-0.properties").write_text("mine")
@@ -203,7 +203,7 @@ def test_special_characters_survive_in_the_plans_toml():
     assert parse_plan(first_plan(text, "id", {3000: "c"}, {1: "b"}, zk_tls_config_file=text)).zookeeper == text
 
 
-def test_a_controller_gets_no_port_of_a_broker_on_its_host(zookeeper, capsys):
+def test_a_controller_port_is_rejected_if_a_broker_on_the_same_host_uses_it(zookeeper, capsys):
     assert plan(*FILES, voters="3000@127.0.0.2:1") == 2
     assert "port 1, which is a port of broker 1 on the same host" in capsys.readouterr().err
 
@@ -264,7 +264,7 @@ def test_a_dry_run_shows_each_command_and_marks_the_irreversible_ones(zookeeper,
     assert marked == [*[("quorum", "format")] * bool(format_command), ("finalized", "restart")]
 
 
-def test_a_controller_may_have_any_id_that_kafka_takes(zookeeper, tmp_path):
+def test_controller_ids_are_accepted_up_to_the_int32_maximum(zookeeper, tmp_path):
     with suppress(SystemExit):
         plan(*FILES, voters="2147483648@c1")
     assert not (tmp_path / "PLAN.toml").exists()

@@ -189,7 +189,7 @@ def test_a_failed_node_restart_is_retried_by_the_next_run(operator: Operator) ->
 
 
 @pytest.mark.parametrize("written", range(2))
-def test_a_run_that_was_killed_before_it_changed_a_file_loses_nothing(
+def test_a_migration_interrupted_before_editing_a_file_can_be_resumed_and_rolled_back(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, written: int
 ) -> None:
     """`migration run` saves the new text and a backup before it edits a file. The test interrupts either write."""
@@ -274,7 +274,9 @@ def test_a_properties_file_keeps_its_encoding_through_run_and_rollback(operator:
         ("PLAN.toml", b"\xff", "PLAN.toml, line 1, is not UTF-8"),
     ],
 )
-def test_a_file_that_cannot_be_read_is_named(operator: Operator, name: str, text: bytes, message: str) -> None:
+def test_an_unparsable_plan_or_properties_file_exits_2_with_the_file_name(
+    operator: Operator, name: str, text: bytes, message: str
+) -> None:
     (operator.directory / name).write_bytes(text)
     code, printed = operator("run", "--approve", "never")
     assert (code, operator.log) == (2, [])
@@ -363,13 +365,13 @@ def test_a_generated_plan_keeps_the_zookeeper_tls_config_file(
         (("zookeeper =", "zookeeper"), "the plan cannot be read"),
     ],
 )
-def test_a_plan_that_cannot_be_followed_is_refused(change: tuple[str, str], message: str) -> None:
+def test_an_invalid_plan_raises_plan_error_with_the_reason(change: tuple[str, str], message: str) -> None:
     with pytest.raises(PlanError) as error:
         parse_plan(PLAN.replace(*change))
     assert message in str(error.value)
 
 
-def test_a_plan_may_state_its_format() -> None:
+def test_a_plan_parses_the_same_with_and_without_an_explicit_format_version_1() -> None:
     assert parse_plan(f"format = 1\n{PLAN}") == parse_plan(PLAN)
 
 
@@ -411,7 +413,7 @@ def test_a_znode_of_a_newer_format_is_refused_before_any_change(
     assert (operator.now(), operator.log) == (operator.files, [])
 
 
-def test_json_has_the_changes_of_a_dry_run_and_the_outcome_of_a_run(operator: Operator) -> None:
+def test_json_output_lists_a_dry_runs_planned_changes_and_a_real_runs_outcome(operator: Operator) -> None:
     code, printed = operator("run", "--until", "quorum", "--dry-run", "--json")
     settings = ["+ zookeeper.connect=zk:2181", "+ zookeeper.metadata.migration.enable=true"]
     change = {"stage": "quorum", "node_id": 3000, "kind": "controller", "mode": "migration", "settings": settings}
@@ -543,7 +545,7 @@ def test_simulated_brokers_migrate_to_dual_write_and_roll_back(operator: Operato
         assert done[3:] == ["restart 1", "restart 0"]
 
 
-def test_controllers_of_another_version_are_found_before_a_broker_restarts(
+def test_a_metadata_version_mismatch_stops_the_migration_before_any_broker_restarts(
     operator: Operator, zookeeper: FakeZooKeeper
 ) -> None:
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper) as c:
@@ -653,7 +655,7 @@ def test_the_fetch_command_copies_a_nodes_properties_file_and_picks_up_later_edi
     assert "`fetch` has copied no settings from broker 1" in printed
 
 
-def test_a_rejection_by_the_controllers_is_not_reported_as_no_leader(
+def test_an_authorization_failure_at_the_controllers_is_not_reported_as_a_missing_leader(
     operator: Operator, zookeeper: FakeZooKeeper
 ) -> None:
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

@@ -132,7 +132,9 @@ def test_generated_controller_properties_inherit_a_dynamic_config_that_all_broke
         ("zk_tls_config_file", "zookeeper.ssl.client.enable=true\nzookeeper.ssl.truststore.location=absent.p12\n"),
     ],
 )
-def test_an_error_in_a_clients_file_names_the_file_and_the_plans_key(zookeeper, tmp_path, capfd, key, text):
+def test_a_client_config_error_reports_the_file_and_the_plan_key_that_refers_to_it(
+    zookeeper, tmp_path, capfd, key, text
+):
     (tmp_path / "mine.properties").write_text(text)
     (tmp_path / "PLAN.toml").write_text(f'{key} = "mine.properties"\n{PLAN}')
     code, printed = dry_run(capfd)

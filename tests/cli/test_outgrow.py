@@ -101,7 +101,7 @@ def test_a_static_quorum_is_told_to_upgrade_kraft_version_first() -> None:
     )
 
 
-async def test_a_broker_without_kraft_version_stops_the_handover(nursery: trio.Nursery) -> None:
+async def test_a_broker_that_does_not_support_kraft_version_1_blocks_the_quorum_handover(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery)
     async with connected(node) as client:
         await register(client, node, 4)

@@ -84,7 +84,7 @@ def test_log_diff_reports_a_changed_secret_without_showing_its_value(log, tmp_pa
     }
 
 
-def test_bisect_hides_the_secrets_of_the_record(log, capsys):
+def test_log_bisect_hides_secrets_in_the_record_that_it_prints(log, capsys):
     for word, shown in (("alice", '"storedKey":"[hidden]"'), ("truststore", '"value":"[hidden]"'), ("cleaner", '"47"')):
         assert shown in output(capsys, "log", "bisect", log, "--", "grep", "-qv", word, code=0)
 
@@ -99,7 +99,7 @@ def test_zk_diff_hides_secrets(log, tmp_path, capsys):
     assert '"producer_byte_rate":"5"' in text
 
 
-def test_a_damaged_config_znode_is_not_quoted():
+def test_the_content_of_a_damaged_config_znode_is_hidden_in_output_and_errors():
     data = encode_config(SECRETS)[:-1]
     assert znode_text("/config/brokers/1", data) == "[hidden]"
     with pytest.raises(ZnodeError) as error:
@@ -140,7 +140,7 @@ def test_the_help_warns_if_a_command_prints_unredacted_secrets(command, capsys):
     assert "Secrets are not redacted" in " ".join(capsys.readouterr().out.split())
 
 
-def test_dump_is_exact_in_a_pipe_and_escaped_on_a_terminal(log, capsys, monkeypatch):
+def test_log_dump_escapes_control_characters_on_a_terminal_but_not_in_a_pipe(log, capsys, monkeypatch):
     path = log / "__cluster_metadata-0" / SEGMENT
     path.write_bytes(batches([(ConfigRecord(2, "a\x9b31m", "retention.ms", "1"), 0)], 0))
     assert main(["log", "dump", str(path)]) == 0

@@ -48,7 +48,7 @@ def test_a_chaos_run_ends_its_application_when_its_terminal_closes(tmp_path):
 
 
 @pytest.mark.integration
-def test_a_controller_runs_on_under_nohup(tmp_path):
+def test_a_controller_started_under_nohup_survives_sighup(tmp_path):
     addresses = ("--listen", "127.0.0.1:0", "--control", "127.0.0.1:0")
     with started("controller", *addresses, "--data", tmp_path, preexec_fn=with_hangup(signal.SIG_IGN)) as running:
         ready = running.ready

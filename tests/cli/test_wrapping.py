@@ -37,7 +37,7 @@ def test_line_wrapping_does_not_split_a_suggested_command(printed):
     assert "`kafka-leader-election --election-type unclean`" in terminal
 
 
-def test_compare_prints_a_table_only_if_it_fits(printed):
+def test_log_compare_prints_a_table_only_if_the_terminal_is_wide_enough(printed):
     command = "log compare incident/leader incident/successor"
     assert printed(command, is_terminal=True, columns=200) == printed(command, is_terminal=False)
     assert printed(command, is_terminal=True).splitlines()[:3] == [
