@@ -19,7 +19,7 @@ def shown(language: str, page: str = PAGE) -> list[str]:
     return [block.text for block in blocks(page) if block.language == language]
 
 
-def test_each_command_has_the_options_shown() -> None:
+def test_the_commands_in_the_migration_guide_have_valid_options() -> None:
     actions = [parse(words).action for words in migration_commands()]
     assert actions == ["preflight", "plan", "run", "rehearse", "run", "run", "run", "rollback", "agent"]
 
@@ -36,7 +36,7 @@ def test_the_plan_fragments_in_the_migration_guide_can_be_parsed() -> None:
     assert parse_plan(agents + written).agents
 
 
-def test_a_controller_with_the_settings_shown_can_migrate() -> None:
+def test_the_documented_controller_settings_have_no_migration_blockers() -> None:
     text = shown("properties", "reference/migration-plan.md")[0]
     settings = parse_properties(text)
     migrating = in_mode(Mode.MIGRATION, Kind.CONTROLLER, text, text, settings, "zk:2181")

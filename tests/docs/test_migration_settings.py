@@ -27,7 +27,7 @@ def test_the_documented_limitations_of_older_controllers_match_the_code():
     assert rows in (ROOT / "docs" / PAGE).read_text("utf-8"), f"put these rows into {PAGE}:\n{rows}"
 
 
-def test_the_controller_with_authentication_passes_the_dry_run():
+def test_the_documented_controller_config_with_authentication_passes_the_dry_run():
     _, controller, client = (block.text for block in blocks(PAGE) if block.language == "properties")
     broker = (
         f"broker.id=1\nzookeeper.connect={ZOOKEEPER}\nlisteners=PLAINTEXT://b:9092\ninter.broker.protocol.version=3.9\n"

@@ -114,7 +114,7 @@ def test_python_examples_run(page: str, tmp_path: Path) -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("page", ["docs/cluster.md", "docs/reference/cluster.md"])
-def test_the_clusters_examples_run_under_a_frozen_clock(page: str, tmp_path: Path) -> None:
+def test_the_examples_in_cluster_md_pass_under_a_frozen_clock(page: str, tmp_path: Path) -> None:
     (tmp_path / "conftest.py").write_text('import freezegun\nfreezegun.freeze_time("2024-01-01").start()\n')
     run_python(page, tmp_path, needs_kafka=False)
 
@@ -127,7 +127,7 @@ def test_python_examples_on_real_kafka_run(page: str, tmp_path: Path, kafka_clas
 
 @pytest.mark.kafka
 @pytest.mark.parametrize("version", ["3.9.1", "4.1.2"])
-def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_a_real_broker_starts_with_the_documented_settings(version: str, tmp_path: Path, kafka_class_path: str) -> None:
     from pykraft.lab import jars, tools
     from pykraft.lab.cluster import BROKER_HEAP_MB, Lab
     from pykraft.lab.jvm import jvm_command
@@ -157,7 +157,7 @@ def test_a_broker_starts_with_the_settings_shown(version: str, tmp_path: Path, k
 
 @pytest.mark.integration
 @with_blocks("console")
-def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
+def test_console_examples_print_their_documented_output(page: str, tmp_path: Path) -> None:
     shutil.copytree(DATA, tmp_path / "metadata")
     shutil.copytree(ROOT / "tests/data/incident", tmp_path / "incident")
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
@@ -189,7 +189,7 @@ def require_events(command: str, shown: list[str], folder: Path) -> None:
     assert (folder / arguments[arguments.index("--data") + 1] / "meta.properties").exists()
 
 
-def test_the_fault_rules_can_be_loaded(tmp_path: Path) -> None:
+def test_the_documented_fault_rules_can_be_loaded(tmp_path: Path) -> None:
     [block] = blocks(PAGES["docs/faults.md"], "toml")
     (tmp_path / "plan.toml").write_text(block)
     load_plan(tmp_path / "plan.toml", Rules())
@@ -227,7 +227,7 @@ def run_with_control(control: str, folder: Path, command: list[str]) -> None:
 
 
 @pytest.mark.integration
-def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
+def test_the_documented_http_control_commands_succeed_on_a_running_controller(tmp_path: Path) -> None:
     with controlled(tmp_path) as control:
         run_with_control(control, tmp_path, ["pykraft", "faults", "brokers", "id=2", "wait_s=20", "--control", control])
         for page in PAGES.values():
@@ -272,7 +272,7 @@ def prose(text: str) -> str:
 @pytest.mark.parametrize(
     "page", [name for name in PAGES if name not in ("CHANGELOG.md", "docs/reference/stability.md")]
 )
-def test_every_command_exists_with_its_options(page: str) -> None:
+def test_every_documented_command_and_its_options_exist(page: str) -> None:
     text = PAGES[page]
     lines = re.findall(r"`((?:pykraft|tools/\w+) [^`]+)`", prose(text))
     for block in blocks(text, "sh"):
@@ -341,7 +341,7 @@ def test_the_wheel_has_no_markdown() -> None:
     assert list((ROOT / "pykraft").rglob("*.md")) == []
 
 
-def test_the_source_points_only_to_pages_that_exist() -> None:
+def test_every_docs_page_mentioned_in_the_source_code_exists() -> None:
     paths = [path for name in ("pykraft", "codegen", "tools") for path in (ROOT / name).rglob("*.py")]
     named = {(path.name, page) for path in paths for page in re.findall(r"\bdocs/[\w/-]+\.md", path.read_text("utf-8"))}
     assert named

@@ -91,7 +91,7 @@ def site_url(site):
 
 
 @pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
-def test_the_search_finds_the_guide_before_the_conformance_rules(site_url):
+def test_site_search_ranks_guides_above_conformance_pages(site_url):
     with sync_playwright() as playwright, launched(playwright) as browser:
 
         def pages_found(words):
@@ -107,7 +107,7 @@ def test_the_search_finds_the_guide_before_the_conformance_rules(site_url):
 
 
 @pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
-def test_an_old_address_leads_to_the_new_page_and_keeps_its_section(site_url):
+def test_the_old_url_of_a_moved_page_redirects_and_keeps_its_anchor(site_url):
     with sync_playwright() as playwright, launched(playwright) as browser:
         for old, new in {**MOVED, "reference/launcher.html#loggers": "launcher.html#loggers"}.items():
             page = browser.new_page()

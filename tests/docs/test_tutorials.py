@@ -109,7 +109,7 @@ def test_the_readmes_examples_pass(environment, tmp_path):
     require_output(command, f"...{shown}", done.stdout)
 
 
-def test_the_example_log_is_the_one_that_the_manual_shows():
+def test_the_example_log_archive_matches_its_original_in_tests_data():
     with tarfile.open(EXAMPLE_LOG) as archive:
         [member] = archive
         assert archive.extractfile(member).read() == (ROOT / "tests/data" / member.name).read_bytes()
