@@ -174,7 +174,9 @@ def test_the_error_for_missing_jars_says_how_to_fetch_them(tmp_path: Path, monke
 
 
 @pytest.mark.parametrize(("command", "missing"), [("up", "java, mvn"), ("migrate", "java, javac, mvn")])
-def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monkeypatch, capsys) -> None:
+def test_one_error_lists_all_programs_that_are_missing_from_the_path(
+    command, missing, tmp_path, monkeypatch, capsys
+) -> None:
     monkeypatch.setenv("PYKRAFT_JARS", str(tmp_path))
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("JAVA_HOME", raising=False)
@@ -187,7 +189,7 @@ def test_all_missing_programs_are_named_at_once(command, missing, tmp_path, monk
     assert not list(tmp_path.iterdir())
 
 
-def test_zookeeper_mode_needs_a_release_that_has_it(capsys) -> None:
+def test_lab_up_rejects_zookeeper_mode_for_kafka_4(capsys) -> None:
     assert run("up", "--mode", "zookeeper", "--release", "4.0") == 2
     assert "has no ZooKeeper mode" in capsys.readouterr().err
 

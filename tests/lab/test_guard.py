@@ -50,7 +50,7 @@ def script(request, tmp_path, monkeypatch):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("helper", ["alive", "killed"])
-def test_killing_the_parent_ends_its_processes_but_not_released_ones(script, helper, tmp_path):
+def test_killing_the_parent_ends_its_child_processes_except_those_marked_to_keep_running(script, helper, tmp_path):
     command = [sys.executable, "-c", PARENT, tmp_path, script, guard.PROC, helper]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as parent:
         *watched, released = map(int, parent.stdout.readline().split())
@@ -70,7 +70,7 @@ def test_the_guard_does_not_kill_an_unrelated_process_that_reuses_a_pid(script):
     assert other.returncode == -signal.SIGTERM
 
 
-def test_lab_down_finds_its_processes(script, tmp_path, monkeypatch):
+def test_lab_down_stops_the_labs_processes_even_after_a_time_zone_change(script, tmp_path, monkeypatch):
     lab = Lab(tmp_path)
     node = lab.nodes["broker-1"] = Node(Process("broker-1", SLEEP, tmp_path).start(), 1, tmp_path)
     pid = node.process.pid

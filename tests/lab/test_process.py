@@ -105,7 +105,7 @@ def test_a_missing_program_is_a_lab_error(tmp_path: Path) -> None:
         Process("missing", ["/no/such/program"], tmp_path).start()
 
 
-def test_events_are_read_from_the_file_and_other_lines_go_to_the_log(tmp_path: Path) -> None:
+def test_json_lines_on_stdout_become_events_and_other_lines_go_to_the_log(tmp_path: Path) -> None:
     code = 'import time\nprint(\'{"event": "ready"}\')\nprint(\'not json\')\nprint(\'{"event": "more"}\')'
     process = EventProcess("talker", python(code), tmp_path).start()
     process.wait_event(lambda event: event["event"] == "more", "said more", DEADLINE_S)
@@ -136,7 +136,7 @@ def test_the_log_reader_returns_only_complete_lines(tmp_path: Path) -> None:
     assert reader.new_lines() == ["two"]
 
 
-def test_ports_are_below_those_of_outgoing_connections_and_not_given_twice() -> None:
+def test_free_port_returns_distinct_ports_below_the_ephemeral_range() -> None:
     ports = [free_port() for _ in range(50)]
     assert len(set(ports)) == 50
     assert all(port in PORTS for port in ports)

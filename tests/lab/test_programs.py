@@ -42,7 +42,7 @@ def test_a_machine_without_maven_is_told_how_to_get_it(tmp_path):
 
 
 @pytest.mark.parametrize(("output", "version"), [('java version "1.8.0_392"', 8), ('openjdk version "11.0.2"', 11)])
-def test_an_old_java_is_named_with_all_that_is_missing(output, version, tmp_path):
+def test_one_error_reports_both_an_outdated_java_and_the_missing_programs(output, version, tmp_path):
     install(tmp_path, "java", f"Picked up JAVA_TOOL_OPTIONS: -Xmx1g\n{output}")
     problems = rf"^not found on the PATH: javac, mvn; \S+/java is Java {version}, but 17 or later is needed\."
     with pytest.raises(LabError, match=problems + " Install JDK 17 and Maven"):
@@ -63,7 +63,7 @@ def test_the_java_of_macos_without_a_jdk_counts_as_missing(tmp_path, monkeypatch
         jars.ensure("3.9.1")
 
 
-def test_downloads_are_used_in_place_without_maven(tmp_path, monkeypatch):
+def test_jars_in_pykraft_kafka_home_are_used_in_place_without_maven(tmp_path, monkeypatch):
     install(tmp_path, "java", 'openjdk version "21" 2023-09-19')
     old, new = download(tmp_path, "3.9.0"), download(tmp_path, "4.1.0")
     monkeypatch.setenv("PYKRAFT_KAFKA_HOME", f"{old}:{new}")
@@ -79,7 +79,7 @@ def test_downloads_are_used_in_place_without_maven(tmp_path, monkeypatch):
     ("name", "message"),
     [("kafka.tgz", "unpack it"), ("bin", "has no libs/"), ("absent", "has no libs/"), ("kafka 3.8.1", "mixes Kafka")],
 )
-def test_a_wrong_download_is_rejected(name, message, tmp_path, monkeypatch):
+def test_an_invalid_pykraft_kafka_home_is_rejected_with_the_reason(name, message, tmp_path, monkeypatch):
     (tmp_path / "kafka.tgz").touch()
     download(tmp_path, "3.8.1", "3.9.1")
     monkeypatch.setenv("PYKRAFT_KAFKA_HOME", str(tmp_path / name))
@@ -96,6 +96,6 @@ def test_an_old_release_with_sasl_names_the_jdk_that_it_needs(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(("version", "jdk"), [("3.8.1", 21), ("3.9.1", 25), ("4.0.2", 25)])
-def test_other_releases_and_jdks_may_use_sasl(tmp_path, version, jdk):
+def test_require_sasl_accepts_compatible_kafka_and_jdk_versions(tmp_path, version, jdk):
     install(tmp_path, "java", f'openjdk version "{jdk}.0.2"')
     releases.require_sasl(version, "a test")

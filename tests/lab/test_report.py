@@ -118,7 +118,9 @@ def test_the_reports_first_line_names_the_brokers_and_the_target_controllers(
     ("controllers", "summary"),
     [(("pykraft",) * 3, "pykraft"), (("3.9.1", "3.8.1"), "kafka"), (("pykraft", "3.9.1"), "mixed")],
 )
-def test_the_json_report_has_controller_beside_controllers(controllers: tuple[str, ...], summary: str) -> None:
+def test_the_json_report_lists_the_controllers_and_summarizes_them_as_pykraft_kafka_or_mixed(
+    controllers: tuple[str, ...], summary: str
+) -> None:
     content = replace(report(), controllers=controllers).to_json()
     assert (content["controller"], content["controllers"]) == (summary, controllers)
 

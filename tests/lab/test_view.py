@@ -55,7 +55,7 @@ def test_the_dashboard_shows_zookeeper_as_the_metadata_owner_before_the_migratio
     assert "►" not in text
 
 
-def test_in_dual_write_changes_go_to_brokers_and_zookeeper() -> None:
+def test_in_dual_write_the_dashboard_draws_arrows_to_both_brokers_and_zookeeper() -> None:
     run = Run()
     run.dashboard.node("broker-1", Mode.KILLED)
     run.dashboard.update(DUAL_WRITE)
@@ -66,7 +66,7 @@ def test_in_dual_write_changes_go_to_brokers_and_zookeeper() -> None:
     assert re.search(r"35 writes, lag 4 +DUAL_WRITE +1  killed", text)
 
 
-def test_without_zookeeper_only_brokers_receive_changes() -> None:
+def test_the_dashboard_draws_no_arrow_to_a_stopped_zookeeper() -> None:
     run = Run()
     run.dashboard.update(DUAL_WRITE)
     run.dashboard.node("zookeeper", Mode.STOPPED)
@@ -161,7 +161,7 @@ def test_svg_output_needs_the_rich_package(tmp_path: Path, monkeypatch: pytest.M
         make_view(json=False, svg=tmp_path / "run.svg")
 
 
-def test_a_terminal_without_rich_gets_plain_lines_and_the_name_of_the_extra(capsys, monkeypatch) -> None:
+def test_without_the_rich_package_a_terminal_gets_the_plain_view_and_an_install_hint(capsys, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "rich", None)
     assert isinstance(make_view(json=False, svg=None), PlainView)
     assert capsys.readouterr().out == ""
