@@ -26,7 +26,7 @@ def test_java_properties_syntax_is_parsed(text, expected):
     assert Properties(text) == expected
 
 
-def test_a_malformed_escape_is_named_by_line_and_not_shown():
+def test_the_error_for_a_malformed_escape_has_the_line_number_but_not_the_value():
     with pytest.raises(ConfigError, match=r"^node cannot be read at line 3: \\u is not") as raised:
         Properties("a=1\r\n\r\npassword=tulip\\users\r\n", "node")
     assert "tulip" not in str(raised.value)

@@ -20,12 +20,12 @@ def test_a_broker_trims_whitespace_around_a_boolean_config_and_a_controller_does
 @pytest.mark.parametrize(
     ("text", "value"), [(" +2\n", 2), ("\u0662", 2), ("1_0", None), ("2\u00a0", None), ("4294967298", None), ("", None)]
 )
-def test_an_integer_is_read_by_the_type_of_its_topic_config(text, value):
+def test_an_int_topic_config_is_parsed_with_javas_syntax_and_32_bit_range(text, value):
     assert topic_integer({"min.insync.replicas": text}, "min.insync.replicas") == value
 
 
 @pytest.mark.integration
-def test_the_diagnosis_reads_unclean_leader_election_as_the_controller_does(tmp_path):
+def test_diagnose_treats_unclean_election_as_disabled_if_true_has_a_trailing_space(tmp_path):
     with testing.controller(data_directory=tmp_path) as c, testing.simulated_brokers(c, 2):
         for name, value in ("plain", "true"), ("padded", "true "):
             c.create_topic(name, assignments=[[2, 3]], configs={"unclean.leader.election.enable": value})

@@ -19,7 +19,7 @@ from pykraft.testing import cluster, controller, kafka_migration
         ("super.users", ("User:CN=a,OU=b", "User:c"), "User:CN=a,OU=b;User:c"),
     ],
 )
-def test_a_value_is_written_as_kafka_reads_it(key, value, text):
+def test_python_values_are_converted_to_kafkas_config_syntax(key, value, text):
     assert setting_text(key, value) == text
 
 
@@ -30,7 +30,7 @@ def test_a_value_of_an_unsupported_type_is_rejected_with_its_key(value):
 
 
 @pytest.mark.parametrize("start", [controller, cluster, kafka_migration])
-def test_test_clusters_reject_a_dict_value_and_a_config_keyword(start):
+def test_controller_and_cluster_helpers_reject_a_dict_as_a_setting_or_as_a_config_argument(start):
     options = {"simulated": True} if start is kafka_migration else {}
     with pytest.raises(ConfigError, match=r"config\.providers"), start(config_providers={"a": False}, **options):
         pass

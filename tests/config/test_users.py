@@ -65,7 +65,7 @@ def format_directory(name, node_id):
         ({"log.dirs": "data"}, "utf-16", "pykraft-data", 1),
     ],
 )
-def test_the_data_directory_follows_kafka_and_data_in_a_former_location_is_detected(
+def test_the_data_directory_is_chosen_as_in_kafka_and_data_in_a_legacy_location_is_detected(
     settings, encoding, earlier, node_id, caplog
 ):
     settings |= CONTROLLER
@@ -79,7 +79,7 @@ def test_the_data_directory_follows_kafka_and_data_in_a_former_location_is_detec
     assert "the controller now uses 'data'" in caplog.text
 
 
-def test_a_default_directory_of_another_node_is_ignored():
+def test_the_default_data_directory_is_ignored_if_it_belongs_to_another_node():
     format_directory("pykraft-data", 1)
     assert configure({"log.dir": "data", **CONTROLLER})[1].data_directory == Path("data")
 
@@ -209,7 +209,7 @@ def move(data, *modes):
 
 
 @pytest.mark.parametrize("mark", [b"", codecs.BOM_UTF8])
-def test_a_migration_and_its_rollback_keep_all_other_bytes(mark):
+def test_a_migration_preserves_unrelated_properties_and_a_rollback_restores_the_exact_bytes(mark):
     kept = mark + "# Köln\r\nlisteners = A://:1,\\\r\n   B://:2\r\n".encode()
     data = kept + f"broker.id=4 \r\nzookeeper.connect=zk:2181\r\nauthorizer.class.name={ACL_AUTHORIZER} ".encode()
     _, kraft, _, back = move(data, Mode.MIGRATION, Mode.KRAFT, Mode.MIGRATION, Mode.ZOOKEEPER)
@@ -227,7 +227,7 @@ def test_a_migration_and_its_rollback_keep_all_other_bytes(mark):
         ("${env:MAP}", "${env:MAP},CONTROLLER:PLAINTEXT"),
     ],
 )
-def test_the_protocol_map_is_extended_as_kafka_reads_it(protocols, expected):
+def test_the_controller_listener_is_added_to_the_protocol_map_unless_already_present(protocols, expected):
     text = properties_text(PROVIDERS | {"broker.id": "${env:ID}", "listener.security.protocol.map": protocols})
     kraft = Properties(move(text.encode(), Mode.KRAFT)[0].decode())
     assert (kraft["listener.security.protocol.map"], kraft["node.id"]) == (expected, "${env:ID}")
