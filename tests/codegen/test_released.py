@@ -50,7 +50,7 @@ def generated(root, monkeypatch):
 
 
 @pytest.mark.parametrize("runs", [False, True])
-def test_an_inserted_field_is_last_in_python_and_in_its_place_on_the_wire(tmp_path, monkeypatch, runs):
+def test_a_new_field_is_last_in_the_constructor_but_keeps_its_schema_position_on_the_wire(tmp_path, monkeypatch, runs):
     part = [field("A", "int8"), field("Between", "int8"), field("B", "int8")]
     thing = schema(
         field("First", "int8"), field("New", "int8"), field("Final", "int8"), field("Parts", "[]Part", fields=part)
@@ -67,19 +67,19 @@ def test_an_inserted_field_is_last_in_python_and_in_its_place_on_the_wire(tmp_pa
     assert list(to_json(message, 0)) == ["first", "new", "final", "parts"]
 
 
-def test_a_message_of_fixed_width_is_decoded_into_the_right_fields(tmp_path, monkeypatch):
+def test_a_fixed_width_message_with_an_inserted_field_is_decoded_in_schema_order(tmp_path, monkeypatch):
     thing = schema(field("First", "int8"), field("New", "int8"), field("Final", "int8"))
     module = generated(checkout(tmp_path, thing, "messages.thing.Thing\tfields first final\n"), monkeypatch)
     assert module.Thing.decode(bytes([1, 2, 3, 0]), 0) == module.Thing(first=1, new=2, final=3)
 
 
-def test_a_schema_without_a_released_field_is_rejected(tmp_path):
+def test_a_schema_that_drops_a_previously_released_field_is_rejected(tmp_path):
     thing = schema(field("First"), field("Parts", "[]Part", fields=[field("A"), field("B")]))
     with pytest.raises(SchemaError, match="Thing: the schema lacks the released field final"):
         generate(checkout(tmp_path, thing))
 
 
-def test_a_schema_without_a_released_struct_is_rejected(tmp_path):
+def test_a_schema_that_drops_a_previously_released_struct_is_rejected(tmp_path):
     with pytest.raises(SchemaError, match=r"messages\.thing\.Part is released"):
         generate(checkout(tmp_path, schema(field("First"), field("Final"), field("Parts"))))
 

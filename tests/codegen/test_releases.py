@@ -12,7 +12,7 @@ from pykraft.protocol import api
 RELEASES = load_releases(ROOT / "schemas" / "releases.json")
 
 
-def test_the_releases_are_known_in_their_order() -> None:
+def test_releases_returns_all_kafka_releases_in_order() -> None:
     assert api.releases() == tuple(RELEASES)
 
 
