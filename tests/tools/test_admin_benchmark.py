@@ -65,7 +65,7 @@ def test_an_operation_is_done_when_every_broker_has_fetched_its_last_record() ->
     assert math.isnan(progress.rpcs_s)
 
 
-def test_rpcs_are_done_when_every_broker_got_all_partitions_in_both_request_types() -> None:
+def test_rpcs_are_done_once_each_broker_has_all_partitions_via_leader_and_isr_and_update_metadata() -> None:
     progress = Progress(2, brokers=(), rpc_brokers=(1, 2))
     for broker, at, key, data in [
         (1, 1.0, ApiKey.LEADER_AND_ISR, leader_and_isr(0, 1)),
@@ -101,20 +101,20 @@ def test_costs_count_as_flat_only_if_they_barely_grow_with_the_cluster(costs: tu
     assert ("MISSED" in notes["KRaft, leaders lost, pykraft: most / in the smallest"]) is not good
 
 
-def test_the_largest_size_runs_often_enough_for_a_median_and_the_warm_up_does_not_count() -> None:
+def test_each_size_is_measured_at_least_three_times_not_counting_warm_up_runs() -> None:
     plan = admin.size_plan((1_000, 10_000, 100_000))
     assert [size for size, counts in plan if not counts] == [1_000, 10_000]
     assert [sum(counts and size == each for size, counts in plan) for each in (1_000, 10_000, 100_000)] == [7, 3, 3]
 
 
-def test_requests_are_split_at_the_limit_of_one_request() -> None:
+def test_topics_are_split_across_requests_to_stay_within_the_per_request_limit() -> None:
     wanted = {f"t{number}": 1_000 for number in range(20)}
     made = list(parts(wanted))
     assert [sum(part.values()) for part in made] == [9_000, 9_000, 2_000]
     assert {name for part in made for name in part} == set(wanted)
 
 
-def test_an_unknown_part_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_name_in_the_parts_option_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         admin.options(["--parts", "kraft,nothing"])
     assert "no such part: nothing" in capsys.readouterr().err

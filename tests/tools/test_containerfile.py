@@ -103,7 +103,7 @@ def test_the_environment_variables_of_the_bitnami_image_configure_the_controller
             assert expected in "".join(capsys.readouterr())
 
 
-def test_variables_start_the_control_interface(tmp_path):
+def test_environment_variables_enable_the_http_control_interface_and_set_its_token(tmp_path):
     variables = {"PYKRAFT_CONTROL": "127.0.0.1:0", "PYKRAFT_CONTROL_TOKEN": "chosen"}
     with container(tmp_path, APACHE | variables) as ready:
         address = HostPort.parse(ready["control"])

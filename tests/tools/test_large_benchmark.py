@@ -54,7 +54,7 @@ def test_a_brokers_metadata_counts_as_complete_only_after_the_last_topic(last):
         ("failover until all brokers have metadata", 130, False),
     ],
 )
-def test_only_the_cost_of_full_metadata_may_also_grow_with_the_broker_count(row, times, is_good):
+def test_the_scaling_check_allows_failover_cost_but_not_copy_cost_to_grow_with_the_broker_count(row, times, is_good):
     tenth, whole = map(large.Results, large_tree.SIZES.values())
     for results, cost in (tenth, 1), (whole, times):
         results.processor[row] = Figure(row, "ms", values={"pykraft": [cost]})

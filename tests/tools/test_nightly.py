@@ -79,7 +79,7 @@ def test_a_long_file_is_split_into_jobs_unless_its_tests_share_a_cluster(history
     assert [each.name for each in selected(entries, ["::y"])] == ["a::y", "b::x", "b::y", "b::z"]
 
 
-def test_a_failure_is_kept_and_repeated_with_its_seed(history, tmp_path):
+def test_the_next_nightly_run_retries_a_failed_test_first_with_the_same_seed(history, tmp_path):
     entries = [program("good", ""), program("bad", "import os; assert os.environ['PYKRAFT_SEED'] != '7'")]
     run(plan(entries, history), history, 7, time.monotonic() + 60)
     later = History(tmp_path / "results")

@@ -46,7 +46,9 @@ def in_dual_write(observers, in_zookeeper):
     [(BROKERS, BROKERS, []), (BROKERS - {2}, BROKERS, [2]), (BROKERS, BROKERS - {3}, [3])],
     ids=["healthy", "lagging", "passed over"],
 )
-async def test_the_requests_of_a_poll_show_which_broker_is_not_healthy(nursery, observers, in_zookeeper, expected):
+async def test_the_benchmark_detects_which_brokers_the_orchestrator_treats_as_unhealthy(
+    nursery, observers, in_zookeeper, expected
+):
     state = in_dual_write(observers, in_zookeeper)
     listeners = Listeners(state.status.image)
     await nursery.start(listeners.serve)

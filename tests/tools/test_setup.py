@@ -60,7 +60,7 @@ def test_setup_as_root_disables_newly_installed_services_and_leaves_others_alone
     assert not any("old" in call for call in calls)
 
 
-def test_the_manual_needs_only_some_of_the_development_tools():
+def test_the_docs_dependency_group_is_a_strict_subset_of_the_dev_group():
     assert set() < {*group_requirements("docs")} < {*group_requirements("dev")}
 
 
