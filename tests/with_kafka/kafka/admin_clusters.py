@@ -105,7 +105,7 @@ class Clusters:
         if case.name.removeprefix(THROUGH_BROKER) in FOLLOWS_3_9 and self.release.name != "3.9":
             return None
         begin = self.kafka.log.size
-        theirs, ours = self._ask(self.kafka, case), self._ask(self.pykraft, case)
+        theirs, ours = self._send(self.kafka, case), self._send(self.pykraft, case)
         self.asked += 1
         if self.kafka.log.size > begin:
             self.written_by.append((begin, case.name))
@@ -128,20 +128,22 @@ class Clusters:
 
         Error messages are compared only on Kafka 3.9, because pykraft uses that release's wording.
         """
-        answers = [None if answer is None else to_json(answer, case.version) for answer in (theirs, ours)]
-        shown = [None if answer is None else comparable(answer, case.left_out) for answer in answers]
+        responses = [None if response is None else to_json(response, case.version) for response in (theirs, ours)]
+        shown = [None if response is None else comparable(response, case.left_out) for response in responses]
         if shown[0] != shown[1]:
             return shown_difference(*shown)
-        return text_difference(*answers) if self.release.name == "3.9" else None
+        return text_difference(*responses) if self.release.name == "3.9" else None
 
-    def _ask(self, cluster: Cluster, case: Case) -> Message | None:
-        answer = cluster.side.ask(case)
-        while case.until is not None and answer is not None and not case.until(answer) and self.patience_s > 0:
+    def _send(self, cluster: Cluster, case: Case) -> Message | None:
+        response = cluster.side.ask(case)
+        while case.until is not None and response is not None and not case.until(response) and self.patience_s > 0:
             time.sleep(POLL_S)
             self.patience_s -= POLL_S
-            answer = cluster.side.ask(case)
-        assert case.until is None or (answer is not None and case.until(answer)), f"{case.name} still answers {answer}"
-        return answer
+            response = cluster.side.ask(case)
+        assert case.until is None or (response is not None and case.until(response)), (
+            f"{case.name} still answers {response}"
+        )
+        return response
 
     def record_differences(self) -> list[str]:
         """Return one line for each run of batches that differs between Kafka's and pykraft's metadata log."""
@@ -169,9 +171,9 @@ class Clusters:
         return next((name for begin, name in reversed(self.written_by) if begin <= position), "the start")
 
 
-def _is_of_a_cache(answer: Message | None) -> bool:
+def _is_of_a_cache(response: Message | None) -> bool:
     """Return whether a response comes from a cache that may lag behind the log, so the request may be repeated."""
-    return type(answer).__name__.startswith(("Describe", "Metadata"))
+    return type(response).__name__.startswith(("Describe", "Metadata"))
 
 
 @contextmanager
@@ -196,7 +198,7 @@ def start(folder: Path, version: str, settings: Mapping[str, object]) -> Iterato
             broker.process.wait_port(broker.port, READY_DEADLINE_S)
             epoch = cluster.log.image().brokers[BROKER_ID].epoch
             cluster.side.answers[REGISTRATION] = BrokerRegistrationResponseData(broker_epoch=epoch)
-            _ask_all(cluster, creation())
+            _send_all(cluster, creation())
             clusters.append(cluster)
         yield Clusters(release, cluster_id, clusters[0], clusters[1])
 
@@ -218,7 +220,7 @@ def start_bare(folder: Path, level: str, settings: Mapping[str, object]) -> Iter
         ]
         clusters = [_cluster(stack, controller) for controller in controllers]
         for cluster in clusters:
-            _ask_all(cluster, *setting_up(cluster_id))
+            _send_all(cluster, *setting_up(cluster_id))
         yield Clusters(Release(jars.DEFAULT_VERSION), cluster_id, clusters[0], clusters[1])
 
 
@@ -228,11 +230,11 @@ def _cluster(stack: ExitStack, controller: Node, broker: Node | None = None) -> 
     return Cluster(side, WrittenLog(controller.folder))
 
 
-def _ask_all(cluster: Cluster, *group: Case) -> None:
+def _send_all(cluster: Cluster, *group: Case) -> None:
     for case in group:
-        answer = cluster.side.ask(case)
-        assert answer is not None
-        assert set(error_codes(to_json(answer, case.version))) == {ErrorCode.NONE}
+        response = cluster.side.ask(case)
+        assert response is not None
+        assert set(error_codes(to_json(response, case.version))) == {ErrorCode.NONE}
     cluster.written_before = cluster.log.size
 
 

@@ -58,19 +58,19 @@ def _log_in(connection: Connection, user: str) -> bool:
     assert handshake.error_code == ErrorCode.NONE
     nonce = secrets.token_hex(12)
     opening = f"n={user},r={nonce}"
-    answer = connection.ask(
+    response = connection.ask(
         SaslAuthenticateRequestData(auth_bytes=f"n,,{opening}".encode()), 2, SaslAuthenticateResponseData
     )
-    if answer.error_code != ErrorCode.NONE:
+    if response.error_code != ErrorCode.NONE:
         return False
-    challenge = answer.auth_bytes.decode()
+    challenge = response.auth_bytes.decode()
     closing = f"c=biws,r={challenge.split(',')[0].removeprefix('r=')}"
     client_key = _mac(salted(password_of(user)), "Client Key")
     signature = _mac(hashlib.sha256(client_key).digest(), f"{opening},{challenge},{closing}")
     proof = bytes(one ^ other for one, other in zip(client_key, signature, strict=True))
     final = f"{closing},p={base64.b64encode(proof).decode()}"
-    answer = connection.ask(SaslAuthenticateRequestData(auth_bytes=final.encode()), 2, SaslAuthenticateResponseData)
-    return answer.error_code == ErrorCode.NONE
+    response = connection.ask(SaslAuthenticateRequestData(auth_bytes=final.encode()), 2, SaslAuthenticateResponseData)
+    return response.error_code == ErrorCode.NONE
 
 
 def _mac(key: bytes, text: str) -> bytes:
@@ -125,15 +125,15 @@ class ServedSide:
         if key not in self._connections:
             self._connections[key] = self._connect(through_broker=key[0], principal=key[1])
         try:
-            answer = self._ask(self._connections[key], case, request)
+            response = self._send(self._connections[key], case, request)
         except ConnectionError:
             self._connections.pop(key).close()
             return None
         except TimeoutError as error:
             self._connections.pop(key).close()
             raise AssertionError(f"{case.name}: no answer within {ANSWER_TIMEOUT_S:.0f} s") from error
-        self.answers[case.name] = answer
-        return answer
+        self.answers[case.name] = response
+        return response
 
     def ask_at_once(self, runs: Sequence[Sequence[Case]]) -> list[tuple[Case, Message]]:
         """Send each sequence of cases on its own connection, then read the responses. Return (case, response) pairs."""
@@ -152,7 +152,7 @@ class ServedSide:
                 for case, request in requests
             ]
 
-    def _ask(self, connection: Connection, case: Case, request: Message) -> Message:
+    def _send(self, connection: Connection, case: Case, request: Message) -> Message:
         if case.principal is None or case.through_broker:
             return connection.ask(request, case.version, Message)
         principal_type, _, name = case.principal.partition(":")
@@ -162,9 +162,9 @@ class ServedSide:
             request_principal=b"\x00\x00" + principal.encode(0),
             client_host_address=_HOST,
         )
-        answer = connection.ask(envelope, 0, EnvelopeResponseData)
-        if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:  # Kafka 4 has removed version 0 of some requests.
-            return answer
-        assert answer.error_code == ErrorCode.NONE
-        assert answer.response_data is not None
-        return decode_response(answer.response_data, request.API_KEY, case.version)[2]
+        response = connection.ask(envelope, 0, EnvelopeResponseData)
+        if response.error_code == ErrorCode.UNSUPPORTED_VERSION:  # Kafka 4 has removed version 0 of some requests.
+            return response
+        assert response.error_code == ErrorCode.NONE
+        assert response.response_data is not None
+        return decode_response(response.response_data, request.API_KEY, case.version)[2]

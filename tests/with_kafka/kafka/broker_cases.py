@@ -65,9 +65,9 @@ def registered(broker_id: int) -> str:
 
 
 def epoch(answers: Answers, broker_id: int) -> int:
-    answer = answers[registered(broker_id)]
-    assert isinstance(answer, BrokerRegistrationResponseData)
-    return answer.broker_epoch
+    response = answers[registered(broker_id)]
+    assert isinstance(response, BrokerRegistrationResponseData)
+    return response.broker_epoch
 
 
 def directories(broker_id: int) -> list[bytes]:
@@ -416,9 +416,9 @@ def farewell_cases(release: Release) -> Iterator[Case]:
     yield from seen_by_brokers("at the end")
 
 
-def _may_go(answer: Message) -> bool:
-    assert isinstance(answer, BrokerHeartbeatResponseData)
-    return answer.should_shut_down
+def _may_go(response: Message) -> bool:
+    assert isinstance(response, BrokerHeartbeatResponseData)
+    return response.should_shut_down
 
 
 def seen_by_brokers(when: str) -> Iterator[Case]:

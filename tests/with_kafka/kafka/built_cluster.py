@@ -77,12 +77,12 @@ class BuiltCluster:
     def install(self, node_id):
         """Set up a stopped node to run the Kafka release `self.versions[node_id]` at its next start."""
         name = f"{'controller' if node_id == CONTROLLER else 'broker'}-{node_id}"
-        folder = self.lab.folder / name
-        arguments = [str(folder / "server.properties")]
+        directory = self.lab.folder / name
+        arguments = [str(directory / "server.properties")]
         command = jvm_command(
-            self.versions[node_id], folder, "kafka.Kafka", arguments, log_level="WARN", jvm_options=QUICK_START
+            self.versions[node_id], directory, "kafka.Kafka", arguments, log_level="WARN", jvm_options=QUICK_START
         )
-        node = Node(Process(name, command, folder), self.places.port(node_id, "CLIENTS"), folder)
+        node = Node(Process(name, command, directory), self.places.port(node_id, "CLIENTS"), directory)
         self.nodes[node_id] = self.lab.nodes[name] = node
 
     def file(self, node_id):

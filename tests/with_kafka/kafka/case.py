@@ -112,7 +112,7 @@ def _after_forwarded(make: Callable[[Answers], Message]) -> Callable[[Answers], 
 
     def request(answers: Answers) -> Message:
         begin = len(THROUGH_BROKER)
-        own = {name[begin:]: answer for name, answer in answers.items() if name.startswith(THROUGH_BROKER)}
+        own = {name[begin:]: response for name, response in answers.items() if name.startswith(THROUGH_BROKER)}
         return make({**answers, **own})
 
     return request

@@ -97,12 +97,12 @@ class OperatorsCluster:
         self.bootstrap = ",".join(node.address for node in started)
 
     def _node(self, name: str) -> Node:
-        folder = self.lab.folder / name
-        arguments = [str(folder / "server.properties")]
+        directory = self.lab.folder / name
+        arguments = [str(directory / "server.properties")]
         command = jvm_command(
-            self.lab.version, folder, "kafka.Kafka", arguments, class_path=self._class_path, heap_mb=384
+            self.lab.version, directory, "kafka.Kafka", arguments, class_path=self._class_path, heap_mb=384
         )
-        node = self.lab.nodes[name] = Node(Process(name, command, folder), free_port(), folder)
+        node = self.lab.nodes[name] = Node(Process(name, command, directory), free_port(), directory)
         return node
 
     def _start_broker(self, number: int) -> Node:

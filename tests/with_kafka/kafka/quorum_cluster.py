@@ -41,12 +41,12 @@ def create_topic(broker: Node, name: str) -> None:
     def created() -> bool:
         try:
             with BlockingConnection(HOST, broker.port, "test", ATTEMPT_S) as connection:
-                answer = connection.ask(request, CREATE_TOPICS_VERSION, CreateTopicsResponseData).topics[0]
+                result = connection.ask(request, CREATE_TOPICS_VERSION, CreateTopicsResponseData).topics[0]
         except TimeoutError:  # A broker may never respond to a request from the moment when its controller changes.
             errors.append("no response")
             return False
-        errors.append(ErrorCode(answer.error_code).name)
-        return answer.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+        errors.append(ErrorCode(result.error_code).name)
+        return result.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
     until(created, f"topic {name} is created", lambda: str(errors))
 

@@ -144,7 +144,7 @@ Kafka looks up the name and deletes the id in two steps, so it may return either
 
 
 def _topic_goes_once(outcomes: Outcomes, image: MetadataImage) -> bool:
-    codes = sorted(answer["responses"][0]["errorCode"] for _, answer in outcomes)
+    codes = sorted(response["responses"][0]["errorCode"] for _, response in outcomes)
     return codes[0] == ErrorCode.NONE and set(codes[1:]) <= set(GONE) and "raced" not in image.topics_by_name
 
 
@@ -155,8 +155,8 @@ def _topic_comes_and_goes(outcomes: Outcomes, image: MetadataImage) -> bool:
     creation, because it needs a topic with one partition.
     """
     done = {"CreateTopicsRequestData": 0, "DeleteTopicsRequestData": 0, "CreatePartitionsRequestData": 0}
-    for case, answer in outcomes:
-        [result] = answer.get("topics") or answer.get("responses") or answer.get("results")
+    for case, response in outcomes:
+        [result] = response.get("topics") or response.get("responses") or response.get("results")
         kind = type(case.request).__name__
         allowed = {
             "CreateTopicsRequestData": (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS),
@@ -207,7 +207,7 @@ def config_races() -> Iterator[Race]:
 
 
 def _all_fine(outcomes: Outcomes) -> bool:
-    return all(result["errorCode"] == ErrorCode.NONE for _, answer in outcomes for result in answer["responses"])
+    return all(result["errorCode"] == ErrorCode.NONE for _, response in outcomes for result in response["responses"])
 
 
 def _all_appended(outcomes: Outcomes, image: MetadataImage) -> bool:
@@ -270,7 +270,7 @@ def partition_races() -> Iterator[Race]:
 
 
 def _moves_come_and_go(outcomes: Outcomes, image: MetadataImage) -> bool:
-    codes = [answer["responses"][0]["partitions"][0]["errorCode"] for _, answer in outcomes]
+    codes = [response["responses"][0]["partitions"][0]["errorCode"] for _, response in outcomes]
     begun, cancelled = codes[::2], codes[1::2]
     partition = image.topics_by_name["raced-moves"].partitions[0]
     fine = (ErrorCode.NONE, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
@@ -285,14 +285,14 @@ def differences(clusters: Clusters, race: Race) -> list[str]:
     found = clusters.differences(race.before)
     outcomes: dict[str, Outcomes] = {}
     for name, cluster in (("Kafka", clusters.kafka), ("pykraft", clusters.pykraft)):
-        answers = cluster.side.ask_at_once(race.runs)
-        outcomes[name] = [(case, comparable(to_json(answer, case.version))) for case, answer in answers]
+        responses = cluster.side.ask_at_once(race.runs)
+        outcomes[name] = [(case, comparable(to_json(response, case.version))) for case, response in responses]
         if race.is_possible is not None and not race.is_possible(outcomes[name], cluster.log.image()):
-            shown = [(case.name, answer) for case, answer in outcomes[name]]
+            shown = [(case.name, response) for case, response in outcomes[name]]
             found.append(f"{race.name}, {name}: no order of the requests gives {shown}")
     clusters.asked += sum(map(len, race.runs))
     if race.is_possible is None:
-        theirs, ours = (sorted(key_text(answer) for _, answer in each) for each in outcomes.values())
+        theirs, ours = (sorted(key_text(response) for _, response in each) for each in outcomes.values())
         if theirs != ours:
             found.append(f"{race.name}: Kafka {Counter(theirs)}, pykraft {Counter(ours)}")
     return found + clusters.differences(race.after)

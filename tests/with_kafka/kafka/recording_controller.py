@@ -28,12 +28,12 @@ def record(file: Path, topic: str) -> None:
 
     async def interceptor(message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         sent = time.time()
-        answer = await deliver(message)
+        response = await deliver(message)
         if isinstance(message, KafkaRequest) and not message.is_incoming:
             _, _, request = decode_request(message.frame)
             if isinstance(request, CONTROL_REQUESTS):
                 write(request, message.peer, sent)
-        return answer
+        return response
 
     def write(request: CONTROL_REQUESTS, peer: str, sent: float) -> None:
         partitions = {

@@ -62,8 +62,8 @@ class Sides:
             _wait_for(side, cases.probe(number), ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
-def _shown(case: Case, answer: Message | None) -> Any:
-    return None if answer is None else comparable(_with_ids(to_json(answer, case.version)))
+def _shown(case: Case, response: Message | None) -> Any:
+    return None if response is None else comparable(_with_ids(to_json(response, case.version)))
 
 
 def _with_ids(value: Any) -> Any:
@@ -79,9 +79,9 @@ def _with_ids(value: Any) -> Any:
 
 
 def _codes(side: ServedSide, case: Case) -> set[int]:
-    answer = side.ask(case)
-    assert answer is not None
-    return set(error_codes(to_json(answer, case.version)))
+    response = side.ask(case)
+    assert response is not None
+    return set(error_codes(to_json(response, case.version)))
 
 
 def _wait_for(side: ServedSide, case: Case, code: ErrorCode) -> None:

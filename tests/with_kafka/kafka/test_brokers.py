@@ -56,8 +56,8 @@ class Cluster:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Cluster]:
-    folder: Path = tmp_path_factory.mktemp("brokers")
-    with Lab(folder) as lab:
+    directory: Path = tmp_path_factory.mktemp("brokers")
+    with Lab(directory) as lab:
         controller = lab.pykraft(CONTROLLER_ID, extra={"broker.session.timeout.ms": SESSION_MS})
         voters = f"{CONTROLLER_ID}@{controller.address}"
         brokers = {
@@ -79,7 +79,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
             )
         bootstrap = ",".join(node.address for node in brokers.values())
         # Otherwise an admin client that knows only the broker that is killed next would ask no other one.
-        with AdminShell(folder, bootstrap, config={"metadata.recovery.strategy": "rebootstrap"}) as shell:
+        with AdminShell(directory, bootstrap, config={"metadata.recovery.strategy": "rebootstrap"}) as shell:
             shell.call(
                 "create_topics",
                 topics=[
@@ -91,7 +91,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
                     },
                 ],
             )
-            workload = Workload(folder, bootstrap, TOPIC, PARTITIONS)
+            workload = Workload(directory, bootstrap, TOPIC, PARTITIONS)
             lab.own(workload.process)
             workload.start()
             yield Cluster(lab, controller, brokers, shell, workload)

@@ -39,8 +39,8 @@ def passes(
     """Run some cases, which all have to pass."""
     chosen = [word for case in cases for word in ("--run", case)]
     # A loaded machine may need more than a user's.
-    judge = "conformance", "broker", "--strict", "--patience", "60", "--json"
-    code = main.main([*judge, *chosen, *options, "--", *command])
+    base_arguments = "conformance", "broker", "--strict", "--patience", "60", "--json"
+    code = main.main([*base_arguments, *chosen, *options, "--", *command])
     found = json.loads(output.readouterr().out)["cases"]
     assert [(each["id"], each["expected"], each["got"]) for each in found if each["verdict"] != "pass"] == []
     assert code == 0

@@ -13,10 +13,10 @@ from tests.with_kafka.kafka.own_process import DEADLINE_S
 
 @pytest.mark.parametrize("write", chosen(SHAPES[0], nightly=SHAPES[1:]))
 def test_a_real_broker_registers_with_a_controller_that_uses_a_kafka_distributions_config(lab, write, tmp_path):
-    port, folder = free_port(), tmp_path / "controller-of-file"
-    folder.mkdir()
-    shape = write(folder, port)
-    with running(shape, folder) as (controller, ready):
+    port, directory = free_port(), tmp_path / "controller-of-file"
+    directory.mkdir()
+    shape = write(directory, port)
+    with running(shape, directory) as (controller, ready):
         voters = f"{ready['node_id']}@localhost:{port}"
         broker = lab.kraft_broker(7, ready["cluster_id"], voters, extra=shape.broker_settings(), wait=False)
         event = controller.wait_event(lambda each: each["event"] == "broker_registered", "a broker", DEADLINE_S)

@@ -278,9 +278,12 @@ def from_pykraft_to_kafka(cluster: Cluster) -> None:
     assert cluster.controller.stop() == 0
     ours = cluster.checkpoints()
     cluster.start_kafka()
-    says = re.compile(r"Initialized snapshots with IDs (.*) from")
-    until(lambda: says.search(cluster.controller_log()) is not None, "Kafka's controller has read its directory")
-    found = says.search(cluster.controller_log())
+    snapshots_pattern = re.compile(r"Initialized snapshots with IDs (.*) from")
+    until(
+        lambda: snapshots_pattern.search(cluster.controller_log()) is not None,
+        "Kafka's controller has read its directory",
+    )
+    found = snapshots_pattern.search(cluster.controller_log())
     assert found is not None
     assert set(re.findall(r"offset=(\d+), epoch=(\d+)", found[1])) == {offset_and_epoch(name) for name in ours}
 

@@ -125,11 +125,11 @@ def test_a_kraft_broker_of_each_release_serves_clients_and_survives_restarts(
     version: str, tmp_path: Path, kafka_class_path: str
 ) -> None:
     level = LEVELS[version]
-    folder = tmp_path / "lab"
+    directory = tmp_path / "lab"
     several = level.is_directory_assignment_supported
-    directories = [folder / f"broker-1/data-{number}" for number in (range(2) if several else range(1))]
+    directories = [directory / f"broker-1/data-{number}" for number in (range(2) if several else range(1))]
     with (
-        Lab(folder) as lab,
+        Lab(directory) as lab,
         pykraft.testing.controller(
             release=level.release, node_id=CONTROLLER_ID, broker_session_timeout_ms=SESSION_MS
         ) as c,
@@ -140,9 +140,9 @@ def test_a_kraft_broker_of_each_release_serves_clients_and_survives_restarts(
         assert len(found.directories) == (2 if several else 0)
         assert next(each for each in found.features if each.name == "metadata.version").max_version == level
         assert c.read(lambda image: image.metadata_version) is level
-        live_on(lab, c, broker, folder)
+        live_on(lab, c, broker, directory)
         if level.is_cordoned_log_dirs_supported:
-            cordon_all_directories(c, broker, folder)
+            cordon_all_directories(c, broker, directory)
         if several:
             lose_a_directory(c, broker, directories[1])
         if version in REPAIRED:
@@ -153,22 +153,22 @@ def test_a_kraft_broker_of_each_release_serves_clients_and_survives_restarts(
 def test_a_broker_of_a_dynamic_quorum_keeps_working_after_a_controller_restart(
     version: str, tmp_path: Path, kafka_class_path: str
 ) -> None:
-    folder = tmp_path / "lab"
+    directory = tmp_path / "lab"
     options: dict[str, Any] = {
         "release": LEVELS[version].release,
         "node_id": CONTROLLER_ID,
         "data_directory": tmp_path / "controller",
         "broker_session_timeout_ms": SESSION_MS,
     }
-    with Lab(folder) as lab:
+    with Lab(directory) as lab:
         with pykraft.testing.controller(**options) as c:
             broker = start_broker(lab, c, version, {}, dynamic_quorum=True)
-            live_on(lab, c, broker, folder)
+            live_on(lab, c, broker, directory)
             _, _, port = c.address.rpartition(":")
         # The quorum continues at the same address, in a new epoch, with the same brokers.
         with (
             pykraft.testing.controller(**options, port=int(port)) as c,
-            AdminShell(folder, broker.address, name="again") as shell,
+            AdminShell(directory, broker.address, name="again") as shell,
         ):
             shell.call("create_topics", topics=[{"name": "after", "partitions": 1, "replication_factor": 1}])
             until(lambda: partitions(c, "after")[0].leader == 1, "the topic of the new epoch")

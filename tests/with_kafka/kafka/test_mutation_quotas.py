@@ -54,7 +54,9 @@ class Sides:
     def ask(self, who: str, request: Message, version: int) -> tuple[list[int], int]:
         """Send a request to both controllers as `who`. Return the error codes and throttle time, which must agree."""
         case = Case(f"{who} {type(request).__name__} v{version}", request, version, f"User:{who}")
-        theirs, ours = ((_codes(answer), _wait_ms(answer)) for answer in (self._answer(s, case) for s in self._both()))
+        theirs, ours = (
+            (_codes(response), _wait_ms(response)) for response in (self._response(s, case) for s in self._both())
+        )
         assert ours[0] == theirs[0], f"{case.name}: Kafka {theirs}, pykraft {ours}"
         # The controllers started their quota windows at slightly different times.
         assert abs(ours[1] - theirs[1]) < 1_000 * DEADLINE_S, f"{case.name}: Kafka {theirs}, pykraft {ours}"
@@ -70,7 +72,7 @@ class Sides:
         for side in self._both():
             deadline = time.monotonic() + DEADLINE_S
             probe = Case("probe", creation("probe", partitions=1), 7, f"User:{user['user']}")
-            while THROTTLED not in _codes(self._answer(side, probe)):
+            while THROTTLED not in _codes(self._response(side, probe)):
                 assert time.monotonic() < deadline, "the quota does not come into force"
         self._alter(None, user)
 
@@ -81,25 +83,25 @@ class Sides:
             for entity in entities
         ]
         for side in self._both():
-            assert set(_codes(self._answer(side, Case("quota", AlterClientQuotasRequestData(entries), 1)))) == {0}
+            assert set(_codes(self._response(side, Case("quota", AlterClientQuotasRequestData(entries), 1)))) == {0}
 
     def _both(self) -> tuple[ServedSide, ServedSide]:
         return self.kafka, self.pykraft
 
     @staticmethod
-    def _answer(side: ServedSide, case: Case) -> dict[str, Any]:
-        answer = side.ask(case)
-        assert answer is not None
-        shown: dict[str, Any] = to_json(answer, case.version)
+    def _response(side: ServedSide, case: Case) -> dict[str, Any]:
+        response = side.ask(case)
+        assert response is not None
+        shown: dict[str, Any] = to_json(response, case.version)
         return shown
 
 
-def _codes(answer: dict[str, Any]) -> list[int]:
-    return sorted(error_codes(answer))
+def _codes(response: dict[str, Any]) -> list[int]:
+    return sorted(error_codes(response))
 
 
-def _wait_ms(answer: dict[str, Any]) -> int:
-    wait_ms: int = answer.get("throttleTimeMs", 0)
+def _wait_ms(response: dict[str, Any]) -> int:
+    wait_ms: int = response.get("throttleTimeMs", 0)
     return wait_ms
 
 
@@ -131,7 +133,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> It
             both = Sides(kafka, pykraft)
             for case in setting_up(cluster_id):
                 for side in (kafka, pykraft):
-                    assert set(_codes(both._answer(side, case))) == {0}
+                    assert set(_codes(both._response(side, case))) == {0}
             yield both
 
 

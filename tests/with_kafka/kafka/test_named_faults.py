@@ -47,17 +47,17 @@ class Kafka:
     def _start(self, *ids, version=OLD):
         for broker_id in ids:
             paths = self._directories(broker_id)
-            for each in paths:
-                if not each.exists():
-                    each.mkdir(parents=True)
-                    write_meta_properties(each, MetaProperties(self._cluster_id, broker_id))
+            for path in paths:
+                if not path.exists():
+                    path.mkdir(parents=True)
+                    write_meta_properties(path, MetaProperties(self._cluster_id, broker_id))
             # Kafka notices a failed directory when it writes there.
             extra = {"log.dirs": ",".join(map(str, paths)), "replica.high.watermark.checkpoint.interval.ms": 200}
             self._nodes[broker_id] = self._lab.kraft_broker(
                 broker_id, self._cluster_id, self._voters, version=version, extra=SETTINGS | extra, wait=False
             )
-        for each in ids:
-            self._nodes[each].process.wait_log(STARTED, DEADLINE_S)
+        for path in ids:
+            self._nodes[path].process.wait_log(STARTED, DEADLINE_S)
 
     def address(self, broker_id):
         return self._nodes[broker_id].address

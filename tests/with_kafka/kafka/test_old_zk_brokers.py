@@ -27,8 +27,8 @@ def test_c41_c48_isrs_are_restored_after_a_restart_a_move_and_a_missed_deletion(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
     jars.ensure(VERSION)
-    folder = tmp_path / "lab"
-    with Lab(folder, VERSION) as lab:
+    directory = tmp_path / "lab"
+    with Lab(directory, VERSION) as lab:
         zookeeper = lab.zookeeper()
         port = free_port()
         voters = f"{CONTROLLER_ID}@{HOST}:{port}"
@@ -45,9 +45,9 @@ def test_c41_c48_isrs_are_restored_after_a_restart_a_move_and_a_missed_deletion(
             for each in BROKERS:
                 c.wait_event("broker_unfenced", broker_id=each, timeout_s=DEADLINE_S)
             bootstrap = ",".join(broker.address for broker in brokers)
-            with AdminShell(folder, bootstrap, config={"metadata.max.age.ms": "1000"}) as shell:
+            with AdminShell(directory, bootstrap, config={"metadata.max.age.ms": "1000"}) as shell:
                 shell.call("create_topics", topics=[{"name": TOPIC, "assignment": [[0, 1], [1, 0], [0, 1], [1, 0]]}])
-                workload = Workload(folder, bootstrap, TOPIC, PARTITIONS)
+                workload = Workload(directory, bootstrap, TOPIC, PARTITIONS)
                 lab.own(workload.process)
                 workload.start()
                 for broker in (brokers[1], brokers[0]):

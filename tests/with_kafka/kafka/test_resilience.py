@@ -146,8 +146,8 @@ class Cluster:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Cluster]:
     """Two brokers, rolled into migration mode; the controller dies in the first of MOMENTS."""
-    folder: Path = tmp_path_factory.mktemp("resilience")
-    with Lab(folder) as lab:
+    directory: Path = tmp_path_factory.mktemp("resilience")
+    with Lab(directory) as lab:
         zookeeper = lab.zookeeper()
         extra = {"offsets.topic.replication.factor": 2, "num.recovery.threads.per.data.dir": 1}
         for broker in (0, 1):
@@ -156,13 +156,15 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> 
         for node in brokers:
             node.process.wait_port(node.port)
         bootstrap = ",".join(node.address for node in brokers)
-        shell = AdminShell(folder, bootstrap).start()
+        shell = AdminShell(directory, bootstrap).start()
         lab.own(shell.process)
         until(lambda: len(shell.call("describe_cluster")["nodes"]) == 2, "both brokers are in the cluster")
         shell.call(
             "create_topics", topics=[{"name": name, "partitions": 4, "replication_factor": 2} for name in TOPICS]
         )
-        workloads = [Workload(folder, bootstrap, name, 4, rate=100, librdkafka=name == "librdkafka") for name in TOPICS]
+        workloads = [
+            Workload(directory, bootstrap, name, 4, rate=100, librdkafka=name == "librdkafka") for name in TOPICS
+        ]
         for workload in workloads:
             lab.own(workload.process)
             workload.start()

@@ -228,22 +228,22 @@ def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str
 ) -> Iterator[Cluster]:
     """Two ZooKeeper-mode brokers under load, and a controller that was started and stopped again."""
-    folder: Path = tmp_path_factory.mktemp("rollback")
+    directory: Path = tmp_path_factory.mktemp("rollback")
     version: str = request.param
     jars.ensure(version)
     extra = EXTRA | (NO_AUTHORIZER if version == "3.4.1" else {})
-    with Lab(folder, version) as lab:
+    with Lab(directory, version) as lab:
         zookeeper = lab.zookeeper()
         brokers = [lab.zk_broker(broker, zookeeper.address, extra=extra, wait=False) for broker in (0, 1)]
         for node in brokers:
             node.process.wait_port(node.port)
         bootstrap = ",".join(node.address for node in brokers)
         seeing = {"metadata.max.age.ms": "1000", "metadata.recovery.strategy": "rebootstrap"}
-        shell = AdminShell(folder, bootstrap, config=seeing).start()
+        shell = AdminShell(directory, bootstrap, config=seeing).start()
         lab.own(shell.process)
         until(lambda: len(shell.call("describe_cluster")["nodes"]) == 2, "both brokers are in the cluster")
         topics = shell.call("create_topics", topics=[{"name": TOPIC, "partitions": 4, "replication_factor": 2}])
-        workload = Workload(folder, bootstrap, TOPIC, 4, rate=100)
+        workload = Workload(directory, bootstrap, TOPIC, 4, rate=100)
         lab.own(workload.process)
         workload.start()
         controller = lab.pykraft(CONTROLLER_ID, zookeeper=zookeeper.address, release=RELEASES[version])

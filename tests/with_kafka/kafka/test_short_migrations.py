@@ -51,9 +51,9 @@ METADATA_VERSION = 12
 def test_consumers_receive_every_message_in_repeated_short_migrations(
     first: int, tmp_path: Path, kafka_class_path: str
 ) -> None:
-    folders = [tmp_path / f"migration-{first + number}" for number in range(AT_ONCE)]
+    directories = [tmp_path / f"migration-{first + number}" for number in range(AT_ONCE)]
     with ThreadPoolExecutor(AT_ONCE) as threads:
-        for problem in threads.map(migrate, folders):
+        for problem in threads.map(migrate, directories):
             assert problem is None, problem
 
 
@@ -209,12 +209,12 @@ def metadata_of(broker: Node, numbers: set[int]) -> dict[int, dict[str, Any]] | 
     request = MetadataRequestData(topics=[MetadataRequestTopic(name=LIBRDKAFKA)], allow_auto_topic_creation=False)
     try:
         with BlockingConnection(HOST, broker.port, "evidence", 10.0) as connection:
-            answer = connection.ask(request, METADATA_VERSION, MetadataResponseData)
+            response = connection.ask(request, METADATA_VERSION, MetadataResponseData)
     except OSError as error:
         return str(error)
     return {
         each.partition_index: {"leader": each.leader_id, "leader_epoch": each.leader_epoch, "isr": each.isr_nodes}
-        for topic in answer.topics
+        for topic in response.topics
         for each in topic.partitions
         if each.partition_index in numbers
     }

@@ -39,9 +39,9 @@ def test_a_broker_whose_fetch_offset_was_deleted_catches_up_from_a_snapshot(
     version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kafka_class_path: str
 ) -> None:
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 200)
-    folder, data = tmp_path / "lab", tmp_path / "controller"
+    directory, data = tmp_path / "lab", tmp_path / "controller"
     with (
-        Lab(folder) as lab,
+        Lab(directory) as lab,
         pykraft.testing.controller(
             release=LEVELS[version].text,
             node_id=CONTROLLER_ID,
@@ -53,9 +53,9 @@ def test_a_broker_whose_fetch_offset_was_deleted_catches_up_from_a_snapshot(
         ) as c,
     ):
         broker = start_broker(lab, c, version, {})
-        with AdminShell(folder, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
+        with AdminShell(directory, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
             shell.call("create_topics", topics=[{"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 1}])
-            workload = Workload(folder, broker.address, TOPIC, PARTITIONS)
+            workload = Workload(directory, broker.address, TOPIC, PARTITIONS)
             lab.own(workload.process)
             workload.start()
             broker.stop()

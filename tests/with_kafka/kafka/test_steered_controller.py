@@ -38,15 +38,15 @@ def c(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) 
     Rules reject the broker's first registration and change the rack in its second.
     """
     version, release = request.param
-    folder: Path = tmp_path_factory.mktemp("broker")
+    directory: Path = tmp_path_factory.mktemp("broker")
     with pykraft.testing.controller(release=release) as handle:
         refused = handle.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION")
         moved = handle.on("BrokerRegistration", change_request=move_to_another_rack)
-        path = folder / "server.properties"
+        path = directory / "server.properties"
         # A broker waits half of this time for an answer to its heartbeat, and then connects anew.
         path.write_text(str(handle.broker_properties(BROKER, broker_session_timeout_ms=120_000)))
-        command = jvm_command(version, folder, "kafka.Kafka", [str(path)], class_path=jars.class_path(version))
-        broker = Process("broker", command, folder)
+        command = jvm_command(version, directory, "kafka.Kafka", [str(path)], class_path=jars.class_path(version))
+        broker = Process("broker", command, directory)
         broker.start()
         try:
             refused.wait(DEADLINE_S)

@@ -55,9 +55,9 @@ def creation(*topics: CreatableTopic, validate_only: bool = False) -> Message:
 
 def topic_id(answers: Answers, case_name: str, name: str) -> bytes:
     """Return the id of topic `name` from the response to an earlier case."""
-    answer = answers[case_name]
-    assert isinstance(answer, CreateTopicsResponseData)
-    return next(found.topic_id for found in answer.topics if found.name == name)
+    response = answers[case_name]
+    assert isinstance(response, CreateTopicsResponseData)
+    return next(found.topic_id for found in response.topics if found.name == name)
 
 
 def topic_cases(prefix: str) -> Iterator[Case]:

@@ -91,12 +91,12 @@ def _guarded_cases() -> Iterator[Case]:
     entries += [entry("User:b", operation, CLUSTER) for operation in (CREATE, ALTER, ALTER_CONFIGS)]
     yield Case("entries", CreateAclsRequestData(creations=entries), 3, through_broker=True)
     probe = _request_of("probe", _grow(GUARDED), 3, "a")
-    yield replace(probe, until=lambda answer: ErrorCode.TOPIC_AUTHORIZATION_FAILED in _codes(answer))
+    yield replace(probe, until=lambda response: ErrorCode.TOPIC_AUTHORIZATION_FAILED in _codes(response))
     for name in USERS:
         for number, (request, version) in enumerate(_requests()):
             yield _request_of(f"request {number}", request, version, name)
     yield Case("no entries", DeleteAclsRequestData(filters=[entry_filter()]), 3, through_broker=True)
-    yield replace(probe, name="free again", until=lambda answer: set(_codes(answer)) == {ErrorCode.NONE})
+    yield replace(probe, name="free again", until=lambda response: set(_codes(response)) == {ErrorCode.NONE})
     deletion = DeleteTopicsRequestData(topic_names=[GUARDED, OPEN], timeout_ms=TIMEOUT_MS)
     yield _request_of("delete the topics", deletion, 5, "c")
 
@@ -105,8 +105,8 @@ def _request_of(name: str, request: Message, version: int, user: str) -> Case:
     return Case(f"{user}: {name}", request, version, f"User:{user}", through_broker=True)
 
 
-def _codes(answer: Message) -> list[int]:
-    return list(error_codes(to_json(answer, 3)))
+def _codes(response: Message) -> list[int]:
+    return list(error_codes(to_json(response, 3)))
 
 
 def _grow(*names: str) -> Message:

@@ -161,8 +161,10 @@ class BothSides:
         until_ms = self.monotonic_ms + ms
         while True:
             expiry_ms = self.heartbeats.next_expiry_ms()
-            heard = [at + SESSION_MS + 1 for at in self.heard_ms.values() if at + SESSION_MS + 1 > self.monotonic_ms]
-            step_ms = min([until_ms, *heard, *([] if expiry_ms is None else [expiry_ms])])
+            expiries_ms = [
+                at + SESSION_MS + 1 for at in self.heard_ms.values() if at + SESSION_MS + 1 > self.monotonic_ms
+            ]
+            step_ms = min([until_ms, *expiries_ms, *([] if expiry_ms is None else [expiry_ms])])
             self.oracle.do("advance", ms=step_ms - self.monotonic_ms)
             self.monotonic_ms = step_ms
             while True:

@@ -26,6 +26,6 @@ def ask(class_path: str, questions: list[str]) -> list[list[str]]:
     if done.returncode:
         raise AssertionError(f"the oracle ended with {done.returncode}:\n{done.stderr}")
     # Not splitlines: Java's JSON leaves the line separators of Unicode as they are.
-    answers = [line.split("\t") for line in done.stdout.removesuffix("\n").split("\n")]
-    assert len(answers) == len(questions)
-    return answers
+    results = [line.split("\t") for line in done.stdout.removesuffix("\n").split("\n")]
+    assert len(results) == len(questions)
+    return results

@@ -163,10 +163,10 @@ def case_of(value: Message, version: int) -> Case:
     assert again == value or "nan" in repr(value)
     assert again.encode(version) == raw
     sent = jsonconv.to_json(again, version, records=True)
-    tells_all = jsonconv.from_json(type(value), sent, version).encode(version) == raw and finite(sent, type(value))
+    is_lossless = jsonconv.from_json(type(value), sent, version).encode(version) == raw and finite(sent, type(value))
     # Written and read as JSON, so that 1.0 and 1 compare as they do in the answers.
     shown = json.loads(json.dumps(jsonconv.to_json(again, version)))
-    return Case(value, version, raw, shown, sent if tells_all else None)
+    return Case(value, version, raw, shown, sent if is_lossless else None)
 
 
 def finite(sent: Any, cls: type[AnyStruct]) -> bool:
@@ -200,11 +200,11 @@ def with_binary_nodes(sent: Any, cls: type[AnyStruct]) -> Any:
 def ranges(class_path: str) -> dict[type[Message], range]:
     """Return each message class's versions in a Kafka release. The range is empty if the release lacks the class."""
     classes = every_class()
-    answers = ask(class_path, [f"versions\t{cls.__name__}" for cls in classes])
+    results = ask(class_path, [f"versions\t{cls.__name__}" for cls in classes])
     found = {}
-    for cls, answer in zip(classes, answers, strict=True):
-        assert answer[0] == "ok", f"{cls.__name__}: {answer}"
-        found[cls] = range(0) if answer[1] == "absent" else range(int(answer[1]), int(answer[2]) + 1)
+    for cls, result in zip(classes, results, strict=True):
+        assert result[0] == "ok", f"{cls.__name__}: {result}"
+        found[cls] = range(0) if result[1] == "absent" else range(int(result[1]), int(result[2]) + 1)
     return found
 
 
@@ -221,14 +221,14 @@ def questions(every: list[Case], release: str) -> list[str]:
 def differences(every: list[Case], answers: list[list[str]], other_names: dict[str, str]) -> Iterator[str]:
     """Yield a line for each message that Kafka decodes or encodes differently from pykraft."""
     of_json = iter(answers[len(every) :])
-    for case, answer in zip(every, answers, strict=False):
+    for case, result in zip(every, answers, strict=False):
         names = case.class_name not in other_names
-        if answer[0] != "ok":
-            yield f"{case.name}: Kafka says {answer[1]} of {case.raw.hex()}"
-        elif answer[1] != case.raw.hex():
-            yield f"{case.name}: Kafka writes {answer[1]}, we {case.raw.hex()}"
-        elif names and json.loads(answer[2]) != case.shown:
-            yield f"{case.name}: Kafka prints {answer[2]}, we {json.dumps(case.shown)}"
+        if result[0] != "ok":
+            yield f"{case.name}: Kafka says {result[1]} of {case.raw.hex()}"
+        elif result[1] != case.raw.hex():
+            yield f"{case.name}: Kafka writes {result[1]}, we {case.raw.hex()}"
+        elif names and json.loads(result[2]) != case.shown:
+            yield f"{case.name}: Kafka prints {result[2]}, we {json.dumps(case.shown)}"
         if case.sent is not None:
             written = next(of_json)
             if names and written != ["ok", case.raw.hex()]:
@@ -252,8 +252,8 @@ def test_every_message_version_is_encoded_and_decoded_as_by_kafka(
     compared = sorted(key for key in versions if key[0] not in other_layout)
     count = 1 + VALUES if release in ASKED_FOR_ALL else 1
     every = [case for key in compared for case in cases()[key][:count]]
-    answers = ask(class_path, questions(every, release))
-    wrong = sorted(differences(every, answers, other_names), key=len)
+    results = ask(class_path, questions(every, release))
+    wrong = sorted(differences(every, results, other_names), key=len)
     with capsys.disabled():
         sys.stdout.write(summary(release, versions, compared, every))
     assert not wrong, "\n".join([f"{len(wrong)} of {len(every)} differ, the shortest:", *wrong[:10]])

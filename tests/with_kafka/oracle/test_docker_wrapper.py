@@ -63,9 +63,9 @@ def test_environment_variables_combine_with_a_mounted_file_as_in_kafkas_image(tm
     # 3.9 also removes KAFKA_ from the middle of a name; no setting has that word.
     words = WORDS if version == "3.9.1" else (*WORDS, "KAFKA")
     cases = [environment(rng, words) for _ in range(ENVIRONMENTS)]
-    for folder in ("mounted", "mnt/shared/config"):
-        (tmp_path / folder).mkdir(parents=True)
-        (tmp_path / folder / "server.properties").write_text("num.partitions=7\nnode.id=4")
+    for directory in ("mounted", "mnt/shared/config"):
+        (tmp_path / directory).mkdir(parents=True)
+        (tmp_path / directory / "server.properties").write_text("num.partitions=7\nnode.id=4")
     lines = (
         " ".join(f"{name.encode().hex()}={value.encode().hex()}" for name, value in each.items()) for each in cases
     )

@@ -136,13 +136,13 @@ def is_plainly_escaped(text):
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=5))
 def test_reimplemented_java_functions_give_the_same_results_as_the_jvm(seed):
-    asked = list(dict.fromkeys(questions(Random(seed))))
+    queries = list(dict.fromkeys(questions(Random(seed))))
     source = Path(__file__).with_name("JavaRulesOracle.java")
     command = [*quick_java(), f"-Djdk.net.hosts.file={os.devnull}", "-cp", jars.ensure("3.9.1"), source]
-    lines = "".join(f"{json.dumps(question)}\n" for question in asked)
+    lines = "".join(f"{json.dumps(question)}\n" for question in queries)
     done = subprocess.run(command, input=lines, stdout=subprocess.PIPE, text=True, timeout=240, check=True)
     different, accepted = defaultdict(list), set()
-    for question, javas in zip(asked, map(json.loads, done.stdout.splitlines()), strict=True):
+    for question, javas in zip(queries, map(json.loads, done.stdout.splitlines()), strict=True):
         try:
             ours = OURS[question[0]](*question[1:])
         except ValueError:

@@ -69,7 +69,7 @@ class Case:
 
     def question(self) -> str:
         partition, targets = self.partition, self.targets
-        asked: dict[str, Any] = {
+        query: dict[str, Any] = {
             "level": self.level.value,
             "migration": self.migration,
             "minIsr": self.min_isr,
@@ -101,10 +101,10 @@ class Case:
             ("unclean_shutdown", "uncleanShutdown"),
         ):
             if ours in targets:
-                asked[theirs] = targets[ours]
+                query[theirs] = targets[ours]
         for broker, directory in targets.get("directories", {}).items():
-            asked |= {"directoryOf": broker, "directory": uuid_to_text(directory)}
-        return json.dumps(asked)
+            query |= {"directoryOf": broker, "directory": uuid_to_text(directory)}
+        return json.dumps(query)
 
     def _can_be_reached(self, broker_id: int) -> bool:
         """Return whether a replica's directory is online. Kafka checks that outside its builder, and pykraft inside."""
@@ -207,12 +207,12 @@ def test_kafkas_partition_change_builder_makes_the_same_records(version: str, ka
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    answers = done.stdout.splitlines()
-    assert len(answers) == len(cases)
-    for case, answer in zip(cases, answers, strict=True):
-        theirs = answer
-        if "\t" in answer:
-            version, text = answer.split("\t", 1)
+    results = done.stdout.splitlines()
+    assert len(results) == len(cases)
+    for case, result in zip(cases, results, strict=True):
+        theirs = result
+        if "\t" in result:
+            version, text = result.split("\t", 1)
             theirs = f"{version}\t" + json.dumps(json.loads(text), sort_keys=True)
         assert case.ours() == theirs, case.question()
-    assert sum(answer == "none" for answer in answers) < CASES / 2
+    assert sum(result == "none" for result in results) < CASES / 2

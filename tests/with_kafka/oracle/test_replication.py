@@ -134,8 +134,8 @@ class Script:
 
         Kafka 4.x reserves the id of a fenced broker too, and 3.9 only that of an unfenced one.
         """
-        heard = self.sides.heard_ms.get((broker.id, broker.epoch))
-        return 0 if heard is None else heard + SESSION_MS + 1 - self.sides.monotonic_ms
+        last_contact_ms = self.sides.heard_ms.get((broker.id, broker.epoch))
+        return 0 if last_contact_ms is None else last_contact_ms + SESSION_MS + 1 - self.sides.monotonic_ms
 
     # -- brokers -------------------------------------------------------------------------------------------------
 
@@ -197,9 +197,9 @@ class Script:
             offline_log_dirs=offline,
         )
         version = 1 if self.sides.has_directories else 0
-        answer = self.sides.ask(request, version, process_broker_heartbeat)
+        response = self.sides.ask(request, version, process_broker_heartbeat)
         self.sides.heard_ms[broker.id, request.broker_epoch] = self.sides.monotonic_ms
-        return answer is None or bool(answer.should_shut_down)
+        return response is None or bool(response.should_shut_down)
 
     def die_and_return(self) -> None:
         """Let one broker's session expire while the other brokers send heartbeats, then register it again."""
@@ -417,8 +417,8 @@ class Script:
             resources=[module.AlterConfigsResource(kind, name, [change])]
         )
         what = f"config {kind} {name!r} {key}={value}"
-        answer = self.sides.run(what, theirs, lambda ctx: incremental_alter_configs(ctx, request), whole=False)
-        assert answer.responses[0].error_code == theirs.error, what
+        response = self.sides.run(what, theirs, lambda ctx: incremental_alter_configs(ctx, request), whole=False)
+        assert response.responses[0].error_code == theirs.error, what
 
     def switch_elr(self) -> None:
         module, level = update_features_request, 0 if self.image.is_elr_enabled else 1

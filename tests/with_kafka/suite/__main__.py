@@ -42,16 +42,16 @@ def main() -> int:
         sys.stderr.write(f"tests.with_kafka.suite: {error}\n")
         return 2
     begun = time.time()
-    folder = Path(tempfile.mkdtemp(prefix="pykraft-suite-"))
-    outcomes = trio.run(_run, rows, setup, folder, options)
+    directory = Path(tempfile.mkdtemp(prefix="pykraft-suite-"))
+    outcomes = trio.run(_run, rows, setup, directory, options)
     failed = sum(len(each.failed) for each in outcomes.values())
     passed = sum(each.passed for each in outcomes.values())
     summary = f"{passed} of {passed + failed} tests passed in {time.time() - begun:.0f} s"
     # By name: the end of its output may be all that is left of a build.
     if problems := [line for name, outcome in outcomes.items() for line in _problems(name, outcome)]:
-        summary = "\n".join([f"logs in {folder}", *problems, f"        {summary}"])
+        summary = "\n".join([f"logs in {directory}", *problems, f"        {summary}"])
     else:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
     _print(f"suite   {summary}")
     if options.record:
         for name, outcome in outcomes.items():
@@ -100,7 +100,9 @@ def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) 
     return options.all or (rows[name].mark == table.IN_CI and not options.brokers)
 
 
-async def _run(rows: Mapping[str, Row], setup: Setup, folder: Path, options: argparse.Namespace) -> dict[str, Outcome]:
+async def _run(
+    rows: Mapping[str, Row], setup: Setup, directory: Path, options: argparse.Namespace
+) -> dict[str, Outcome]:
     """Run Java test classes in `--jobs` parallel JVMs, and print each class's results when its JVM exits."""
     outcomes: dict[str, Outcome] = {}
     left = list(rows)
@@ -108,7 +110,7 @@ async def _run(rows: Mapping[str, Row], setup: Setup, folder: Path, options: arg
 
     async def work() -> None:
         for names in todo:
-            for name, outcome in (await run_classes(setup, names, folder / names[0])).items():
+            for name, outcome in (await run_classes(setup, names, directory / names[0])).items():
                 outcomes[name] = outcome
                 _report(rows[name], outcome, options)
 

@@ -85,7 +85,7 @@ def kafka(version: str) -> str:
     """The class path of a release's tests with Kafka's own controller. Raises LabError."""
     libs = f"{jars.ensure(version)}:{_test_jars(version)}"
     ours = [HERE / "junit", *([HERE / "secured"] if version in SECURED else [])]
-    classes = [str(jars.compile_sources(version, folder, libs)) for folder in ours]
+    classes = [str(jars.compile_sources(version, directory, libs)) for directory in ours]
     return ":".join([*classes, str(HERE / "resources"), libs])
 
 
@@ -93,8 +93,8 @@ def pykraft(version: str) -> str:
     """Return the class path on which pykraft's ControllerServer replaces Kafka's. Raises LabError."""
     libs = kafka(version)
     renamed = [names for start, names in RENAMED.items() if version.startswith(start)]
-    with TemporaryDirectory(prefix="pykraft-suite-") as folder:
-        sources = Path(shutil.copytree(HERE / "controller", folder, dirs_exist_ok=True))
+    with TemporaryDirectory(prefix="pykraft-suite-") as directory:
+        sources = Path(shutil.copytree(HERE / "controller", directory, dirs_exist_ok=True))
         for source in sources.rglob("*.java"):
             text = source.read_text()
             for before, after in (pair for names in renamed for pair in names.items()):
@@ -117,5 +117,5 @@ def _test_jars(version: str) -> str:
         wanted += [("org.apache.kafka", module, version, "test-fixtures") for module in FIXTURES]
     junit = ("org.junit.platform", "junit-platform-console-standalone", JUNIT[version])
     wanted += [junit, *LIBRARIES]
-    folder = f"tests-{hashlib.sha256(repr(wanted).encode()).hexdigest()[:8]}"  # Another list is fetched anew.
-    return f"{ensure_more(version, folder, wanted)}:{ensure_more(version, 'tests-kerberos', KERBEROS)}"
+    directory = f"tests-{hashlib.sha256(repr(wanted).encode()).hexdigest()[:8]}"  # Another list is fetched anew.
+    return f"{ensure_more(version, directory, wanted)}:{ensure_more(version, 'tests-kerberos', KERBEROS)}"

@@ -88,13 +88,13 @@ async def run_classes(setup: Setup, names: Sequence[str], folder: Path) -> dict[
     return outcomes
 
 
-async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
-    await trio.Path(folder).mkdir(parents=True)
-    with (folder / "console.txt").open("wb") as console, trio.move_on_after(JVM_TIMEOUT_S):
+async def _run_once(setup: Setup, names: Sequence[str], directory: Path) -> dict[str, Outcome]:
+    await trio.Path(directory).mkdir(parents=True)
+    with (directory / "console.txt").open("wb") as console, trio.move_on_after(JVM_TIMEOUT_S):
         process = await trio.lowlevel.open_process(
-            _command(setup, names, folder),
-            cwd=folder,
-            env=os.environ | sitecustomize.environment_for(folder / DEFECTS_FILE),
+            _command(setup, names, directory),
+            cwd=directory,
+            env=os.environ | sitecustomize.environment_for(directory / DEFECTS_FILE),
             stdin=subprocess.DEVNULL,
             stdout=console,
             stderr=subprocess.STDOUT,
@@ -104,18 +104,18 @@ async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[st
             await process.wait()
         finally:
             await _kill_group(process)
-    outcomes = read_report(folder / "TEST-junit-jupiter.xml")
-    nothing = Outcome(failed={"": f"none of its tests has ended, see {folder / 'console.txt'}"})
+    outcomes = read_report(directory / "TEST-junit-jupiter.xml")
+    nothing = Outcome(failed={"": f"none of its tests has ended, see {directory / 'console.txt'}"})
     return {name: outcomes.get(name.partition("#")[0], nothing) for name in names}
 
 
-def _command(setup: Setup, names: Sequence[str], folder: Path) -> list[str]:
+def _command(setup: Setup, names: Sequence[str], directory: Path) -> list[str]:
     settings = {
         "pykraft.command": Path(sys.executable).parent / "pykraft",
-        "pykraft.logs": folder,
+        "pykraft.logs": directory,
         "pykraft.next.release": f"{RELEASES[-1].major}.{RELEASES[-1].minor + 1}",
         "pykraft.left.out": HERE / "left_out.txt",
-        "java.io.tmpdir": folder,
+        "java.io.tmpdir": directory,
         "net.bytebuddy.experimental": "true",  # Otherwise Mockito refuses a JDK that is newer than itself.
     }
     if setup.has_pykrafts_brokers:
@@ -143,7 +143,7 @@ def _command(setup: Setup, names: Sequence[str], folder: Path) -> list[str]:
         "--disable-ansi-colors",
         "--details=testfeed",
         "--reports-dir",
-        str(folder),
+        str(directory),
         *(f"--config={key}={value}" for key, value in junit.items()),
         *(f"--select-{'method' if '#' in name else 'class'}={name}" for name in names),
     ]

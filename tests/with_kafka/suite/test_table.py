@@ -49,11 +49,11 @@ def test_a_test_that_passes_the_second_time_is_flaky() -> None:
 async def test_an_internal_error_caught_by_pykraft_fails_a_class_even_if_its_tests_pass(
     tmp_path, monkeypatch, run_with_defect
 ):
-    def instead_of_java(setup, names, folder):
+    def instead_of_java(setup, names, directory):
         passed = '<testsuite><testcase name="asks()" classname="a.OneTest"/></testsuite>'
-        (folder / "TEST-junit-jupiter.xml").write_text(REPORT if folder.name == "first" else passed)
+        (directory / "TEST-junit-jupiter.xml").write_text(REPORT if directory.name == "first" else passed)
         provoke = "from pykraft.server.diagnostics import diagnostic; diagnostic('a gauge', lambda: 1 / 0)()"
-        return [sys.executable, "-c", provoke if folder.name == run_with_defect else ""]
+        return [sys.executable, "-c", provoke if directory.name == run_with_defect else ""]
 
     monkeypatch.setattr(runner, "_command", instead_of_java)
     monkeypatch.delenv("PYTHONPATH")
