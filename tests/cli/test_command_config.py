@@ -30,11 +30,11 @@ JOURNAL = Path(__file__).parent.parent / "data/journal/kafka-3.9.1.journal"
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Controller, Path]]:
     """A controller, and the settings of its clients."""
-    folder = tmp_path_factory.mktemp("secured")
-    keys = {"ssl_keystore_type": "PEM", "ssl_keystore_location": key_file(folder)}
-    settings = folder / "client.properties"
+    directory = tmp_path_factory.mktemp("secured")
+    keys = {"ssl_keystore_type": "PEM", "ssl_keystore_location": key_file(directory)}
+    settings = directory / "client.properties"
     settings.write_text(
-        f"security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={trust_file(folder)}\n"
+        f"security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={trust_file(directory)}\n"
         f'sasl.mechanism=PLAIN\nsasl.jaas.config={PLAIN} required username="admin" password="{ADMINS}";\n'
     )
     with controller(**sasl("SASL_SSL", **keys)) as c:

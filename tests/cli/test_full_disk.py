@@ -64,8 +64,8 @@ def test_a_controller_that_cannot_start_on_a_full_disk_names_its_data_directory(
     if is_formatted:
         with controller(data_directory=tmp_path):
             pass
-    said = on_full_disk("controller", "--listen", "127.0.0.1:0", "--data", tmp_path, room_bytes=10)
-    assert any("CRITICAL" in line and str(tmp_path) in line for line in said.splitlines()), said
+    stderr = on_full_disk("controller", "--listen", "127.0.0.1:0", "--data", tmp_path, room_bytes=10)
+    assert any("CRITICAL" in line and str(tmp_path) in line for line in stderr.splitlines()), stderr
 
 
 def test_exporting_a_damaged_log_keeps_the_rows_before_the_damage(tmp_path):

@@ -19,8 +19,8 @@ COMMANDS = {each.prog: each for each in subparsers(PARSER)}
 @pytest.mark.parametrize("name", COMMANDS)
 def test_each_commands_help_has_an_example_with_valid_arguments(name: str) -> None:
     text = COMMANDS[name].epilog or ""
-    _, said, examples = text.partition("example")
-    assert said, f"{name} --help has no example"
+    _, heading, examples = text.partition("example")
+    assert heading, f"{name} --help has no example"
     found = re.findall(r"(?<!`)pykraft (?!-)[^|>\n]*", examples)
     assert found
     for example in found:

@@ -93,8 +93,8 @@ def mend_crcs(data: bytearray) -> None:
 
 @contextlib.contextmanager
 def written(files: dict[str, bytes]) -> Iterator[Path]:
-    with tempfile.TemporaryDirectory() as folder:
-        directory = Path(folder) / "in"
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary) / "in"
         directory.mkdir()
         for name, content in files.items():
             (directory / name).write_bytes(content)
@@ -197,10 +197,10 @@ def test_corruption_is_reported_with_its_byte_position_and_offset(
 ) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(content)
-    said = refused(*words(reader, path))
+    stderr = refused(*words(reader, path))
     if reader[0] != "explain":  # It goes by the lengths alone, and says that no batch holds the offset.
-        assert f"{path} is corrupt at byte 0, offset 0: " in said
-        assert reason in said
+        assert f"{path} is corrupt at byte 0, offset 0: " in stderr
+        assert reason in stderr
     code, out, _ = run("verify", str(path))
     assert (code, out.count("\n")) == (1, 1)
     assert f"{path}: offset" in out

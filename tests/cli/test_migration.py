@@ -305,8 +305,8 @@ def test_c39_migration_metrics_have_the_same_names_and_values_as_in_kafka(
     facts = StatusFacts(image=image, leader_id=1, voters={}, unwritten=7)
     common = {"ZkMigrationState": value, "MigratingZkBrokerCount": 2, "ActiveBrokerCount": 2, "FencedBrokerCount": 1}
     assert metrics(facts) == {**common, "ZkWriteBehindLag": None if lag else 0}
-    asked = msgspec.structs.replace(facts, zookeeper=ZooKeeperFacts(migration=ZkMigrationLeadershipState()))
-    assert metrics(asked) == {**common, "ZkWriteBehindLag": lag}
+    with_zookeeper = msgspec.structs.replace(facts, zookeeper=ZooKeeperFacts(migration=ZkMigrationLeadershipState()))
+    assert metrics(with_zookeeper) == {**common, "ZkWriteBehindLag": lag}
     assert 4 not in list(ZkMigrationState)
 
 

@@ -44,9 +44,9 @@ def test_outgrow_hands_the_quorum_over_to_new_controllers(
         command = ["outgrow", "--bootstrap-controller", first.address, "--leaving", "1", "--controllers", "2"]
         assert main([*command, "--controllers", "0"]) == 2
         assert main([*command, "--apply"]) == 1
-        said = capsys.readouterr().out
-        assert "Start 2 more of Kafka's controllers" in said
-        assert f"--cluster-id={CLUSTER_ID} --no-initial-controllers" in said
+        output = capsys.readouterr().out
+        assert "Start 2 more of Kafka's controllers" in output
+        assert f"--cluster-id={CLUSTER_ID} --no-initial-controllers" in output
         with join(2, first) as second, join(3, first) as third:
             first.wait(lambda image: {2, 3} <= image.controllers.keys())
             assert main(command) == 1
