@@ -350,12 +350,12 @@ def test_every_docs_page_mentioned_in_the_source_code_exists() -> None:
 
 @pytest.mark.parametrize("page", ALL)
 def test_every_relative_link_points_to_an_existing_file_and_anchor(page: str) -> None:
-    folder = (ROOT / page).parent
+    directory = (ROOT / page).parent
     for link in re.findall(r"\]\(([^)\s]+)\)", prose(ALL[page])):
         file, _, anchor = link.partition("#")
         if file.startswith("https://"):
             continue
-        target = folder / file if file else ROOT / page
+        target = directory / file if file else ROOT / page
         assert target.exists(), f"{page}: {link}"
         if anchor:
             titles = re.findall(r"^#+ (.*)$", target.read_text("utf-8"), re.MULTILINE)

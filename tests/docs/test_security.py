@@ -38,5 +38,5 @@ async def test_a_client_reaches_a_controller_with_the_documented_security_settin
         port = int(process.ready["listener"].rpartition(":")[2])
         async with connect(HOST, port, "2", security=security) as connection:
             request = CreateTopicsRequestData(topics=[CreatableTopic("t", 1, 1)])
-            answer = await connection.ask(request, 7, CreateTopicsResponseData)
-            assert answer.topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR  # of no broker
+            response = await connection.ask(request, 7, CreateTopicsResponseData)
+            assert response.topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR  # of no broker
