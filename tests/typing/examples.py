@@ -48,8 +48,8 @@ def library(path: Path) -> None:
     assert_type(record.offset, int)
     request = pykraft.decode_frame(bytes.fromhex("0012000300000001ffff00026b023100"))
     assert_type(request, pykraft.Frame[RequestHeaderData])
-    answer = pykraft.decode_frame(bytes.fromhex("000000010000010000000000"), response_to=request.header)
-    assert_type(answer, pykraft.Frame[ResponseHeaderData])
+    response = pykraft.decode_frame(bytes.fromhex("000000010000010000000000"), response_to=request.header)
+    assert_type(response, pykraft.Frame[ResponseHeaderData])
     try:
         pykraft.open_log(path / "absent")
     except pykraft.LogError as error:
@@ -114,8 +114,8 @@ def frames() -> None:
 
 
 def json() -> None:
-    told = jsonconv.to_json(ApiVersionsRequestData("me", "1"), 3)
-    assert_type(jsonconv.from_json(ApiVersionsRequestData, told, 3), ApiVersionsRequestData)
+    as_json = jsonconv.to_json(ApiVersionsRequestData("me", "1"), 3)
+    assert_type(jsonconv.from_json(ApiVersionsRequestData, as_json, 3), ApiVersionsRequestData)
 
 
 def errors() -> None:

@@ -34,10 +34,10 @@ def checked(command: list[str], folder: Path) -> str:
 
 
 def test_the_examples_pass_mypy_in_strict_mode(tmp_path: Path) -> None:
-    said = checked(
+    output = checked(
         [sys.executable, "-m", "mypy", "--strict", "--python-executable", sys.executable, "examples.py"], tmp_path
     )
-    assert "Success: no issues found in 1 source file" in said
+    assert "Success: no issues found in 1 source file" in output
 
 
 def test_the_examples_pass_pyright_in_strict_mode(tmp_path: Path) -> None:
@@ -45,8 +45,8 @@ def test_the_examples_pass_pyright_in_strict_mode(tmp_path: Path) -> None:
     if pyright is None:
         pytest.skip("there is no pyright: pip install 'pyright[nodejs]'")
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(PYRIGHT_CONFIG), "utf-8")
-    said = checked([pyright, "--project", ".", "--pythonpath", sys.executable], tmp_path)
-    assert "0 errors, 0 warnings" in said
+    output = checked([pyright, "--project", ".", "--pythonpath", sys.executable], tmp_path)
+    assert "0 errors, 0 warnings" in output
 
 
 def test_the_typing_examples_run_without_errors() -> None:
