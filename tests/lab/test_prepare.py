@@ -51,7 +51,7 @@ def test_prepare_succeeds_even_if_no_class_archive_can_be_built(
     libs: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tries: list[str] = []
-    said: list[str] = []
+    messages: list[str] = []
 
     def make(version: str, *_: object) -> None:
         tries.append(version)
@@ -59,8 +59,8 @@ def test_prepare_succeeds_even_if_no_class_archive_can_be_built(
             raise LabError("the machine was too slow")
 
     monkeypatch.setattr(prepare, "_record_classes", make)
-    prepare.prepare(VERSION, said.append)
-    assert "the machine was too slow" in said[-1]
+    prepare.prepare(VERSION, messages.append)
+    assert "the machine was too slow" in messages[-1]
     prepare.prepare(VERSION)
     prepare.prepare(VERSION)
     assert len(tries) == 2, "a Java that makes none is asked once"

@@ -31,8 +31,8 @@ def test_a_broker_that_never_becomes_usable_only_logs_a_warning(kraft_cluster, c
 
 
 def test_wait_started_ignores_stopped_brokers():
-    answers = [False, False, True]
-    starting = SimpleNamespace(is_running=True, process=SimpleNamespace(has_logged=lambda _: answers.pop(0)))
+    results = [False, False, True]
+    starting = SimpleNamespace(is_running=True, process=SimpleNamespace(has_logged=lambda _: results.pop(0)))
     stopped = SimpleNamespace(is_running=False, process=SimpleNamespace(has_logged=lambda _: False))
     assert wait_started([starting, stopped], 60)
-    assert answers == []
+    assert results == []

@@ -70,21 +70,21 @@ def test_migration_status_is_derived_from_pykrafts_events(tmp_path: Path) -> Non
 
 
 def test_the_watched_log_end_advances_by_complete_batches_and_across_segments(tmp_path: Path) -> None:
-    folder = tmp_path / "__cluster_metadata-0"
-    folder.mkdir()
+    directory = tmp_path / "__cluster_metadata-0"
+    directory.mkdir()
     end = LogEnd(tmp_path)
     end.update()
     assert (end.offset, end.last_change) == (-1, -1)
     first = encode_batch([CHANGE] * 3, base_offset=0, leader_epoch=1, timestamp_ms=5)
     second = encode_batch([NO_OP] * 2, base_offset=3, leader_epoch=1, timestamp_ms=6)
-    segment = folder / "00000000000000000000.log"
+    segment = directory / "00000000000000000000.log"
     segment.write_bytes(first + second[:-1])
     end.update()
     assert (end.offset, end.last_change) == (2, 2)
     segment.write_bytes(first + second)
     end.update()
     assert (end.offset, end.last_change) == (4, 4)
-    (folder / "00000000000000000005.log").write_bytes(
+    (directory / "00000000000000000005.log").write_bytes(
         encode_batch([NO_OP], base_offset=5, leader_epoch=1, timestamp_ms=7)
     )
     end.update()
