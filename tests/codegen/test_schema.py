@@ -119,5 +119,5 @@ def test_every_schema_file_round_trips_through_parsing_and_formatting() -> None:
     for message in messages:
         text = schema_text(message)
         assert parse(json.loads(text), "again") == message
-        folder = "records" if message.is_record else "messages"
-        assert (ROOT / "schemas" / folder / f"{message.name}.json").read_text("utf-8") == text
+        directory = "records" if message.is_record else "messages"
+        assert (ROOT / "schemas" / directory / f"{message.name}.json").read_text("utf-8") == text
