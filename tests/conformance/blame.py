@@ -11,7 +11,10 @@ from pykraft.conformance.runner import Watcher
 
 FAILED = (Verdict.FAIL, Verdict.ERROR)
 OBSERVED_IN = dict.fromkeys(("C-TIM-02", "C-TIM-03", "C-TIM-07"), "C-TIM-01")
-"""Maps each case that checks another case's traffic to that case. It sends requests only after a failure."""
+"""Maps the id of a case that reuses another case's traffic to the id of that other case.
+
+A case that reuses traffic sends its own requests only after a failure.
+"""
 
 
 def unrelated_to(mutant: Mutant, result: Result) -> str | None:
@@ -35,10 +38,10 @@ class Changes(Watcher):
         self._begun.append((case.id, self._count()))
 
     def wrongly_blamed(self, results: Iterable[Result], api: object = None, *, lasts: bool = False) -> list[str]:
-        """Describe the cases that failed although the mutant changed nothing that they check.
+        """Describe the cases that failed although the mutant (the injected defect) changed none of their traffic.
 
-        A case checks its own traffic, and the earlier requests of the mutant's `api` that it quotes. With `lasts`, a
-        change affects every later case.
+        A case's traffic includes earlier requests of the mutant's `api` that appear in its result. With `lasts`, a
+        change counts as affecting every later case.
         """
         ends = [count for _, count in self._begun[1:]] + [self._count()]
         counts = {id_: (begin, end) for (id_, begin), end in zip(self._begun, ends, strict=True)}

@@ -1,4 +1,4 @@
-"""Checks that broker cases fail because of their mutants."""
+"""Checks that each broker conformance case detects its mutant, a defect injected to make that case fail."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ PATIENT: Final = 30.0, 3.0
 
 
 async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float, float]) -> list[str]:
-    """Run a case with its mutant, and say why it has not failed at its own check, with the mutant's symptom.
+    """Run a case against a broker with its mutant (an injected defect), and list what did not go as expected.
 
-    A control run without the mutant has the same timeouts and, as it runs concurrently, the same load. It must pass.
-    The mutated broker gets one attempt, because a second one would begin with the damage of the first.
+    The case must fail after its set-up, with the symptom that it declares. A concurrent control run without the mutant
+    has the same timeouts and load, and must pass. The mutated broker gets one attempt, because a second would begin
+    with the damage from the first.
     """
     assert case.symptom, f"{case.id} must name the symptom of its mutant"
     control, mutated = await concurrently(
@@ -53,7 +54,7 @@ def assert_mutants_are_found(directory: Path, cases: Iterable[Case[Any]]) -> Non
 
 
 def at_once(runs: Iterable[Callable[[], Awaitable[Any]]], width: int = AT_ONCE) -> list[Any]:
-    """Return the results of several runs. They run concurrently, because they mostly wait."""
+    """Call the async functions `runs` concurrently, at most `width` at a time, and return their results."""
 
     async def run_all() -> list[Any]:
         limit = trio.CapacityLimiter(width)

@@ -32,13 +32,16 @@ STARTS: Final = 6
 
 
 class Outcome(NamedTuple):
-    """The results of some cases, the number of the mutant's `changes`, and the failures that it did not cause."""
+    """The results of running broker conformance cases with an optional mutant (an injected defect).
+
+    `changes` counts how often the mutant took effect. `wrongly_blamed` describes the failures that it did not cause.
+    """
 
     results: list[Result]
     changes: int
     wrongly_blamed: list[str]
     needs: dict[str, set[Need]]
-    """Maps each case id to the APIs, with their narrowest version ranges, that it used on the client listener."""
+    """For each case id, the APIs that the case used on the client listener, with their narrowest version ranges."""
 
 
 def _noting_needs(group: Group[Any], needs: dict[str, set[Need]]) -> Group[Any]:

@@ -1,4 +1,4 @@
-"""Runs controller cases against pykraft, which may have a mutant or list fewer APIs."""
+"""Runs controller conformance cases against pykraft, optionally with an injected defect or fewer APIs."""
 
 from __future__ import annotations
 
@@ -163,7 +163,7 @@ def changed(controller: pykraft.testing.Controller, mutant: Mutant) -> Iterator[
 
 @contextmanager
 def listing(controller: pykraft.testing.Controller, versions: Versions, release: Release = RELEASE) -> Iterator[None]:
-    """Make the controller offer only these versions to the suite in the block."""
+    """Within the block, make the controller offer only these API versions to the conformance suite."""
     with ExitStack() as exits:
         for api, options in offering(versions, release):
             exits.callback(controller.on(api, **options).remove)
@@ -171,7 +171,10 @@ def listing(controller: pykraft.testing.Controller, versions: Versions, release:
 
 
 def offering(versions: Versions, release: Release = RELEASE) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield the API and options of rules that list these versions to the suite, and reject its other requests."""
+    """Yield (API name, options) for fault rules that limit the conformance suite to `versions`.
+
+    The rules advertise only these versions in ApiVersions, and reject the suite's requests in any other version.
+    """
     own = versions.get(ApiKey.API_VERSIONS)
 
     def change(_, response):

@@ -20,7 +20,10 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 
 
 class Defect:
-    """An interceptor for a simulated broker's requests, which applies its method `name`. `exits` ends the broker."""
+    """Injects a defect into a simulated broker by passing each of its requests to the method called `name`.
+
+    `exits` is a callback that terminates the broker.
+    """
 
     def __init__(self, name, quiet_s, exits):
         self.changes = 0

@@ -36,7 +36,7 @@ class Nothing:
         pass
 
     def require_apis(self, case) -> None:
-        """Offer every API."""
+        """Do nothing, because the stub pretends to support every API."""
 
     async def facts(self) -> Target:
         return Target("controller", 1, "127.0.0.1:9093", "cluster", self.name, "3.9", 21, {18: (0, 4)})

@@ -1,4 +1,4 @@
-"""Puts the mutants of the migration cases into pykraft's controller. Each function of a defect returns a patch."""
+"""Defects that the migration conformance cases must detect, implemented as patches of pykraft's controller."""
 
 import re
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -25,7 +25,7 @@ AS_RULES = {
 
 
 def patched(mutant):
-    """Return the patch of a mutant, which is empty for a fault rule."""
+    """Return a context manager that patches `mutant` into the controller, or a no-op if `mutant` is a fault rule."""
     if "miscopies" in mutant:
         return _miscopies(mutant["miscopies"], mutant["fields"])
     if "omits" in mutant:
@@ -34,7 +34,7 @@ def patched(mutant):
 
 
 def _around(owner, name, wrapper):
-    """Patch a function with a wrapper, which gets the original before the arguments."""
+    """Return a patch that turns calls of `owner.name` into `wrapper(original, *arguments, **options)`."""
     original = getattr(owner, name)
     return patch.object(owner, name, lambda *arguments, **options: wrapper(original, *arguments, **options))
 

@@ -1,4 +1,4 @@
-"""Runs the cases of C-MIG against pykraft's controller, with a ZooKeeper in memory."""
+"""Runs the migration conformance cases (C-MIG) against pykraft's controller and an in-memory ZooKeeper."""
 
 from __future__ import annotations
 

@@ -31,8 +31,8 @@ from tests.conformance.simulated_zk import ZkModeApis, zookeeper_session
 class SimulatedProcess:
     """Runs a simulated broker in `nursery` in place of the process under test.
 
-    Each cluster gets a new broker, and a restart keeps it. It tolerates responses that the cases delay by twice
-    `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also changes requests to its listener.
+    A new broker object is created for each cluster and reused across restarts. The broker tolerates response delays of
+    twice `quiet_s`. With `zookeeper` it runs in ZooKeeper mode, and the mutant also applies to incoming requests.
     """
 
     sees_end = True
@@ -94,7 +94,7 @@ class SimulatedProcess:
                 controllers=() if is_open(routes[0].controller[1]) else reached,
                 release=self._release,
                 heartbeat_interval_s=self._quiet_s / 5,
-                seed=self.rules.rng.randrange(2**32),  # Another broker has other incarnations.
+                seed=self.rules.rng.randrange(2**32),  # Gives each broker its own incarnation ids.
                 port=int(values["port"]),
                 kind="kraft" if self._zookeeper is None else "zookeeper",
             )
@@ -143,7 +143,7 @@ class SimulatedProcess:
 
 
 class _GivesUp:
-    """The interceptor for `pykraft.conformance.broker.mutants.gives_up`."""
+    """A request interceptor that imitates a broker which stops retrying an API after an error or a lost response."""
 
     def __init__(self, mutant: Mutant) -> None:
         self._api, self._after = mutant["gives_up"], mutant["after"]
@@ -176,7 +176,10 @@ class _GivesUp:
 
 
 class _Assumes:
-    """The interceptor for `pykraft.conformance.broker.mutants.assumes`. Only the first request is passed on."""
+    """A request interceptor that imitates a broker which assumes an API's response instead of waiting for it.
+
+    Only the first request of that API reaches the controller.
+    """
 
     def __init__(self, mutant: Mutant, nursery: trio.Nursery) -> None:
         self._api, self._response = mutant["assumes"], mutant["response"]

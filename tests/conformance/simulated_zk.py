@@ -51,7 +51,7 @@ CONTROLLER_EPOCH: Final = 1
 
 @asynccontextmanager
 async def zookeeper_session(zookeeper: FakeZooKeeper, broker_id: int) -> AsyncIterator[None]:
-    """Register the only broker of a ZooKeeper, which is also its controller, and keep the session open."""
+    """Register a broker in ZooKeeper as both broker and controller, and keep its session open within the block."""
     port = zookeeper.connect()
     try:
         await ensure_paths(port, paths.PERSISTENT_PATHS)
@@ -69,7 +69,10 @@ async def zookeeper_session(zookeeper: FakeZooKeeper, broker_id: int) -> AsyncIt
 
 
 class ZkModeApis:
-    """Adds its handlers to a broker, which then creates topics by itself until a KRaft controller commands it."""
+    """Adds ZooKeeper-mode request handlers to a simulated broker.
+
+    The broker creates topics by itself until a KRaft controller takes over.
+    """
 
     def __init__(self, broker: SimulatedBroker, clients: ClientService) -> None:
         self.broker_id = broker.broker_id

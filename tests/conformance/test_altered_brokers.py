@@ -1,4 +1,4 @@
-"""A broker defect that no case was written for fails the matching case, and no unrelated group."""
+"""Broker defects other than the cases' own mutants fail the relevant case, and no case of an unrelated group."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ def test_an_altered_broker_request_fails_the_matching_case(tmp_path: Path, case:
     results = trio.run(run_cases, tmp_path, "B-*", ALTERED[case], *QUICK).results
     failed = [each.id for each in results if each.verdict is not Verdict.PASS]
     assert case in failed
-    # What an epoch is for is seen after a change of the controller, too.
+    # A wrong epoch may also fail the controller failover cases (B-LDR).
     assert {each.rpartition("-")[0] for each in failed} <= {case.rpartition("-")[0], "B-LDR"}

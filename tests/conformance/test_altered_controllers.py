@@ -31,7 +31,7 @@ pytestmark = pytest.mark.integration
 
 
 def in_partitions(alter: Callable[[Any], None]) -> Callable[[object, Any], None]:
-    """Alters each partition of a response."""
+    """Return a response hook that calls `alter` on each partition of the response."""
 
     def change(_: object, response: Any) -> None:
         for topic in response.responses if isinstance(response, FetchResponseData) else response.topics:
@@ -157,7 +157,7 @@ def controller() -> Iterator[pykraft.testing.Controller]:
 
 
 async def failed(address: str, rules: Rules, chosen: Sequence[str]) -> set[str]:
-    """The chosen cases that fail behind a proxy with these rules."""
+    """Run the chosen cases through a proxy with these fault rules, and return the ids of the failed cases."""
     host, _, port = address.rpartition(":")
     async with trio.open_nursery() as nursery:
         route = Route(("127.0.0.1", 0), (host, int(port)))

@@ -91,7 +91,7 @@ def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
 @pytest.mark.expiry
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_every_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(tmp_path, group):
-    """The symptom is not compared: it depends on whether a timeout of the suite or of the broker expires first."""
+    """Any failure symptom is accepted, since it depends on whether the suite or the broker times out first."""
     defaults = RESPONSE_TIMEOUT_S, QUIET_PERIOD_S
     problems = at_once((partial(mutant_problems, tmp_path, case, defaults) for case in group), width=2)
     lines = [f"{case.id}: {problem}" for case, found in zip(group, problems, strict=True) for problem in found]

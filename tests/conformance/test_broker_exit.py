@@ -1,4 +1,4 @@
-"""A broker that ends by itself is reported, although the next case starts it again."""
+"""The conformance suite reports an unexpected broker exit, even though the next case restarts the broker."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""The migration cases read ZooKeeper as a starting broker does."""
+"""The migration conformance cases interpret znodes in the same way as a Kafka broker does at startup."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`pykraft conformance` with a controller of pykraft's."""
+"""Tests of the command `pykraft conformance`, run against pykraft's own controller and simulated broker."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Every case for controllers passes on pykraft, and fails when its mutant changes a response.
+"""Every controller conformance case passes on pykraft, and fails when its mutant changes a response.
 
-As the release 3.9, or the first that a case applies to; with PYKRAFT_PROFILE=nightly as every release.
+pykraft emulates Kafka 3.9, or else the first release that the case applies to. With PYKRAFT_PROFILE=nightly, every
+release is tested.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ def controller():
 
 
 def run_after(controller, earlier_check, *allowed, case_id="C-TIM-01"):
-    """Return the result of a case of C-TIM after an earlier case, which must pass."""
+    """Run `earlier_check` as a case that must pass, then run the timeout case `case_id` and return its result."""
     earlier = Group(timeouts.GROUP.early_start.beside, "an earlier group")
     earlier.case(f"{earlier.id}-01", Level.MUST, "an earlier case", source="", mutant=MUTANT)(earlier_check)
 

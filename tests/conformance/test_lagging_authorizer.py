@@ -1,4 +1,4 @@
-"""Kafka's authorizer follows the log, so DescribeAcls can show the old ACLs just after a change. C-CFG-09 waits."""
+"""Case C-CFG-09 tolerates stale DescribeAcls responses, since Kafka's authorizer applies changes with a delay."""
 
 import math
 
@@ -12,7 +12,10 @@ from tests.conformance.controller_runs import CASES, RELEASE, run_case
 
 
 class LaggingAuthorizer:
-    """Each lag is the number of DescribeAcls responses that still have the ACLs from before that change."""
+    """Makes DescribeAcls return stale ACLs.
+
+    `creation_lag` and `deletion_lag` are the numbers of stale responses after an ACL is created and deleted.
+    """
 
     def __init__(self, *, creation_lag=0, deletion_lag=0):
         self.creation_lag, self.deletion_lag = creation_lag, deletion_lag

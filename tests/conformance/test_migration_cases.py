@@ -64,7 +64,10 @@ PARTIAL_MUTANTS: Final = {
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
 def test_pykraft_passes_every_migration_case(release: Release, monkeypatch) -> None:
-    """The suite's own quotas and ACLs must not block it, even without super user rights or quota refills."""
+    """The quotas and ACLs that the suite creates must not block its later requests.
+
+    The suite is not a super user here, and the mutation quota never refills.
+    """
     draw, zookeeper = ControllerMutationQuotas.draw, FakeZooKeeper()
     monkeypatch.setattr(
         ControllerMutationQuotas,
@@ -102,7 +105,10 @@ def test_migration_cases_pass_with_only_their_declared_apis_and_are_skipped_if_o
 
 
 def only_steps(ids, adapted=lambda step: step):
-    """Return a patch that runs only the takeover steps and the cases `ids`, whose steps pass through `adapted`."""
+    """Return a patch that limits a migration run to the KRaft controller's takeover and the cases `ids`.
+
+    Each step of those cases is replaced with `adapted(step)`.
+    """
     takeover = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in TAKEOVER]
     chosen = [each for each in steps.STEPS if each in takeover or each.case.id in ids]
     while chosen[-1].case.id not in ids:
@@ -122,9 +128,9 @@ def mutated(mutant, zookeeper, **settings):
 
 
 def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: float) -> list[Result]:
-    """Run the takeover and the cases `ids` against a controller with an injected defect.
+    """Run the migration cases `ids` against a controller with an injected defect, and return their results.
 
-    `timeout_s` and `quiet_s` apply only to those cases, whose waits the defect makes expire. For cases in
+    `timeout_s` and `quiet_s` apply to those cases, which the defect makes time out, and not to the set-up. For cases in
     WITH_KRAFT_BROKER, the session timeout and the heartbeat interval are shortened in proportion.
     """
 
@@ -211,7 +217,7 @@ def test_a_claim_may_add_more_than_one_to_the_controller_epoch():
 
 
 def test_the_reclaim_case_forces_failovers_until_a_voter_becomes_leader_a_second_time(monkeypatch):
-    """The winners are scripted, because those of real elections repeat by chance."""
+    """The election results are scripted, because in real elections it is random when a voter wins again."""
     quorum, winners = SimpleNamespace(leader_id=1, leader_epoch=1), [2, 3, 2, 1]
 
     async def fail_over(_):

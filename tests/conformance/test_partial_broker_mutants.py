@@ -168,7 +168,7 @@ def test_a_broker_that_serves_only_each_topics_first_partition_passes_the_stop_r
 
 
 def test_an_injected_response_delay_does_not_count_towards_the_brokers_timeout(tmp_path):
-    """The longest delay, of 3.5 quiet periods, is longer than the timeout."""
+    """The case delays a response by up to 2.1 s (3.5 times `quiet_s`), and must pass with a timeout of 2 s."""
     (result,) = trio.run(run_cases, tmp_path, "B-FLT-03", None, 2.0, 0.6).results
     assert result.verdict == "pass"
 

@@ -1,4 +1,4 @@
-"""`conformance matrix --against` compares a report with the results of Kafka that come with pykraft."""
+"""`conformance matrix --against` compares a report with the bundled results for Apache Kafka."""
 
 import gzip
 import json
@@ -16,7 +16,7 @@ from pykraft.ui.elements import to_html
 
 
 def report_file(directory, kind, name="mine"):
-    """Write a report like Kafka's, in which the first case has failed."""
+    """Write a copy of Kafka 3.9.1's report with the first case marked as failed. Return its path and that case's id."""
     report = reference.load_reference(kind, "kafka-3.9.1")
     report.cases[0].verdict = Verdict.FAIL
     path = directory / f"{name}.json"

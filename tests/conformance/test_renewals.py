@@ -12,7 +12,7 @@ from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatR
 
 
 class Target:
-    """Handles each heartbeat after a delay, and keeps its broker id and WantFence."""
+    """A stub controller that handles each heartbeat after a delay, and records its broker id and WantFence."""
 
     def __init__(self):
         self.handled, self.delay_s, self.error = [], 0, None

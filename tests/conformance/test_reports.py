@@ -1,4 +1,4 @@
-"""Reports: on a terminal, as JSON and JUnit XML, side by side, and as pages."""
+"""Tests the formats of conformance reports: terminal output, JSON, JUnit XML, comparison matrix and HTML."""
 
 from __future__ import annotations
 

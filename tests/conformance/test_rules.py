@@ -1,4 +1,4 @@
-"""The pages of docs/conformance/rules/ are current, have every rule, and name commands that test it."""
+"""The pages in docs/conformance/rules/ are up to date, and list every rule with a command that tests it."""
 
 import re
 import shlex

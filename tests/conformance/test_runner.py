@@ -74,7 +74,10 @@ def test_a_selection_converts_back_to_command_line_arguments() -> None:
 
 
 async def run_cases(*failures: Exception | None, stall_s: float = 0.0) -> list[Result]:
-    """Run one case for each exception. With `stall_s`, the first attempt blocks for that long and fails."""
+    """Run one case for each of `failures`, which raises that exception or passes for None.
+
+    With `stall_s`, the first attempt blocks for that long and fails.
+    """
     group = Group[Nothing]("C-TMP", "of a test")
     for number, failure in enumerate(failures):
 

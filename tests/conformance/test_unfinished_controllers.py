@@ -74,7 +74,7 @@ def described(results, *verdicts, unless=lambda result: False):
 
 
 def assert_clean(results):
-    """Assert that only the cases about the list of APIs fail."""
+    """Assert that no case ends in an error, and that only the cases about the ApiVersions list fail or warn."""
     wrong = described(results, Verdict.FAIL, Verdict.WARN, unless=lambda each: each.id in ABOUT_THE_LIST)
     assert not (wrong := wrong + described(results, Verdict.ERROR)), wrong
 

@@ -1,4 +1,4 @@
-"""A quorum leader that lacks what its predecessor kept only in memory fails the cases with an election or a restart."""
+"""The failover and restart cases fail a new quorum leader that does not rebuild its in-memory state."""
 
 import pytest
 from msgspec.structs import replace

@@ -30,7 +30,7 @@ def is_fencing(record, value=1):
 
 
 def without_records(is_lost, *, with_their_batch=False):
-    """Return a change of Fetch responses that puts a NoOpRecord in place of these records."""
+    """Return a Fetch response hook that replaces each record matching `is_lost` with a NoOpRecord."""
 
     def change(_, response):
         for partition in (each for topic in response.responses for each in topic.partitions):
@@ -61,7 +61,7 @@ def controller(*missing):
 
 
 def run(c, capsys, cases, *options):
-    """Return the exit code, the report and the first screen."""
+    """Run controller cases, and return the exit code, the JSON report and the first lines of the terminal output."""
     chosen = [word for case in cases.split() for word in ("--case", case)]
     code = main.main(["conformance", "controller", "--bootstrap-controller", c.address, "--json", *chosen, *options])
     printed = capsys.readouterr()

@@ -1,6 +1,6 @@
-"""Draws a faulty proxy from a seed, and compares the suite's verdict with what a real client can do there.
+"""Generates a faulty proxy from a seed, and checks that the endpoint suite fails it if a real client fails.
 
-`python -m tests.conformance.endpoint.broken_targets DIRECTORY $(seq 0 99)` does so for many seeds.
+To run many seeds: `python -m tests.conformance.endpoint.broken_targets DIRECTORY $(seq 0 99)`.
 """
 
 import socket
@@ -39,7 +39,7 @@ NEEDED = {
     "consume": {"store records", "serve records", "look up offsets", "run classic groups", "keep committed offsets"},
     "commit": {"run classic groups", "keep committed offsets"},
 }
-"""The abilities that each client step needs. A report must not claim all of them if the step fails."""
+"""The broker capabilities that each client step needs. If a step fails, they must not all be reported as working."""
 NAMES = {"java": "Java's client"}
 
 
@@ -66,7 +66,10 @@ def changed(field, value, unused_port):
 
 
 def changed_at(struct, version, path, unused_port):
-    """Return a copy with another value at a path. A struct that a message has by default cannot be changed in place."""
+    """Return a copy of `struct` with a different value in the field at the dotted `path`.
+
+    A copy is needed because a struct that is a field's default value cannot be changed in place.
+    """
     name, _, rest = path.partition(".")
     field = next((field for field in fields_of(type(struct), version) if field.attr == name), None)
     if field is None:
@@ -82,10 +85,10 @@ def changed_at(struct, version, path, unused_port):
 
 
 class Draw(NamedTuple):
-    """A random proxy fault.
+    """A randomly chosen proxy fault, and the client to test it with.
 
-    `how` is `closes` or `rejects` for requests that match `use`, or `request` or `response` to change the field
-    `use.path` there.
+    If `how` is `closes` or `rejects`, requests that match `use` get a closed connection or an error. If it is `request`
+    or `response`, the proxy changes the field `use.path` in that message.
     """
 
     client: str
@@ -129,7 +132,10 @@ class Draw(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """The step at which a real client failed behind a faulty proxy and, if it failed, the suite's result there."""
+    """The outcome for one faulty proxy: the `step` at which a real client failed, and the suite's exit `code`.
+
+    Both are None if the client succeeded. `is_claimed` is set if the suite reported the failed step as working.
+    """
 
     draw: Draw
     step: str | None
@@ -142,9 +148,9 @@ class Verdict(NamedTuple):
 
 
 def verdict(draw, directory, command):
-    """Run a real client behind a faulty proxy and, if the client fails, the suite too.
+    """Run a real client through a faulty proxy and, if the client fails, run the endpoint suite through it too.
 
-    A short run of the suite comes first, because a full run denies every ability that the short run denies.
+    A short run of the suite is tried first, because a full run would find every failure that the short run finds.
     """
 
     def run(*words):

@@ -14,7 +14,7 @@ from pykraft.protocol.layout import layout
 from pykraft.testing import cluster
 
 BROKER_ID = 7
-"""Only this broker is changed, so that the reference in the same process stays right."""
+"""The id of the broker that gets the defect. The suite's own broker, in the same process, must stay correct."""
 
 
 class Mutant(NamedTuple):
@@ -102,7 +102,7 @@ MUTANTS = {
 
 @contextmanager
 def mutated(mutant, release="4.4"):
-    """Yield the address of a broker with the mutant's fault."""
+    """Start a broker with the defect `mutant`, and yield its address."""
     handle = Dispatcher._handle
 
     async def wrongly(self, context, body):

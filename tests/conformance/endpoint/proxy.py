@@ -1,4 +1,4 @@
-"""A proxy in front of a cluster on this host. It gives clients its own ports, and can have a fault."""
+"""A proxy for a local Kafka cluster that advertises its own ports to clients and can inject a fault."""
 
 import socket
 import threading
@@ -18,7 +18,10 @@ from pykraft.protocol.frame import decode_request, decode_response, encode_respo
 
 @dataclass
 class Call:
-    """A request on its way. `request` is None for an unknown version. A fault may change or set the `response`."""
+    """A request that passes through the proxy, and its `response`, which a fault may set or change.
+
+    `request` is None if the API version is unknown.
+    """
 
     link: "Link"
     frame: bytes
@@ -57,7 +60,7 @@ class Link:
         self._address = address
         self._fault = fault
         self._is_bare = False
-        """Whether the next frames are the token of PLAIN and its response, which have no header."""
+        """Whether the next frames are a raw SASL/PLAIN token and its response, which have no Kafka header."""
 
     def serve(self):
         with self._client, suppress(OSError), socket.create_connection(self._address) as self._broker:

@@ -1,6 +1,6 @@
-"""Real clients with their defaults, and what they send.
+"""Runs real Kafka clients with default settings, and records which request fields they send.
 
-`python -m tests.conformance.endpoint.real_clients DIRECTORY` records them anew, and builds them in that directory.
+`python -m tests.conformance.endpoint.real_clients DIRECTORY` builds the clients in DIRECTORY and renews the recordings.
 """
 
 import os
@@ -43,7 +43,7 @@ OF_THE_STATE = frozenset(
 
 
 class Use(NamedTuple):
-    """A field of a request, with the kind of its value."""
+    """A request field that a client sends, with the kind of value that it holds, such as `null` or `large`."""
 
     api: str
     version: str
@@ -52,7 +52,7 @@ class Use(NamedTuple):
 
 
 def leaves(struct, version, path=""):
-    """Yield each field of a message at any depth, with its path and its struct."""
+    """Yield (dotted path, containing struct, field) for each field of a message, at any depth."""
     for field in fields_of(type(struct), version):
         value = getattr(struct, field.attr)
         yield path + field.attr, struct, field

@@ -1,4 +1,4 @@
-"""Apache Kafka with the settings of its sample server.properties, instead of the lab's."""
+"""Starts Apache Kafka with the settings of its sample server.properties instead of the usual test settings."""
 
 from contextlib import closing, contextmanager
 
@@ -23,7 +23,7 @@ SAMPLE = dict.fromkeys(SETTINGS) | {
 
 @contextmanager
 def sample_kafka(directory, brokers, release):
-    """Yield the address of a broker."""
+    """Start a Kafka cluster with the sample settings, and yield the first broker's address."""
     with kafka_cluster(directory, brokers, release, SAMPLE) as (nodes, _):
         wait_usable(dict(enumerate(nodes, 1)), DEADLINE_S)
         yield nodes[0].address
@@ -41,7 +41,10 @@ def with_zookeeper(directory, release):
 
 @contextmanager
 def with_sasl_and_acls(directory, release):
-    """Yield the addresses of three brokers. The user in `client.properties` has only the ACLs that the manual names."""
+    """Start three Kafka brokers with SASL and ACLs, and yield their addresses.
+
+    The user in the generated `client.properties` has only the ACLs that the endpoint suite's documentation requires.
+    """
     module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
     client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
     client["sasl.jaas.config"] = f'{module} username="tester" password="secret";'

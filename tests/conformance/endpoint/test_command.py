@@ -1,4 +1,4 @@
-"""`pykraft conformance endpoint` as its users run it."""
+"""End-to-end tests of the command `pykraft conformance endpoint`."""
 
 import shlex
 from pathlib import Path

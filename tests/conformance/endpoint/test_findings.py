@@ -1,4 +1,4 @@
-"""Which differences count, at which level, and under which id."""
+"""Tests which differences from Kafka the endpoint suite reports, and the id and severity that each gets."""
 
 import pytest
 

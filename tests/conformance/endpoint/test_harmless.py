@@ -1,4 +1,4 @@
-"""A run, also an interrupted one, leaves a cluster in use as it was."""
+"""The endpoint suite leaves other users' resources on a cluster unchanged, even if it is interrupted."""
 
 import signal
 import subprocess
@@ -27,7 +27,7 @@ ALL_ACLS |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_fil
 
 
 def ask(target, key, version, **fields):
-    """Return the response of each broker."""
+    """Send a request to each broker of `target`, and return the responses."""
     responses = []
     for address in target.bootstrap_servers.split(","):
         with closing(Side(address, is_kafka=False)) as side:
@@ -115,7 +115,7 @@ def test_complete_and_interrupted_runs_leave_other_users_resources_unchanged():
 
 
 def test_an_interruption_during_a_join_leaves_no_group(monkeypatch):
-    """A JoinGroup that is handled after the clean-up has listed the members would keep the group alive."""
+    """The clean-up must handle a JoinGroup still in flight, which would otherwise keep the group alive."""
     with cluster(1) as target:
         client = Client(discover([HostPort.parse(target.bootstrap_servers)], DEADLINE_S).endpoint, new_prefix())
         fields = {"session_timeout_ms": 60_000, "rebalance_timeout_ms": 60_000, "protocol_type": "other"}

@@ -1,4 +1,4 @@
-"""A target that leaves a request without a response costs few timeouts, and the run shows what it waits for."""
+"""If a request gets no response, the endpoint suite shows what it is waiting for and avoids repeated timeouts."""
 
 from collections import Counter
 from threading import Event

@@ -1,4 +1,4 @@
-"""The default run finds each mutant of the broker, nearly always as one cause or two."""
+"""The endpoint suite detects each injected broker defect, and usually reports only one or two causes for it."""
 
 import pytest
 
@@ -8,7 +8,10 @@ from tests.conformance.endpoint.mutants import MUTANTS, mutated
 from tests.conformance.endpoint.runs import run
 
 CAUSES_MAX = {"ignores sequence numbers": 4}
-"""Mutants that may have over two causes. Ignoring sequences affects duplicates, gaps, epochs and DescribeProducers."""
+"""The most causes that the report may list for a mutant, where the default limit of two is too low.
+
+Ignoring sequence numbers affects duplicates, gaps, epochs and DescribeProducers.
+"""
 
 
 @pytest.mark.integration

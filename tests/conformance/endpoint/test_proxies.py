@@ -1,4 +1,4 @@
-"""Faults that proxies and brokers have had in public, and what the report says of them."""
+"""Tests how the endpoint suite reports publicly known bugs of Kafka proxies and brokers."""
 
 import time
 from contextlib import closing
@@ -93,7 +93,7 @@ FAULTS = {
     "a message": (writes(K.DESCRIBE_CONFIGS, "error_message", lambda text: text or "NONE"), "E-TOP-3DB32", None),
     "default replicas": (closes(K.CREATE_TOPICS, lambda call: -1 in sent(call, "replication_factor")), "E-TOP", None),
 }
-"""Proxy faults, each with the case or group that detects it and the ability, if any, that the report must deny."""
+"""Maps a name to (proxy fault, case or group that detects it, capability to be reported as broken or None)."""
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""The suite sends what real clients send, and fails a target with which they cannot work."""
+"""The endpoint suite covers the requests of real clients, and fails a target that breaks such a client."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""Faults that show only where features meet, or in a value that a target is free to choose."""
+"""The endpoint suite detects defects that involve several features, or values that a broker may choose freely."""
 
 import pytest
 
@@ -23,7 +23,7 @@ from tests.conformance.endpoint.runs import run
 
 @pytest.fixture
 def run_workflow(tmp_path, monkeypatch):
-    """A function that runs only one workflow, and returns the level and the title of each cause."""
+    """A function that runs one multi-request workflow of the suite, and returns each failure's level and title."""
 
     def run_workflow(address, workflow):
         monkeypatch.setattr("pykraft.conformance.endpoint.investigation.SHRINKING_S_MAX", 0)
@@ -39,7 +39,7 @@ def run_workflow(tmp_path, monkeypatch):
 
 @pytest.fixture
 def run_fixed(tmp_path, monkeypatch):
-    """A function that runs only one fixed case, and returns its result."""
+    """A function that runs one predefined case without any generated requests, and returns its result."""
 
     def run_fixed(address, id_, *arguments):
         monkeypatch.setattr(suite, "THEMES", [])

@@ -1,6 +1,7 @@
-"""`librdkafka.py SERVERS NAME` lists, produces, consumes and commits with the defaults, and prints each step.
+"""A librdkafka client with default settings: `librdkafka.py SERVERS NAME`, where NAME is the topic and group.
 
-At last it writes a record with each compression type.
+It lists topics, produces, consumes and commits, and prints each completed step. Finally it writes a record with each
+compression type.
 """
 
 import sys
