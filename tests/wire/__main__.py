@@ -1,6 +1,6 @@
-"""Record Kafka's side of generated episodes once, and compare pykraft with it without a JVM.
+"""Record Kafka's responses to generated requests, or replay the recordings against pykraft without a JVM.
 
-Recordings are pickles, and last for 20 hours: their records have timestamps.
+Recordings are pickle files. They are valid for 20 hours, because their records contain timestamps.
 """
 
 import argparse

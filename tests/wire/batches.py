@@ -1,4 +1,4 @@
-"""Record batches that no client library builds: in unusual frames, or slightly wrong."""
+"""Generates record batches that no client library would build: unusually framed, or slightly malformed."""
 
 import zlib
 

@@ -29,7 +29,7 @@ OF_THE_RUN = {
     "replica_directory_id",
     "log_end_offset",
 }
-"""The fields that are not compared: addresses, paths, the position in the metadata log, and the words of errors."""
+"""The fields that are not compared: addresses, paths, positions in the metadata log, and error messages."""
 SETTINGS_OF_THE_LAB = {
     "advertised.listeners",
     "listeners",
@@ -46,7 +46,7 @@ SETTINGS_OF_THE_LAB = {
     "transaction.state.log.num.partitions",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms",
 }
-"""Broker configs that are not compared: the lab sets them for Kafka, and pykraft has other values or none."""
+"""Broker configs that are not compared, because the test set-up gives Kafka values that pykraft does not share."""
 CHANGE_STATE = CHANGE_METADATA | {
     K.PRODUCE,
     K.DELETE_RECORDS,
@@ -137,9 +137,9 @@ class Replay:
             end(self.side, self.episode.clean_up)
 
     def send(self, step):
-        """Return pykraft's response."""
+        """Send a recorded request to pykraft, with Kafka's ids translated to pykraft's, and return the response."""
         side, ids = self.side, self.ids
-        if waiting := _new_members(step.request, ids):  # Only DescribeGroups has told of a member that waits.
+        if waiting := _new_members(step.request, ids):  # A pending member is known only from DescribeGroups.
             ids |= zip(waiting, _new_members(side.describe(step.request.group_id), ids.values()), strict=False)
         request = self.translated(step.request)
         return step.sending(side, request, step.version)
@@ -189,7 +189,7 @@ def _new_members(value, known):
 
 
 class Normal:
-    """Turns a response into dictionaries, with Kafka's ids and without what differs from run to run."""
+    """Normalizes a response for comparison: converts it to dicts, maps ids to Kafka's, and drops volatile fields."""
 
     def __init__(self, episode, step, ids, chosen):
         self._episode, self._step, self._ids, self._key = episode, step, ids, step.request.API_KEY

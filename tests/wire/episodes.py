@@ -82,7 +82,7 @@ class Recorder(episodes.Recorder):
         self.kafka = kafka
 
     def run(self):
-        """Create the topics, generate the requests, clean up, and return the episode."""
+        """Create the topics, send the generated requests, clean up, and return the recording."""
         builder = self.builder
         assignments = self.kafka.assignments(LEADERS)
         self.create_topics({"num_partitions": -1, "replication_factor": -1, "assignments": assignments})

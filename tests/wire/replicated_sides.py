@@ -1,7 +1,7 @@
-"""Two clusters whose partitions have a follower, and the two states in which these partitions cannot commit.
+"""Replicated Kafka and pykraft clusters whose partitions can be prevented from committing writes.
 
-Each partition has a replica on brokers 1, 2 and 3. Broker 3 has shut down, so the ISR has the other two. In the state
-FROZEN, broker 2 stands still and stays in the ISR. In the state TOO_FEW, min.insync.replicas is 3.
+Each partition has replicas on brokers 1, 2 and 3. Broker 3 has shut down, so the ISR is 1 and 2. In the state FROZEN,
+broker 2 is paused but stays in the ISR. In the state TOO_FEW, min.insync.replicas is 3.
 """
 
 import time
@@ -23,10 +23,10 @@ SETTINGS = {"replica.lag.time.max.ms": "600000", "replica.fetch.wait.max.ms": "1
 
 
 class ReplicatedSide(Side):
-    """A client of a replicated cluster that can keep the cluster's partitions from committing.
+    """A test client that can stop a replicated cluster's partitions from committing writes.
 
-    While `state` is set, it asserts that state after each request. `freeze`, `raise_minimum` and `heal` are recorded as
-    steps, so each ends with a request.
+    While `state` is set, the client asserts after each request that the cluster is still in that state. `freeze`,
+    `raise_minimum` and `heal` each end by sending a request, so that they can be recorded and replayed as steps.
     """
 
     def __init__(self, address, pause, resume, *, is_kafka):

@@ -1,6 +1,6 @@
-"""Extends the generator's requests to every API, to any number of mistakes, and to names that clients share.
+"""Extends the request generator to every API, several invalid values per request, and shared resource names.
 
-Every request must get a response from Kafka, so some lists are never empty or never repeat an entry.
+Some lists are kept non-empty or free of duplicates, because Kafka would otherwise send no response.
 """
 
 import math

@@ -38,7 +38,10 @@ STEPS = {
 
 
 def last_outcome(address, steps):
-    """Send the steps on a new connection, and return the last response's error and what it says of the session."""
+    """Send the requests `steps` on a new connection, and return a summary of the last response, or CLOSED.
+
+    The summary has the error name, any SASL mechanisms, and `expires` if the session has a limited lifetime.
+    """
     with BlockingConnection(*HostPort.parse(address), "case", 60) as connection:
         try:
             for key, version, fields in map(STEPS.get, steps):
@@ -52,7 +55,10 @@ def last_outcome(address, steps):
 
 
 def explore(address, steps=()):
-    """Yield each sequence whose connection was open before its last step, with that step's outcome."""
+    """Try each short request sequence that extends `steps`, and yield it with the outcome of its last request.
+
+    A sequence is not extended once the broker has closed the connection.
+    """
     for step in STEPS:
         longer = (*steps, step)
         if sum(each.startswith("choose") for each in longer) <= HANDSHAKES_MAX:

@@ -23,9 +23,9 @@ CLUSTER_ID = "d2lyZS1jbHVzdGVyLWlkcw"
 CONTROLLER_ID = 3000
 DEADLINE_S = 120
 MARKER = "marker"
-"""The client id whose quota shows how far a broker has come in the metadata log."""
+"""A client id whose quota is changed and read back to detect that a broker has applied the latest metadata."""
 UNUSED_GROUPS = "d", "e", "f"
-"""One group id for each partition that broker 1 coordinates."""
+"""One group id for each partition of `__consumer_offsets` that broker 1 leads."""
 SETTINGS = {
     "authorizer.class.name": KRAFT_AUTHORIZER,
     "allow.everyone.if.no.acl.found": "true",
@@ -78,7 +78,10 @@ class Connection:
             raise
 
     def exchange(self, request, version):
-        """Return the response, CLOSED, or SILENT for a Produce without acknowledgement that the broker has handled."""
+        """Send a request and return its response, or CLOSED if the broker disconnects.
+
+        For a Produce with acks=0, return SILENT once the broker has handled it.
+        """
         self.send(request, version)
         if getattr(request, "acks", None) != 0:
             return self.receive()
@@ -111,7 +114,7 @@ class Side:
         return self._connection.exchange(request, version)
 
     def replicas(self, leader):
-        """Return the replicas of a partition that a broker is to lead."""
+        """Return the replica assignment for a new partition whose leader is to be the broker `leader`."""
         return [leader]
 
     def assignments(self, leaders):
@@ -150,7 +153,7 @@ class Side:
             connection.close()
 
     def end_join(self, group_id):
-        """Return the response to the JoinGroup that has waited."""
+        """Wait for the response to the group's pending JoinGroup, and return it."""
         connection = self._waiting.pop(group_id)
         try:
             return connection.receive()
@@ -162,7 +165,7 @@ class Side:
             self._waiting.popitem()[1].close()
 
     def settle(self):
-        """Wait until the broker has applied all changes. Kafka shows a change before it has applied all of it."""
+        """Wait until the broker has applied all metadata changes. Kafka can expose a partly applied change."""
         if not self.is_kafka:
             return
         entity, wanted = {"entity_type": "client-id", "entity_name": MARKER}, None
@@ -220,7 +223,7 @@ def pykraft_side(release, settings=()):
 
 @contextmanager
 def kafka_cluster(directory, brokers, release, settings):
-    """Yield the nodes of Kafka's brokers, and a simulated broker with the next id, which is not started."""
+    """Start a Kafka cluster. Yield its broker nodes, and an unstarted simulated broker with the next broker id."""
     port, nodes = free_port(), []
     extra = SETTINGS | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
     with Lab(directory, release) as lab:

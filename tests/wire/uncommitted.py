@@ -1,7 +1,7 @@
-"""Episodes of the other themes, in the middle of which the partitions stop committing.
+"""Generates request sequences during which the partitions stop committing writes.
 
-An episode begins on a healthy cluster, goes on in one of the states of `replicated_sides`, and ends with reading what
-has become of its groups once the cluster has healed.
+A sequence begins on a healthy cluster, and continues with a paused follower or too few in-sync replicas. After the
+cluster has healed, it reads back the groups and their offsets.
 """
 
 import time
@@ -80,7 +80,7 @@ class Phases:
     def stall(self, index):
         """Leave an uncommitted write in a partition of `__consumer_offsets`, so that a waiting JoinGroup times out.
 
-        In Kafka 4, nothing shows whether a join would wait while the partition cannot commit.
+        This is needed because Kafka 4 gives no way to detect a waiting JoinGroup while the partition cannot commit.
         """
         if index < len(UNUSED_GROUPS) and index not in self.stalled:
             self.stalled.add(index)
@@ -173,7 +173,10 @@ KINDS = (
     (General, Replay),
     (ConsumerGroups, consumer_groups.ConsumerGroupReplay),
 )
-"""The recorder and replay classes that seeds use in rotation. Before Kafka 4, the first pair replaces the last."""
+"""The (recorder, replay) class pairs, of which the seed selects one.
+
+Before Kafka 4, the general pair is used instead of the consumer group pair.
+"""
 
 
 def _kind(side, seed):

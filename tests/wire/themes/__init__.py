@@ -12,11 +12,12 @@ from tests.wire.episodes import General
 
 
 class Theme(NamedTuple):
-    """How episodes are made and compared, and on how many seeds.
+    """Describes one kind of generated request sequence: how it is recorded and replayed, and with how many seeds.
 
-    `settings(release)` adds to those of both clusters, and `prepare(side)` runs once on each. The nightly run must
-    compare `nightly_requests` in each release, `nightly_failing` of them while partitions cannot commit. `sides` has
-    the functions that start the clusters. Every build runs `ci_seeds` on the first of the `releases`.
+    `sides` is the module that starts the Kafka and pykraft clusters. `settings(release)` returns extra configs for
+    both, and `prepare(side)` runs once on each. Every build runs `ci_seeds` seeds on the first of the `releases`. The
+    nightly run must compare `nightly_requests` requests per release, including `nightly_failing` sent while partitions
+    cannot commit.
     """
 
     recorder: Callable = General

@@ -1,6 +1,7 @@
-"""Consumer groups of KIP-848: members of both protocols that follow the rules or nearly so, while their topics change.
+"""Generates requests for KIP-848 consumer groups with members of both group protocols, while topics change.
 
-Each request that may change a group is followed by its description. No timeout ends during an episode.
+Members mostly follow the protocol. The group is described after each request that may change it. No timeout expires
+during a request sequence.
 """
 
 from functools import partial
@@ -66,8 +67,8 @@ def _versioned(embedded, version):
 class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     """Generates and records requests for KIP-848 consumer groups.
 
-    Odd seeds subscribe with regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time,
-    and these seeds create no topics.
+    With an odd seed, members subscribe with regular expressions. Kafka resolves these at most every 10 s, so each group
+    uses one expression at a time and no further topics are created.
     """
 
     length = 150
@@ -111,10 +112,10 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         return [self.builder.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
 
     def with_topic(self, names):
-        """Return `names`, or one topic if `names` is empty while the group's assignment is due.
+        """Return the topics to subscribe to: `names`, or one topic if `names` is empty and the group is `Assigning`.
 
-        A member without topics does not bump the epoch. If it joins while an assignment is due, Kafka treats the
-        subscriptions as homogeneous, and may apply the empty one to all members.
+        A member without topics does not bump the epoch. If it joins in that state, Kafka treats the subscriptions as
+        homogeneous, and may apply the empty subscription to all members.
         """
         is_due = getattr(self.described[self.group], "group_state", None) == "Assigning"
         return [self.builder.prefix + "plain"] if is_due and not names else names
@@ -319,7 +320,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         self.send(message(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource]), 1)
 
     def deny(self):
-        """Send two requests while only another user may use the group or a topic."""
+        """Deny access to the group or a topic with a temporary ACL, and send a describe request and a heartbeat."""
         kind, name = self.rng.choice(
             [(3, self.group), (2, self.builder.prefix + "plain"), (2, self.builder.prefix + "plain")]
         )
@@ -394,7 +395,7 @@ class ConsumerGroupReplay(Replay):
 
 
 def _unordered(value, ids):
-    """Return a response as dictionaries with Kafka's ids; Kafka's lists are in the order of hashes."""
+    """Convert a response to dicts with Kafka's ids, and sort its lists, because Kafka returns them in hash order."""
     if isinstance(value, list):
         return sorted((_unordered(each, ids) for each in value), key=repr)
     if not isinstance(value, AnyStruct):

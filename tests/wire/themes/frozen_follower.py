@@ -1,4 +1,4 @@
-"""Requests while a follower in the ISR stands still, so that writes time out."""
+"""Generates requests while an in-sync follower is paused, so that writes time out."""
 
 from tests.wire.replicated_sides import FROZEN
 from tests.wire.uncommitted import theme

@@ -1,7 +1,7 @@
-"""Transactional producers that mostly follow the protocol, in any mix of versions, and readers of what they wrote.
+"""Generates requests of transactional producers and their consumers, mostly valid and in mixed versions.
 
-After each request that may change a transaction, both sides describe it once its markers are written. No transaction
-includes a partition of broker 2, which on Kafka's side takes no marker.
+After each request that may change a transaction, the transaction is described on both clusters once its markers are
+written. No transaction includes a partition of broker 2, which accepts no markers in the Kafka cluster.
 """
 
 from itertools import count
@@ -33,7 +33,7 @@ DENY, ALLOW = 2, 3
 
 
 def settled(side, request):
-    """Return the response to DescribeTransactions once the coordinator has nothing left to do."""
+    """Poll DescribeTransactions until the transaction is neither completing nor timing out. Return the response."""
 
     def is_settled():
         responses.append(side.exchange(request, 0))
@@ -47,7 +47,10 @@ def settled(side, request):
 
 
 def names(stem, *, at_broker_2=False):
-    """Yield the group ids or transactional ids that one of the brokers coordinates."""
+    """Yield group or transactional ids that start with `stem` and are coordinated by broker 1.
+
+    With `at_broker_2`, yield the ids that broker 2 coordinates instead.
+    """
     return (name for n in count() if (partition_for(name := f"{stem}{n}", 4) == 3) == at_broker_2)
 
 
