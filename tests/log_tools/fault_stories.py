@@ -14,9 +14,9 @@ BROKERS = 1, 2, 3
 
 
 class FaultStory:
-    """Writes a metadata log with random faults, and records them.
+    """Writes the metadata log of a model cluster under random faults, and keeps track of the injected faults.
 
-    `outages` maps the last offset before each unplanned quorum outage to its length in seconds.
+    `outages` maps the last offset before each unplanned quorum outage to the outage's length in seconds.
     """
 
     def __init__(self, seed, path):

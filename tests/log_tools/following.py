@@ -33,7 +33,10 @@ def metadata_of(image):
 
 
 def follow(replay, log, ports):
-    """Step to the end of the log; after each step each broker must agree with the image. Returns the steps' changes."""
+    """Step through a replay, and assert after each step that every broker's Metadata matches the log's image.
+
+    Return the changes of each step.
+    """
     steps = []
     while changes := replay.step(wait_for=ports, timeout_s=WAIT_S):
         steps.append(changes)

@@ -62,7 +62,10 @@ def config(kind, resource, name, value):
 
 
 class Log:
-    """A log in a directory that begins at noon with some unfenced brokers. Each batch is a second after the last."""
+    """Builds a metadata log in a directory, starting with the registrations of some unfenced brokers.
+
+    Timestamps start at `NOON_MS`, and by default advance by one second per batch.
+    """
 
     def __init__(self, path, brokers=(1, 2, 3)):
         path.mkdir(exist_ok=True)

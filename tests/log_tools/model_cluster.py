@@ -1,7 +1,8 @@
-"""A cluster without sockets or time: pykraft's controller operations decide, and brokers replicate as Kafka's do.
+"""An in-memory cluster model with pykraft's controller logic, and brokers that replicate as Kafka's do.
 
-A message is a pair of its leader epoch and a serial number. Its index in a replica's list is its offset. A
-replica on a damaged disk has None for each message that it lacks. A message with a negative number is eight days old.
+It uses no sockets and no clock. A message is a pair of its leader epoch and a serial number, and its index in a
+replica's list is its offset. A replica on a damaged disk has None for each missing message. A negative serial number
+marks a message as eight days old.
 """
 
 from collections import defaultdict
@@ -83,7 +84,7 @@ class ModelCluster:
         self.publish()
 
     def publish(self):
-        """Let the running brokers create, remove and lead replicas as the image says."""
+        """Apply the metadata image to the running brokers, which create, remove and become leaders of replicas."""
         for node, broker in self.brokers.items():
             if not broker.runs:
                 continue

@@ -1,4 +1,7 @@
-"""The files of the model cluster's brokers: random damage, and what Kafka loads. No code of the recovery is used."""
+"""Simulates damage, retention, compaction and Kafka's log loading on the model brokers' files.
+
+It is independent of the code of `log recover`.
+"""
 
 import re
 import shutil
@@ -31,7 +34,7 @@ def _intact(data):
 
 
 def messages_in(files):
-    """Return the offset of each intact message in some files, wherever it stands."""
+    """Map each intact message found anywhere in `files`, as (leader epoch, serial number), to its offset."""
     return {(epoch, serial): offset for file in files for offset, epoch, serial in _intact(file.read_bytes())}
 
 
@@ -99,14 +102,14 @@ def delete_records(directory, before):
 
 
 def compact(directory, before, is_superseded):
-    """Clean the segments that end before an offset. The cleaner keeps the last batch of a round."""
+    """Compact the segments that end before the offset `before`, keeping their last batch as Kafka's cleaner does."""
     first_dirty = int(_segment_with(directory, before).stem)
     for file in sorted(directory.glob("*.log")):
         if int(file.stem) < first_dirty:
             batches = _intact(file.read_bytes())
             kept = [batch for batch in batches if batch[0] == first_dirty - 1 or not is_superseded(batch[0])]
             write_segment(directory, int(file.stem), [batch_of(*batch) for batch in kept])
-            file.with_suffix(".index").write_bytes(b"")  # So few bytes get no entry.
+            file.with_suffix(".index").write_bytes(b"")  # The segment is too small for an index entry.
     _checkpoint_cleaning(directory, first_dirty)
 
 
@@ -173,7 +176,10 @@ def _remove_renamed(directory):
 
 
 def damage_visibly(draw, directory):
-    """Damage a replica detectably, as neither Kafka nor a crash would. Return the kind, or None if none is possible."""
+    """Damage a replica in a detectable way that neither Kafka nor a crash could cause.
+
+    Return the kind of damage, or None if the replica has no suitable segment.
+    """
     *closed, _ = sorted(directory.glob("*.log"))
     is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
     unflushed = max(int(file.stem) for file in directory.glob("*.log") if int(file.stem) <= _recovery_point(directory))
@@ -200,7 +206,7 @@ def _recovery_point(directory):
 
 
 def partial_copy(draw, data, target):
-    """Copy a data directory without parts of some replicas, and return the names of these."""
+    """Copy a data directory, leaving some replicas incomplete. Return the names of the incomplete replicas."""
     shutil.copytree(data, target)
     if draw.random() < 0.4:  # As if only the files that were written last had been copied.
         last = {file.parent.name: file for file in sorted(target.glob("?-*/*.log")) if file.stat().st_size}
@@ -235,7 +241,10 @@ def key_of(directory):
 
 
 def _with_swaps_completed(directory):
-    """Return the segments by base offset. A `.swap` file replaces those that it covers, unless a `.cleaned` is left."""
+    """Return the segment files by base offset, as Kafka would load them after an interrupted compaction.
+
+    A `.swap` file replaces the segments that it covers, unless a `.cleaned` file remains.
+    """
     segments = {int(file.stem): file for file in directory.glob("*.log")}
     for swap in [] if any(directory.glob("*.cleaned")) else directory.glob("*.log.swap"):
         base = int(swap.name[:20])
@@ -245,7 +254,7 @@ def _with_swaps_completed(directory):
 
 
 def load(directory):
-    """Return the replica that Kafka makes of a directory. None stands for each missing message."""
+    """Load a replica from its directory as Kafka would at startup, with None for each missing message."""
     is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
     segments = _with_swaps_completed(directory)
     unflushed = max((base for base in segments if base <= _checkpoint(directory, "recovery-point")), default=0)

@@ -1,4 +1,4 @@
-"""Logs of one topic whose partitions change in batches of all shapes."""
+"""Generates metadata logs with one topic and randomly batched changes of its partitions."""
 
 from pykraft.log.batch import encode_batch
 from pykraft.log.no_ops import NO_OP_VALUE
@@ -20,7 +20,10 @@ CREATED = [
 
 
 def with_topic(batches):
-    """Return a segment with a topic, and then a batch for each (values, epoch, time in ms after the beginning)."""
+    """Return the bytes of a metadata segment that creates a topic and then contains `batches`.
+
+    Each batch is given as (record values, leader epoch, ms since the start of the log).
+    """
     content, offset = leader_change(), 1
     for values, epoch, time_ms in [(CREATED, 1, 0), *batches]:
         content += encode_batch(values, base_offset=offset, leader_epoch=epoch, timestamp_ms=TIMESTAMP_MS + time_ms)

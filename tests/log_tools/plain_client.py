@@ -1,4 +1,4 @@
-"""A client for pykraft's brokers and Kafka's that hides nothing: no cache, and no retry that the test does not see."""
+"""A minimal client for pykraft and Kafka brokers, with no metadata cache and no implicit retries."""
 
 from contextlib import suppress
 
@@ -19,7 +19,7 @@ STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quor
 
 
 def eventually(attempt, what):
-    """Return the first true result of an attempt, which may fail to connect until then."""
+    """Call `attempt` until it returns a true value, ignoring OSError, and return that value."""
 
     def result():
         with suppress(OSError):
@@ -29,7 +29,7 @@ def eventually(attempt, what):
 
 
 class PlainClient:
-    """Works with partition 0 of each topic. `ports` has the brokers' ports on this host, by id."""
+    """A minimal Kafka client that uses only partition 0 of each topic. `ports` maps broker ids to local ports."""
 
     def __init__(self, ports, timeout_s=30):
         self.ports, self.timeout_s = ports, timeout_s

@@ -1,6 +1,6 @@
-"""Makes a metadata log by running a release's own controller and asking it for one of almost everything.
+"""Records a sample metadata log with almost every record type, by sending requests to a real Kafka controller.
 
-`python -m tests.log_tools.recorder 4.4.0` writes tests/data/replay/4.4.0 anew.
+`python -m tests.log_tools.recorder 4.4.0` regenerates tests/data/replay/4.4.0.
 """
 
 from __future__ import annotations

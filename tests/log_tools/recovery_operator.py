@@ -23,7 +23,7 @@ def output_of(*words):
 
 
 def host_commands(text):
-    """Return the block of commands for each host in printed steps."""
+    """Extract each host's shell script from the instructions that `log recover` has printed."""
     return re.findall(r"^sh -eu <<'END'\n.*?^END$", text, re.MULTILINE | re.DOTALL)
 
 

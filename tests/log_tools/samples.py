@@ -1,4 +1,4 @@
-"""Logs that the tests read: recorded ones of five releases, with the text of each release's own tool."""
+"""Sample metadata logs for tests, including logs of five Kafka releases with their kafka-dump-log output."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def leader_change(base_offset: int = 0, node_id: int = 1, epoch: int = 1) -> byt
 
 
 def batches(records: list[tuple[Message, int]], base_offset: int, epoch: int = 1) -> bytes:
-    """Records in as few batches as they need."""
+    """Encode (record, version) pairs into as few batches as possible."""
     values = [encode_record(message, version) for message, version in records]
     made = encode_batches(values, base_offset=base_offset, leader_epoch=epoch, timestamp_ms=TIMESTAMP_MS)
     return b"".join(made)

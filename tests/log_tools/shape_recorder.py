@@ -1,6 +1,7 @@
 """Records tests/data/shapes with Apache Kafka: `python -m tests.log_tools.shape_recorder [SHAPE ...]`.
 
-Each cluster has another common layout of nodes, listeners or disks. All get the same story, in `Cluster.tell_story`.
+A shape is a common layout of nodes, listeners or disks. Each cluster goes through the same operations, which are in
+`Cluster.tell_story`.
 """
 
 import random
@@ -35,7 +36,10 @@ PLAIN_LOGIN = (
 
 
 class Cluster:
-    """Nodes of one release. `listeners` has the brokers' protocols by name; the last listener is the recorder's."""
+    """An Apache Kafka cluster whose metadata log is being recorded.
+
+    `listeners` maps the brokers' listener names to security protocols. The test client uses the last listener.
+    """
 
     def __init__(self, lab, voters, *, listeners=None, quorum_listener=("CONTROLLER", "PLAINTEXT"), settings=None):
         self.lab, self.cluster_id, self.nodes = lab, new_cluster_id(), {}
@@ -139,7 +143,10 @@ def three_combined_dynamic(lab):
 
 
 def grown_quorum(lab):
-    """Controller 3000 begins alone. After a topic and a snapshot, 3001 is added, and leads when 3000 is removed."""
+    """Start a dynamic quorum with controller 3000, then add 3001 and remove 3000. Return the cluster.
+
+    A topic and a snapshot are created before the voters change.
+    """
     cluster = Cluster(lab, [3000, 3001], settings={"metadata.log.max.record.bytes.between.snapshots": 1000})
     cluster.start(3000, "controller", cluster.dynamic(), "--standalone")
     for each in (1, 2):

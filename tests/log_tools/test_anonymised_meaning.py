@@ -1,4 +1,4 @@
-"""An anonymised log means what the original meant, to the authorizer and to the validators of configs."""
+"""Anonymising a metadata log preserves its authorization decisions and keeps its config values valid."""
 
 import json
 import re

@@ -18,7 +18,7 @@ from tests.log_tools.samples import CONTROLLER_DATA, DATA, RELEASES
 
 
 def texts(path: str) -> dict[int, list[tuple[str, str]]]:
-    """The changes of each step, by its offset."""
+    """Return the (text, tone) of each change in a sample log, grouped by the offset of its history step."""
     steps = itertools.takewhile(lambda step: step is not None, History().read(StoredLog.at(DATA / path)))
     return {step.offset: [(each.text, each.tone) for each in changes(step)] for step in steps if step is not None}
 

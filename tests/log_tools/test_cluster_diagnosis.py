@@ -1,4 +1,7 @@
-"""`log diagnose` beyond partitions: disks, addresses, restarts, controllers, risks. Partly on logs of Kafka's own."""
+"""Tests the findings of `log diagnose` about disks, addresses, restarts, controllers and risks.
+
+Some of the logs were recorded with Apache Kafka.
+"""
 
 import json
 from random import Random
@@ -41,7 +44,7 @@ def log(tmp_path):
 
 @pytest.fixture
 def diagnosed(capsys):
-    """Return the findings of a log by kind, the last of each."""
+    """A function that runs `log diagnose --risks`, checks its exit code, and returns the last finding of each kind."""
 
     def run(path, code, *options):
         found = objects(capsys, "diagnose", path, "--risks", *options, code=code)
@@ -306,7 +309,10 @@ def test_a_replication_throttle_is_reported_as_the_cause_of_under_replication(lo
 
 
 def rebalance(path, *, is_throttled):
-    """Move one replica of each of 200 partitions among 30 brokers. Broker 31 is fenced, and is the target of one."""
+    """Write a log in which 200 partitions on 30 brokers each have a reassignment in progress.
+
+    One of the reassignments targets broker 31, which is fenced. Return each partition's replicas.
+    """
     log, rng = Log(path, range(1, 32)), Random(1)
     chosen = [rng.sample(range(1, 31), 4) for _ in range(200)]
     chosen[7][3] = 31

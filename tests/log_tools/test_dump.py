@@ -1,4 +1,4 @@
-"""The text of kafka-dump-log, against recorded text of each release's own tool."""
+"""Compares the output of `log dump` with the recorded output of each release's kafka-dump-log."""
 
 from __future__ import annotations
 

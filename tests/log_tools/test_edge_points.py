@@ -1,4 +1,4 @@
-"""Points that a log has, although they lie before its first batch's time or before its newest snapshot."""
+"""Tests opening a log at a time before its first batch's timestamp, or at an offset before its newest snapshot."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Changed copies of a log: what was asked is changed, everything else is as it was, and the copy is sound."""
+"""`log edit` writes a valid copy of a log that differs only by the requested edits."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def edited_checkpoint(source: StoredLog, target: Path, edits: Edits) -> tuple[St
 
 
 def same_cluster(log: StoredLog, checkpoint: StoredLog) -> bool:
-    """Whether the checkpoint holds what the segments lead to at its offset."""
+    """Return whether the checkpoint's image equals the image from replaying `log` up to the checkpoint's offset."""
     end = checkpoint.checkpoints[0].end.offset
     cluster = image_to_json(log.image(end - 1))
     cluster["producerIds"] |= {"brokerId": -1, "brokerEpoch": -1}  # Not in snapshots.

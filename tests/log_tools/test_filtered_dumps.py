@@ -1,4 +1,4 @@
-"""Records that `grep` removed from a dump cause no false claims, as checked against the whole log."""
+"""The log commands report nothing false about a text dump from which `grep` has removed records."""
 
 import json
 import re
@@ -47,7 +47,7 @@ def test_a_filtered_dump_never_reports_a_wrong_partition_count_for_a_new_topic(g
 
 @pytest.mark.parametrize(("recovery_state", "unclean"), [(0, []), (1, [12])])
 def test_after_a_gap_only_leader_recovery_state_marks_an_election_as_unclean(tmp_path, recovery_state, unclean):
-    """The missing record 11 may have added broker 2 to the ISR."""
+    """Electing broker 2 may have been clean, because the missing record 11 may have added it to the ISR."""
     line = next(line for line in lines() if "PARTITION_CHANGE" in line)
     head, payload = line[line.index(" CreateTime") :].split("payload: ")
     record, text = json.loads(payload), ""

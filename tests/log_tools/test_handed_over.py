@@ -1,4 +1,4 @@
-"""Logs as people hand them over: wrapped, renamed, incomplete, or written by a vendor's controller."""
+"""Tests reading metadata logs that are archived, renamed, incomplete, or written by a vendor's controller."""
 
 import gzip
 import io
@@ -70,7 +70,7 @@ def snapshot(directory, image, epoch=1, more=()):
 
 @pytest.fixture
 def log(tmp_path, monkeypatch):
-    """A log of offsets 0 to 12 with a snapshot at offset 8, beside macOS's files and a broker's partition."""
+    """A log directory with offsets 0 to 12, a snapshot at offset 8, macOS `._` files, and a sibling `orders-0`."""
     (tmp_path / "tmp").mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "tmp"))
     directory = tmp_path / "ticket/node-1" / DIRECTORY
@@ -87,7 +87,7 @@ def log(tmp_path, monkeypatch):
 @pytest.fixture
 def run(capfd, caplog):
     def call(*words, code=0):
-        """Return stdout, and stderr with the warnings."""
+        """Run `pykraft log` and check its exit code. Return stdout, and stderr followed by the logged warnings."""
         caplog.clear()
         with caplog.at_level(logging.WARNING):
             assert main(["log", *map(str, words)]) == code

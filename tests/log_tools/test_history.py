@@ -1,4 +1,4 @@
-"""`log history` and its points in time."""
+"""Tests `log history`, including the selection of changes by offset and time."""
 
 import os
 import pty

@@ -1,4 +1,4 @@
-"""The commands read the irregular records that Kafka reads, and take the others for damage."""
+"""The log commands accept unusual records that Kafka accepts, and report as damage those that Kafka rejects."""
 
 import json
 import shutil
@@ -14,7 +14,7 @@ REGULAR = INCIDENT / "follower"
 
 
 def rewritten(directory, **fields):
-    """Copy a log of Kafka's, with these fields in each record of the batches that have several."""
+    """Copy a log written by Kafka, setting `fields` in each record of its multi-record data batches."""
     for path in shutil.copytree(REGULAR, directory / "log").rglob("*.log"):
         data, position, parts = path.read_bytes(), 0, []
         for header, values, _ in iter_batches(data):

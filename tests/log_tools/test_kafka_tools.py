@@ -50,7 +50,7 @@ KRAFT_1 = f"{7:020d}-{3:010d}.checkpoint"
 
 
 def kraft_version_1() -> bytes:
-    """The control records of a quorum with kraft.version 1, and one of a type that nobody knows."""
+    """Return a batch with the control records of kraft.version 1, and one control record of an unknown type."""
     voter = Voter(
         voter_id=1,
         voter_directory_id=bytes(range(16)),

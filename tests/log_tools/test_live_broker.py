@@ -1,4 +1,4 @@
-"""A real KRaft broker given a recorded log: it loads it and answers Metadata with what is in it."""
+"""A real KRaft broker loads a recorded metadata log, and returns matching Metadata responses."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _metadata(port: int) -> MetadataResponseData:
 
 @pytest.mark.nightly
 def test_a_broker_agrees_with_the_image_after_each_step(lab: Lab) -> None:
-    """Broker 99 only watches. Broker 11 is in the log, so it also leads and follows, with peers that do not respond."""
+    """Tests broker 99, which is not in the log, and broker 11, which has replicas but no reachable peers."""
     log = open_log(DATA / "incident/follower")
     with replay(log) as r:
         ports = {each: _start(lab, r, each) for each in (99, 11)}

@@ -137,7 +137,7 @@ def test_errors_name_the_offset_and_byte_position(tmp_path: Path) -> None:
 
 
 def damaged(content: bytes, offset: int) -> bytearray:
-    """A log with a wrong byte in the batch of an offset."""
+    """Return a copy of a segment's bytes with one bit flipped in the batch that contains `offset`."""
     changed = bytearray(content)
     position, header = next(each for each in iter_headers(content) if each[1].next_offset > offset)
     changed[position + header.size - 1] ^= 1

@@ -1,4 +1,4 @@
-"""Seeded schedules run under producers, and `log diagnose` is compared with what was done and what the producers saw.
+"""Injects random faults while producers write, and checks `log diagnose` against the faults and the writes.
 
 One seed runs in every build, and 25 with PYKRAFT_PROFILE=nightly. No assertion depends on how fast the cluster is.
 """
@@ -34,7 +34,7 @@ SILENCING = {"kill", "power_off", "freeze", "cut_off", "isolate"}
 
 
 class Write(NamedTuple):
-    """An acknowledged write. The broker had applied the log up to `known_offset` before it."""
+    """An acknowledged write. `known_offset` is the metadata offset that the broker had applied before the write."""
 
     topic: str
     value: bytes

@@ -1,7 +1,7 @@
-"""A majority is lost at a random moment under producers, and the cluster is recovered from an older copy.
+"""Loses a controller majority at a random moment under load, and recovers from an older copy of the metadata log.
 
-New writes are then stored, and every acknowledged message is there. This runs pykraft's servers, so a seed fixes the
-actions and not their timing; test_recovery_rule.py tries many more disasters on a model.
+Afterwards, new writes must succeed and every acknowledged message must be present. This runs pykraft's servers, so a
+seed fixes the actions but not their timing. test_recovery_rule.py tries many more scenarios on a model.
 """
 
 import random
@@ -98,7 +98,10 @@ class Run:
 
 
 def save_broker(broker, directory, directory_id, whole_log):
-    """Write the data directory of a stopped broker; with `whole_log` also the part of that log which it has."""
+    """Write a stopped broker's replicas to a data directory.
+
+    If the metadata log `whole_log` is given, also write the part of it that the broker had fetched.
+    """
     directory.mkdir()
     write_meta_properties(directory, MetaProperties(broker.cluster_id, broker.broker_id, directory_id))
     write_offsets(directory / "recovery-point-offset-checkpoint", {})

@@ -1,6 +1,6 @@
-"""`pykraft log recover` on logs of Kafka's and pykraft's controllers.
+"""Tests `pykraft log recover` on logs written by Kafka's and pykraft's controllers.
 
-Kafka starts on its output in tests/with_kafka/kafka.
+The tests that start Apache Kafka on a recovered log are in tests/with_kafka/kafka.
 """
 
 import fcntl
@@ -57,7 +57,7 @@ def append(directory, record, offset, epoch):
 
 
 def make_dynamic(directory):
-    """Append a set of three voters."""
+    """Make the log's quorum dynamic by appending the control records for a set of three voters."""
     image = pykraft.open_log(directory).image()
     nodes = [VoterNode(ReplicaKey(3000 + at, bytes([at + 1]) * 16), {"C": ("127.0.0.1", 1 + at)}) for at in range(3)]
     records = VoterSet(nodes).control_records()

@@ -1,4 +1,4 @@
-"""`log recover` gives the same result for an archive as for the directory that it was made of, or refuses it."""
+"""`log recover` either treats an archive exactly like the directory packed in it, or refuses the archive."""
 
 import io
 import json
@@ -23,7 +23,10 @@ FUTURE = f"a-0.{'0f' * 16}-future"
 
 @pytest.fixture(autouse=True)
 def cluster(tmp_path, monkeypatch):
-    """The controller `c`, the broker `b2` with five messages, and two log.dirs of broker 1 in `b1`."""
+    """Create data directories: `c` for a controller, `b1/one` and `b1/two` for broker 1, and `b2` for broker 2.
+
+    Broker 2 gets a replica with five messages.
+    """
     monkeypatch.chdir(tmp_path)
     (tmp_path / "private").mkdir()
     (tmp_path / "private-link").symlink_to("private")
@@ -59,7 +62,9 @@ def recover(tmp_path, capsys, caplog):
 @pytest.fixture(params=["gztar", "zip"])
 def same(request, recover, tmp_path):
     def call(*words, inner="", code=0):
-        """Recover from `b1`, and from an archive that has taken its place and name."""
+        """Assert that recovering from the directory `b1` and from an archive of it gives equal output, and
+        return it.
+        """
         expected = recover(tmp_path / "b1" / inner, *words)
         archive = shutil.make_archive("packed", request.param, "b1")
         shutil.rmtree("b1")

@@ -17,7 +17,7 @@ from tests.support.profile import seeds
 
 BROKERS = 1, 2, 3
 END = 12
-"""The last offset, and the time of the surveys. The timestamp of a message is its offset."""
+"""The highest offset, and also the time at which the disks are inspected. A message's timestamp equals its offset."""
 
 
 def random_replica(draw, broker, suffix):

@@ -32,7 +32,7 @@ def batches(offsets, epoch=0):
 
 
 def write_nodes(path, policy, cleaner_offset):
-    """Return the directory of broker 1's replica."""
+    """Write the data directories of a controller and two brokers, and return the directory of broker 1's replica."""
     (path / "c").mkdir()
     log = Log(path / "c" / METADATA_DIRECTORY, (1, 2))
     log.add(FeatureLevelRecord("metadata.version", 14), *topic("a", [1, 2]))

@@ -1,4 +1,4 @@
-"""What `log recover` refuses, repairs and names, on small logs and data directories."""
+"""Tests what `log recover` refuses, repairs and reports, using small logs and data directories."""
 
 import shutil
 import tracemalloc
@@ -129,7 +129,7 @@ def test_damage_shortens_a_replica_only_in_segments_that_kafka_would_validate_at
 
 
 def lacked(found):
-    """Return the offsets that survive only in saved files, by replica directory."""
+    """Return the offsets that exist only in backups after the recovery, by replica directory."""
     return {copy["directory"]: copy["offsets"] for copy in found["saved_replicas"] if copy["offsets"]}
 
 
@@ -143,7 +143,7 @@ def test_a_replica_with_an_offset_gap_is_reported_as_damaged_and_leaves_the_isr(
 
 
 def future_replica(tmp_path, end):
-    """Write the copy that broker 1 fills in its second log directory."""
+    """Write a future replica of a-0 with `end` messages into broker 1's second log directory."""
     data = node(tmp_path / "b1-second", 1)
     return write_replica(data, f"a-0.{'0f' * 16}-future", topic_id("a"), messages(end, 0), [(0, 0)])
 
@@ -348,7 +348,7 @@ def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, t
 @pytest.mark.parametrize("new_epoch", [1, 2])
 @pytest.mark.parametrize(("idle", "has_snapshot"), [(0, False), (30, False), (30, True)])
 def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
-    """The reformatted log may end before or after the old log's snapshot, or have only its own later snapshot."""
+    """Covers a reformatted log that ends before the old log's snapshot, ends after it, or is only a later snapshot."""
     log.idle(5)
     log.compact()
     empty = new_log(tmp_path / "empty", brokers=())
@@ -356,7 +356,7 @@ def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_sn
     empty.idle(1 + idle)
     if has_snapshot:
         empty.compact()
-    if (new_epoch, idle) == (1, 0):  # Nothing tells it from a copy that lags.
+    if (new_epoch, idle) == (1, 0):  # This log is indistinguishable from a lagging copy.
         assert recovered(capsys, "empty", "c")[0]["source"] == "c"
         return
     copies = objects(capsys, "compare", "empty", "c", code=1)

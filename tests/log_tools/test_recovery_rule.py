@@ -1,18 +1,20 @@
-"""The rule of `log recover`, message by message, on random clusters.
+"""Checks the guarantees of `log recover` for every message of randomly generated model clusters.
 
-The disks get random damage, and future and stray copies. The printed commands run in a shell, and the model's brokers
-then load what is on the disks. Afterwards:
+The disks get random damage, future replicas and stray replicas. The printed commands run in a shell, and the model's
+brokers then load the disks. Afterwards:
 
 - No command has deleted or changed a file.
-- Each message that the inputs showed is saved, or readable from every replica, unless the cluster had deleted it.
-- If only crashes have damaged a partition, all its acknowledged messages that a disk holds are readable.
-- If the copies of a partition have not diverged, and one has all acknowledged messages, these are readable.
-- Retention never hides the newest messages, and costs no broker its replica if the survey had the broker's own file.
-- If Kafka alone has removed messages, in any way and under any former settings, the newest ones are readable.
-- That holds too if a crash has interrupted it. But visible damage is not taken for Kafka's work, under any policy.
+- Each message in the inputs is backed up or readable from every replica, unless the cluster had deleted it.
+- If only crashes have damaged a partition, all its acknowledged messages that are on some disk are readable.
+- If a partition's replicas have not diverged and one has all acknowledged messages, these messages are readable.
+- Retention never makes the newest messages unreadable. It causes no replica to be moved away either, provided that
+  `log survey` was given the broker's own properties file.
+- If only Kafka has removed messages, by any means and under any earlier settings, the newest messages are readable,
+  even if a crash interrupted the removal.
+- Detectable damage is not mistaken for a removal by Kafka, under any cleanup policy.
 
-The operator knows which brokers are lost, and says so only when the command tells them to. A seed fixes the whole run;
-with -s the test prints how often the command refused.
+The simulated operator declares brokers as lost only when the command requests it. A seed determines the whole run.
+With -s, the test prints how often the command refused to recover.
 """
 
 import json
@@ -225,13 +227,15 @@ class Story:
                 self.partly_hidden |= {self.keys[node, name] for name in names}
 
     def input_of(self, node):
-        """Return a node's directory, or its survey."""
+        """Return a node's input for `log recover`: its directory or, at random, a `log survey` file made from it."""
         (survey := self.path / f"{node}.survey").unlink(missing_ok=True)
         is_surveyed = self.draw.random() < 0.3 and not log_command("survey", self.inputs[node], "--to", survey)[0]
         return survey if is_surveyed else self.inputs[node]
 
     def recover(self):
-        """Run the command, and do what it says until it prints steps that apply."""
+        """Run `log recover`, following the advice in its errors, until it gives a usable plan. Return its JSON
+        output.
+        """
         for _ in range(12):
             shutil.rmtree(self.path / "new", ignore_errors=True)
             words = [self.input_of(node) for node in self.draw.sample(sorted(self.named), len(self.named))]
@@ -393,10 +397,10 @@ class Story:
 
 
 class RetentionStory(Story):
-    """The first messages are eight days old, and some brokers outlive the quorum, take writes and expire segments.
+    """A recovery scenario with time-based retention, in which the first messages are eight days old.
 
-    Where the brokers keep messages for longer, the operator removes old segments by hand. A survey gets the broker's
-    own properties file, a wrong one or none.
+    Some brokers outlive the quorum, accept writes and delete expired segments. If the retention is longer than a week,
+    the operator removes old segments by hand. `log survey` is given the broker's properties file, a wrong file or none.
     """
 
     def __init__(self, seed, path):
@@ -481,7 +485,10 @@ class RetentionStory(Story):
 
 
 class RemovalStory(RetentionStory):
-    """Kafka alone removes messages, at other offsets on each broker, and under settings that may have changed since."""
+    """A recovery scenario in which only Kafka removes messages, up to a different offset on each broker.
+
+    The topic configs that caused the removal may have changed before the recovery.
+    """
 
     KEEPS_ALL = (("retention.ms", "-1"), ("cleanup.policy", "delete"))
     LATEST_CONFIGS = (
@@ -548,9 +555,10 @@ class RemovalStory(RetentionStory):
 
 
 class DamageStory(RemovalStory):
-    """Kafka cleans under a policy that may have changed since, and a crash may interrupt it.
+    """A recovery scenario that mixes normal log cleaning, which a crash may interrupt, with disk damage.
 
-    In half of the partitions, one replica then gets damage that Kafka never causes.
+    The cleanup policy may have changed since the cleaning. In half of the partitions, one replica gets damage that
+    Kafka never causes.
     """
 
     LATEST_CONFIGS = (

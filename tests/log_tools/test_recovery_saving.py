@@ -1,4 +1,4 @@
-"""Which copy of a partition leads after `log recover`, what is saved, and what the pasted commands do."""
+"""Tests which replica `log recover` makes leader, what it backs up, and what its printed shell commands do."""
 
 import json
 import shutil
@@ -30,7 +30,10 @@ from tests.log_tools.recovery_operator import (
 )
 
 WHOLE = {0: [0] * 10, 10: [0] * 10, 20: [0] * 5}
-"""The epoch of each message, by segment. None stands for a message that compaction has removed."""
+"""A complete replica: maps each segment's base offset to the leader epochs of its messages.
+
+In this format, None stands for a message that compaction has removed.
+"""
 TAIL = {20: [0] * 5}
 DISKS = {1: Path("broker's $HOME"), 2: Path("b2"), 9: Path("c")}
 HOUR_MS = 3_600_000
@@ -53,7 +56,7 @@ def log(tmp_path, monkeypatch):
 
 
 def replica(node, segments, suffix="", epochs=((0, 0),), name="a", hours=30):
-    """Write a copy, in which the message at offset N is `hours` - N hours old."""
+    """Write a replica and return its directory. The message at offset N is `hours` - N hours old."""
     directory = write_replica(DISKS[node], f"{name[: 253 - len(suffix)]}-0{suffix}", topic_id(name), [], epochs)
     for file in directory.glob("0*"):
         file.unlink()
@@ -196,13 +199,13 @@ def test_a_surveys_retention_setting_applies_despite_different_segment_boundarie
 
 TRIMMED = {10: [0] * 10, 20: [0] * 5}
 FIRST_SEGMENT_EXPIRED = 168 + 9.5
-"""The age in hours of offset 0 at which Kafka's default retention removes the offsets 0 to 9."""
+"""An age in hours for offset 0 such that only offsets 0 to 9 are past Kafka's default retention."""
 OWN = "node.id=2\nlog.dirs=b2\n"
 WEEK = "log.retention.hours=168\n"
 
 
 def surveyed_with(properties):
-    """Return the inputs of a recovery, among which broker 2 has a survey with these properties."""
+    """Run `log survey` on broker 2 with this server.properties text, and return the inputs for `log recover`."""
     Path("server.properties").write_text(properties or "")
     output_of("survey", "b2", "--to=two", *(["--config=server.properties"] if properties else []))
     return DISKS[1], "two", "c"
@@ -554,7 +557,7 @@ def test_recovery_commands_stop_if_a_replicas_end_offset_has_changed(base_offset
 @pytest.mark.parametrize("host", [0, 1, 2])
 @pytest.mark.parametrize("is_cut", [True, False], ids=["cut", "missing"])
 def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, is_cut):
-    """The new ISRs are at the end of the log. Without them, the broker whose replica is moved would lead, empty."""
+    """A truncated log lacks the new ISRs, so a broker whose replica was moved away would lead with no data."""
     replica(1, TAIL)
     replica(2, WHOLE)
     found, _ = recover()

@@ -1,4 +1,4 @@
-"""Real brokers follow the logs of each common shape of cluster, as an observer and under a recorded id."""
+"""Real brokers follow replayed logs of common cluster layouts, under a new broker id or an id from the log."""
 
 import socket
 from contextlib import ExitStack
@@ -41,7 +41,10 @@ def was_contacted(trap):
 
 
 def with_addresses_at(trap, shape, target):
-    """Copy a log, with every address replaced by that of the trap: the recorded ports may be in use by now."""
+    """Copy and open a sample log, replacing every address with that of the listening socket `trap`.
+
+    The recorded ports cannot be kept, because other processes may be using them.
+    """
     address = "{}:{}".format(*trap.getsockname())
     log = open_log(DATA / "shapes" / shape)
     nodes = [each for record in log if hasattr(each := record.message, "end_points")]
@@ -86,7 +89,10 @@ def recorded_replicas(image, broker_id):
     "shape", [pytest.param(each, marks=[] if each in IN_CI else [pytest.mark.nightly]) for each in SHAPES]
 )
 def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_address(shape, trap, tmp_path):
-    """Both replays use the default controller id, except where the recorded broker has that id itself."""
+    """Replays the log twice: to a broker with a new id, and to a broker whose id is in the log.
+
+    Each replay uses the default controller id, unless that id is also the broker's.
+    """
     log, release = with_addresses_at(trap, shape, tmp_path / "log"), SHAPES[shape][1]
     with ExitStack() as stack:
         watched = stack.enter_context(replay(log))

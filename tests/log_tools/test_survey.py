@@ -27,7 +27,7 @@ from tests.support.command import PYKRAFT
 
 @pytest.fixture
 def brokers(tmp_path, monkeypatch):
-    """Broker 1 has the metadata log and one message, and broker 2 two messages."""
+    """Create two brokers' data directories: `b1` with the metadata log and one message, `b2` with two messages."""
     monkeypatch.chdir(tmp_path)
     batches = [encode_batch([b"secret"], base_offset=offset, leader_epoch=0, timestamp_ms=1) for offset in (0, 1)]
     for node in (1, 2):

@@ -75,7 +75,7 @@ def test_the_dump_format_of_every_release_can_be_read(read):
 
 
 def lines_of(segment):
-    """Return the text with an escape for U+2028, at which Python's functions would split a line."""
+    """Return a segment's text dump with U+2028 escaped, because `str.splitlines` treats it as a line break."""
     return dump_text(segment, "4.1").replace("\u2028", "\\u2028")
 
 

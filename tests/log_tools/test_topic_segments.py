@@ -1,4 +1,4 @@
-"""The segment of an ordinary topic is not called corrupt, and a damaged metadata log still is."""
+"""A regular topic's segment is not reported as corrupt, but a damaged metadata log is reported as corrupt."""
 
 import gzip
 import struct
