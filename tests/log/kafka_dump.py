@@ -38,6 +38,6 @@ def batches_of(lines: list[str]) -> list[dict[str, str]]:
 
 
 def payloads_of(lines: list[str]) -> dict[int, object]:
-    """Offset → what the record decoder printed, for data records."""
+    """Return the JSON payload of each data record in kafka-dump-log's output, by offset."""
     found = (re.match(r"\| offset: (\d+) .* payload: (.*)", line) for line in lines)
     return {int(match[1]): json.loads(match[2]) for match in found if match}

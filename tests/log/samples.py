@@ -35,7 +35,7 @@ def copy_of_controller_data(into: Path) -> Path:
 def write_checkpoint(
     directory: Path, offset: int, epoch: int, values: Sequence[bytes] = (NO_OP,), *, at_ms: int = TIMESTAMP_MS
 ) -> Path:
-    """A whole checkpoint in a log directory; `at_ms` is the time of the last record it covers."""
+    """Write a complete checkpoint and return its path. `at_ms` is the timestamp of the last record that it covers."""
     snapshot = OffsetAndEpoch(offset, epoch)
     writer = CheckpointWriter(directory, snapshot, last_contained_timestamp_ms=at_ms, timestamp_ms=TIMESTAMP_MS)
     writer.append(values)
@@ -44,5 +44,5 @@ def write_checkpoint(
 
 
 def numbers_in(reason: str) -> list[float]:
-    """The decimal numbers that the reason of an error names."""
+    """Return the decimal numbers that appear in an error message."""
     return [float(each) for each in re.findall(r"(?<![\w.])-?\d+(?:\.\d+)?(?!\w)", reason)]

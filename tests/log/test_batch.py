@@ -109,7 +109,7 @@ def test_the_declarative_layout_and_the_decoder_agree_on_a_real_log() -> None:
 def described_batch(
     values: list[bytes], base_offset: int, epoch: int, timestamp_ms: int, *, control_type: int | None = None
 ) -> bytes:
-    """The batch as `layout` builds it, independently of the code under test."""
+    """Encode a batch with the declarative `layout` module, independently of the encoder under test."""
     records = []
     for delta, value in enumerate(values):
         key = None if control_type is None else struct.pack(">hh", 0, control_type)

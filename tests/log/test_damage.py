@@ -30,7 +30,10 @@ pytestmark = pytest.mark.usefixtures("no_waiting_for_the_disk")
 
 
 def places(size: int) -> Iterator[int]:
-    """Every byte position; in the fast tier a sample that includes the last batch and the first header."""
+    """Yield the byte positions to damage: all in the nightly profile, and otherwise a sample.
+
+    The sample includes the first batch header and the last batch.
+    """
     step = 1 if NIGHTLY else max(1, size // SAMPLES)
     yield from sorted({*range(0, size, step), *range(size if NIGHTLY else 61), *range(max(0, size - 72), size)})
 
@@ -90,7 +93,7 @@ def test_a_file_cut_anywhere_keeps_all_whole_batches(path: Path) -> None:
 
 @pytest.mark.integration
 def test_damage_under_an_open_log_is_never_served(path: Path) -> None:
-    """Whatever happens to the file, a reader gets the bytes that were written or an error that names the place."""
+    """Reading a corrupted batch raises an error with its position, and earlier batches stay readable."""
     with MetadataLog.open(path.parents[1]) as log:
         for position in places(len(CONTENT)):
             struck = bisect_right(STARTS, position) - 1

@@ -1,4 +1,4 @@
-"""An error names the place of the damage and the numbers that an operator compares with the file."""
+"""Corruption errors report the file position and the offending values, so that an operator can check them."""
 
 import os
 import struct

@@ -1,4 +1,4 @@
-"""The tolerant reader notes each way in which a batch differs from Kafka's, and only that."""
+"""The tolerant batch decoder reports exactly the ways in which a batch differs from what Kafka writes."""
 
 import pytest
 

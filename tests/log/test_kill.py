@@ -1,4 +1,4 @@
-"""kill -9 at any moment: what was acknowledged is there afterwards."""
+"""Acknowledged appends survive a `kill -9` at any moment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""MetadataLog: append, read, segments, epochs, what is refused and what a failed disk leaves."""
+"""Tests `MetadataLog`: appends, reads, segment rolling, leader epochs, invalid calls and disk failures."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ OLD_AND_NEW = LogConfig(segment_ms=WEEK_MS)
 
 
 def fill(log: MetadataLog) -> None:
-    """Offsets 0 to 11 in batches of two; epochs 1, 2 and 3 begin at 0, 4 and 8, each in a segment of its own."""
+    """Append offsets 0 to 11 in batches of two. Epochs 1, 2 and 3 each start a segment, at offsets 0, 4 and 8."""
     for base_offset in range(0, 12, 2):
         epoch = base_offset // 4 + 1
         log.append([batch(base_offset, [NO_OP, NO_OP], epoch=epoch, at_ms=TIMESTAMP_MS + epoch * 2 * WEEK_MS)])

@@ -1,4 +1,4 @@
-"""Opening a log after a crash or on a bad disk: a torn tail is cut, nothing else is."""
+"""Opening a log after a crash truncates a torn tail, but reports any other damage without truncating it."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ def assert_torn(tmp_path: Path, content: bytes, kept: int = len(KEPT), end_offse
 
 
 def assert_corrupt(tmp_path: Path, content: bytes, position: int, offset: int) -> str:
-    """Assert that opening a log of `content` fails at this position and offset, unchanged. Return the reason."""
+    """Assert that opening a segment with `content` raises CorruptLogError at this position and offset.
+
+    The file must stay unchanged. Return the error's reason.
+    """
     path = write(tmp_path, content)
     with pytest.raises(CorruptLogError) as caught:
         MetadataLog.open(tmp_path)
@@ -65,7 +68,7 @@ def test_a_last_batch_cut_at_any_byte_is_a_torn_tail(tmp_path: Path, cut: int) -
 
 @pytest.mark.parametrize("last_sector", range(1, 6))
 def test_a_last_batch_whose_end_never_reached_the_disk_is_a_torn_tail(tmp_path: Path, last_sector: int) -> None:
-    """The file has its size; sectors that were not written are zero."""
+    """Simulates a crash that leaves the file at its full size, with zeros in the unwritten sectors."""
     whole = KEPT + batch(3, [b"fourth" * 250, b"fifth" * 200])
     assert_torn(tmp_path, whole[: 512 * last_sector].ljust(len(whole), b"\0"))
 

@@ -1,4 +1,4 @@
-"""A segment finds each batch through its sparse index, whatever was cut or thinned out before."""
+"""A segment finds each batch through its sparse index, even after a truncation or after the index is thinned."""
 
 import os
 from contextlib import closing

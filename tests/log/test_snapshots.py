@@ -1,4 +1,4 @@
-"""Checkpoints of the log: written whole or not at all, checked when the log is opened, removed with what they cover."""
+"""Snapshots are written atomically, validated when the log is opened, and deleted along with old segments."""
 
 from __future__ import annotations
 
@@ -191,7 +191,10 @@ def test_opening_fails_without_changing_files_if_a_required_snapshot_is_corrupt(
 
 
 def three_segments(data: Path) -> MetadataLog:
-    """Offsets 0 to 20 of 1 MiB each, offset n at n ms; snapshots at 5 and 10 of epoch 1, at 20 of epoch 2."""
+    """Return a log with three segments, and snapshots at offsets 5 and 10 (epoch 1) and 20 (epoch 2).
+
+    It has records of 1 MiB at offsets 0 to 20, and each record's timestamp in ms equals its offset.
+    """
     log = MetadataLog.open(data, SMALL)
     for offset in range(21):
         log.append([batch(offset, [b"x" * MIB], epoch=1 + (offset >= 12), at_ms=offset)])
