@@ -112,7 +112,7 @@ def transactional_producer(client_id, transactional_id):
 
 
 def commit_or_abort(producer, *offsets):
-    """Return whether the transaction has committed."""
+    """Commit the transaction with any consumer `offsets`, or abort it if required. Return whether it committed."""
     from confluent_kafka import KafkaException
 
     try:

@@ -1,4 +1,4 @@
-"""Feeds a recorder with constructed requests, on a clock that the test sets and without sockets."""
+"""Feeds synthetic requests to the chaos traffic recorder, with a fake clock and no sockets."""
 
 from types import SimpleNamespace
 

@@ -18,14 +18,14 @@ PATIENCE = ("--catch-up", 20)
 
 
 def releases(affected, fixed, *found):
-    """Parametrize a test with both releases and the kinds of finding that each gets."""
+    """Parametrize a test with two client releases: `affected` expects the findings `found`, and `fixed` none."""
     return pytest.mark.parametrize(
         ("release", "expected"), [(affected, set(found)), (fixed, set())], ids=[affected, fixed]
     )
 
 
 def installed(directory, *requirements):
-    """Return a PYTHONPATH with one release of a client."""
+    """Install `requirements` with pip below `directory`, and return the path to use as PYTHONPATH."""
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary", ":all:"]
     subprocess.run([*command, "--target", directory / "client", *requirements], check=True)
     return str(directory / "client")
@@ -117,8 +117,8 @@ def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, 
 def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp_path, release, expected):
     """The application triggers the bug by seeking to the end.
 
-    The bug report uses retention instead. But Kafka's OFFSET_OUT_OF_RANGE has no high watermark, so the client would
-    return to the leader first.
+    The bug report triggers it through retention. That does not work here: Kafka's OFFSET_OUT_OF_RANGE response has no
+    high watermark, so the client would return to the leader first.
     """
     selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
     options = ("--schedule", "backlog", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")

@@ -1,4 +1,4 @@
-"""The verdict on an idempotent producer's duplicates names their producer epochs, and blames who caused them."""
+"""A finding about an idempotent producer's duplicates gives the epochs, and blames client, application or broker."""
 
 import re
 
@@ -20,7 +20,10 @@ def no_wait_for_clients(monkeypatch):
 
 
 def findings(retry):
-    """Store a record whose response is an error, and send it again as the producer (id, epoch, sequence) `retry`."""
+    """Return the chaos findings for a record that is stored despite an error response and then sent again.
+
+    `retry` is the (producer id, epoch, sequence) of the second attempt.
+    """
     with cluster(1, broker_session_timeout_ms=600_000) as c:
         c.create_topic("t")
         with c.chaos(schedule=Schedule("calm", "", 0.0, ()), allow=["duplicated"]) as run:

@@ -29,7 +29,7 @@ CATCH_UP_S = 20
 
 
 class Run(Wire):
-    """A service gets one order a second. Its client fetches each of them, whatever the service does."""
+    """A simulated chaos run of a service that gets one input record a second, and fetches it even while hung."""
 
     def __init__(self, monkeypatch, *, subscribes=True):
         self.written = WrittenInput("orders", TOKENS)
@@ -57,7 +57,10 @@ class Run(Wire):
         handle(number)
 
     def stalled(self, handle, *, has_output=False, allowed=(), faults=(), at_sigterm=lambda: None):
-        """Return the result for `stalled`, and the number of further records."""
+        """Simulate the run, calling `handle` for each input record.
+
+        Return the result of the stall check, and the number of extra input records that the check needed.
+        """
 
         def is_decided():
             return clients.advance(self.now_s, TOPIC_IDS, {}, lambda _, offset: self.end - offset) is Phase.DECIDED

@@ -1,4 +1,4 @@
-"""The chaos ledgers detect each kind of finding, and report nothing for similar but harmless request histories."""
+"""The chaos run's tracking of writes and reads detects each kind of problem, and ignores harmless look-alikes."""
 
 from random import Random
 
@@ -47,7 +47,7 @@ def test_ranges_agree_with_a_set():
 
 
 class History:
-    """A leader's log, and the attempts of producers. A record's timestamp is its letter's place in the alphabet."""
+    """A fake partition log that tracks produce attempts. Each record is a letter, which also sets its timestamp."""
 
     def __init__(self, append_time=False):
         self.writes, self.producers = PartitionWrites("t", 0), Producers()
@@ -90,7 +90,7 @@ class History:
         self.stored.append(stamped(batch, self.end_offset, self.epoch))
 
     def keep_first_record(self, index):
-        """Compact a batch."""
+        """Simulate compaction by dropping all but the first record of the stored batch at `index`."""
         header = read_header(self.stored[index])
         body = encode_batch([(None, decode_records(self.stored[index])[0].value)], 0)[HEADER_SIZE:]
         self.stored[index] = with_crc(header._replace(record_count=1), body)

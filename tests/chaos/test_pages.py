@@ -1,4 +1,4 @@
-"""What the pages of a running cluster show of its clients."""
+"""Tests how a running cluster's web pages show consumer lag, records and faults."""
 
 import pytest
 from confluent_kafka import Producer

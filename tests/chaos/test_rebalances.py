@@ -1,4 +1,4 @@
-"""The member that the fault `rebalance` adds, as the leader of a classic group sees it."""
+"""The `rebalance` fault adds a member to a classic group, with a subscription that the group leader can parse."""
 
 import pytest
 
@@ -17,7 +17,7 @@ ASSIGNMENT = bytes(2) + ConsumerProtocolAssignment([TopicPartition("t", [0, 1])]
 
 
 def lead(broker, member_id, subscription):
-    """Join, take all partitions, and return the response to the join."""
+    """Join the group as its leader, assign all partitions to this member, and return the JoinGroup response."""
     protocols = [JoinGroupRequestProtocol("range", subscription)]
     request = JoinGroupRequestData("g", TIMEOUT_MS, TIMEOUT_MS, member_id, None, "consumer", protocols)
     joined = send(broker, request, 3)

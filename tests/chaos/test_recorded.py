@@ -1,4 +1,4 @@
-"""A schedule from a recorded log takes the cluster from that log to the recorded state."""
+"""A fault schedule derived from a recorded metadata log reproduces the cluster state in that log."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""`Cluster.chaos` and `pykraft chaos`, with single requests as the application."""
+"""Tests `Cluster.chaos` and `pykraft chaos`, with a few raw requests standing in for the application."""
 
 import json
 import os
@@ -147,7 +147,7 @@ def test_invalid_options_are_refused(c, options, message):
 
 
 def report_of(c, application, schedule=CALM, **options):
-    """Return the report of a run, and check that the block raises exactly if the run has not passed."""
+    """Run `application` under `c.chaos` and return the report. Assert that ChaosError is raised unless it passes."""
     try:
         with c.chaos(schedule=schedule, catch_up_s=0, **options) as run:
             application()
@@ -204,7 +204,10 @@ def test_the_reports_first_line_mentions_records_that_were_sent_but_never_stored
 
 @pytest.fixture
 def serve(c, monkeypatch, tmp_path):
-    """Runs a service that gets at least three inputs, and passes their values to a function."""
+    """A function that does a chaos run with at least three input records, and returns the report.
+
+    Its argument `process` plays the service, and is called with the values of the input records.
+    """
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(ScheduleRunner, "run", lambda _: c.wait_records("t", count=3, timeout_s=60))
@@ -299,7 +302,7 @@ def test_extra_input_distinguishes_a_hung_service_from_one_that_is_waiting_for_i
         c.wait_records("t", count=3, timeout_s=60)
 
     def write(writer, partition, number, acknowledged, original=InputWriter._write):
-        """The service commits a record when it gets the next."""
+        """Write an input record, and then, unless the service hangs, commit the records before it."""
         with in_step:
             original(writer, partition, number, acknowledged)
             last_offset = len(fetch(c.broker(1))) - 1
@@ -335,7 +338,10 @@ async def test_a_run_is_awaitable():
 
 
 def chaos(directory, code, *options):
-    """Run the command with an application that has the functions of tests/chaos/wire.py and the broker `a`."""
+    """Run `pykraft chaos` with the Python source `code` as the application.
+
+    `code` can use the functions of tests/chaos/wire.py, and the broker's address in the variable `a`.
+    """
     (directory / "long.toml").write_text("duration_s = 600")
     prelude = f"import os, sys; sys.path[0] = {str(Path(__file__).parents[2])!r}; from tests.chaos.wire import *\n"
     prelude += "a = sys.argv[1]; assert a == os.environ['KAFKA_BOOTSTRAP_SERVERS']\n"

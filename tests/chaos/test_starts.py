@@ -1,4 +1,4 @@
-"""Which requests prove that a consumer has begun at the end of a partition."""
+"""Tests how a chaos run infers from a consumer's requests that it started at the end of a partition."""
 
 import pytest
 

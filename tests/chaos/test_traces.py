@@ -38,7 +38,9 @@ class CaughtUp:
 
 
 class Service(Wire):
-    """Turns `COUNT` orders into records of `t`. By default it has committed them all by the end."""
+    """A simulated service that turns `COUNT` input records into records of topic `t`, and by default commits
+    them all.
+    """
 
     def __init__(self, monkeypatch):
         self.written = WrittenInput("orders", TOKENS, [Input(n, ORDERS, n, 1000.0) for n in range(COUNT)])

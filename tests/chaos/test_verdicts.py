@@ -1,4 +1,4 @@
-"""The verdict on constructed histories of requests, with a clock that the test sets and without sockets."""
+"""Tests the chaos verdict on synthetic request histories, with a fake clock and no sockets."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Whole runs on a broker, in which timestamps, client ids and fetch positions would mislead the verdict."""
+"""End-to-end chaos runs give the correct verdict despite misleading timestamps, client ids and fetch positions."""
 
 from contextlib import suppress
 from threading import Event

@@ -1,7 +1,8 @@
-"""An application that keeps its own account in `account.log`: `application.py SHAPE FLAW ODDITY LIBRARY [WORD ...]`.
+"""A test application that logs its actions to `account.log`: `application.py SHAPE FLAW ODDITY LIBRARY [WORD ...]`.
 
-It knows nothing of pykraft. A producer writes invoices, a consumer stores orders in SQLite, and a transform writes an
-invoice for each order. LIBRARY is `confluent` or `aiokafka`, or a command that drives a client in another language.
+It does not depend on pykraft. SHAPE is its role: a producer writes invoices, a consumer stores orders in SQLite, and a
+transform writes an invoice for each order. FLAW selects a bug, and ODDITY an unusual but correct behaviour. LIBRARY is
+`confluent` or `aiokafka`, or a command that drives a client in another language.
 """
 
 import signal

@@ -1,7 +1,7 @@
-"""Draws an application from a seed, takes it through a chaos run, and compares the verdict with its own account.
+"""Runs a randomly chosen application under faults, and checks the chaos verdict against the application's log.
 
-`python -m tests.chaos.accounts.generated DIRECTORY $(seq 0 99)` does so for many seeds, several at a time, and keeps
-each run's account, output, history and report in the directory.
+`python -m tests.chaos.accounts.generated DIRECTORY $(seq 0 99)` runs many seeds, several at a time, and keeps each
+run's application log, output, history and report in DIRECTORY.
 """
 
 import os
@@ -51,7 +51,7 @@ SERVICES = (
     ("transactions", "crashes", "none"),
     ("transactions", "none", "restart-loop"),
 )
-"""The shape, flaw and oddity of each application in services.py."""
+"""Variants of services.py, each as (kind of service, bug, unusual but correct behaviour)."""
 END_OF_INPUT = (
     ("filter", "hangs-late", "none"),
     ("filter", "none", "rare-commits"),
@@ -67,10 +67,13 @@ END_OF_INPUT = (
     ("flushes", "none", "only-at-end"),
     ("flushes", "none", "long-pauses"),
 )
-"""The shape, flaw and oddity of each application whose last inputs may get no result or no commit."""
+"""Variants of services.py whose last input records may get no output or no commit.
+
+Each is (kind of service, bug, unusual but correct behaviour).
+"""
 OUTPUT_TOPICS = {"producer": None, "consumer": None, "filter": None, "dead-letter": ["invoices", "rejected"]}
 UNDECIDABLE = ("commits no offsets", "rarer than --catch-up", "behind a filter")
-"""The only reasons for which a service that hangs may get exit code 0."""
+"""The accepted reasons for an inconclusive stall check, which lets the chaos run of a hung service exit with 0."""
 PAUSE_S = 60
 LONG_PAUSES = {
     "seed": None,
@@ -128,10 +131,10 @@ class Case(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """A chaos report, with the harm that the application's own log shows.
+    """A chaos report, together with what really went wrong according to the application's own log.
 
-    `harm` has the kinds of finding that the log proves, and `possible` those that it leaves open. `needed` says for
-    each remedy whether the application makes the mistake that the remedy is for.
+    `harm` has the kinds of finding that the log proves, and `possible` the kinds that it cannot rule out. `needed` maps
+    each piece of advice to whether the application has the bug that the advice addresses.
     """
 
     case: Case
@@ -168,7 +171,10 @@ class Outcome(NamedTuple):
 
     @property
     def false_remedies(self):
-        """The advised remedies that the application's log contradicts or, for missing records, does not confirm."""
+        """The advice in the report that the application's log contradicts.
+
+        Advice about missing records also counts as false if the log does not confirm it.
+        """
         advised = (finding for finding in self.report.findings if finding.advice)
         return {finding.advice for finding in advised if not self.needed.get(finding.advice, finding.kind != "missing")}
 
@@ -372,7 +378,9 @@ def run(case, directory, words, settings=(), **changes):
 
 
 def outcomes(directory, seeds):
-    """Yield the outcomes of some seeds as they come. Java's runs go one at a time, to spare the processor."""
+    """Run the seeds in parallel, and yield each outcome when it is ready. Java clients run one at a time to
+    save CPU.
+    """
     cases = [Case.of(each) for each in seeds]
     words = {library: library_words(library, directory) for library in {each.library for each in cases}}
     with (

@@ -133,7 +133,7 @@ class Aiokafka:
 
 
 class Remote:
-    """A client in another process. It reads a call from each line, and prints `ok` with the results, or `error`."""
+    """Drives a Kafka client in a subprocess, which reads one call per line and replies `ok RESULTS` or `error`."""
 
     def __init__(self, command):
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)

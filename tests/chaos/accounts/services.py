@@ -1,4 +1,4 @@
-"""Services on confluent-kafka that write invoices for orders, and keep an account: `services.py SHAPE FLAW ODDITY`.
+"""confluent-kafka services that write invoices for orders and log their actions: `services.py SHAPE FLAW ODDITY`.
 
 `changelog` restores its state from a topic after each assignment, `pool` works in several threads, and `transactions`
 commits each invoice together with its offset. `filter` drops every second order, `dead-letter` writes every fifth to
