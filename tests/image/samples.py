@@ -1,4 +1,4 @@
-"""Records of all types that are not about brokers and topics, on a few keys, so that they affect each other."""
+"""Generates metadata records other than broker and topic records, with few distinct keys so that they collide."""
 
 from __future__ import annotations
 

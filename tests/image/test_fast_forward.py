@@ -1,4 +1,4 @@
-"""Fast-forwarding gives the image of a plain replay, and the difference of two images leads back to the first."""
+"""Fast-forwarding gives the same image as plain replay, and reverting a diff restores the earlier image."""
 
 from random import Random
 

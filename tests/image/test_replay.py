@@ -68,7 +68,7 @@ def partition(number: int = 0, topic_id: bytes = T1, **changes: Any) -> Partitio
 
 
 def image_with(*records: Any) -> MetadataImage:
-    """An image after these records, with its delta taken."""
+    """Return an image with these records applied and no pending delta."""
     image = MetadataImage()
     apply(image, *records)
     image.take_delta()
