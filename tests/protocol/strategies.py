@@ -37,13 +37,13 @@ _LONG_BYTES: Final = st.sampled_from(LONG_LENGTHS).map(bytes)
 
 
 def messages(cls: type[Message], version: int, *, unknown_tags: bool) -> st.SearchStrategy[Message]:
-    """Messages that this version can write, absent fields at their defaults."""
+    """Return a strategy for messages that `version` can encode. Fields that it lacks keep their defaults."""
     return structs(cls, version, unknown_tags and is_flexible(cls, version), True)  # type: ignore[return-value]  # of cls
 
 
 @functools.cache
 def structs(cls: type[AnyStruct], version: int, unknown_tags: bool, top: bool) -> st.SearchStrategy[AnyStruct]:
-    """Structs with values in the fields that the version has; tagged fields have their default half of the time."""
+    """Return a strategy for structs with the fields of `version`. Tagged fields keep their default half of the time."""
     fields: dict[str, st.SearchStrategy[Any]] = {}
     for field in layout(cls):
         if version in field.versions:
@@ -99,7 +99,7 @@ def _repeated(one: st.SearchStrategy[Any], counts: tuple[int, ...]) -> st.Search
 
 @functools.cache
 def scalars(kind: str, top: bool) -> st.SearchStrategy[Any]:
-    """Values of a type that is neither array nor struct: its limits, and anything between."""
+    """Return a strategy for values of the scalar type `kind`, including its boundary values."""
     if kind in RANGES:
         low, high = RANGES[kind]
         return st.sampled_from((low, low + 1, 0, 1, high - 1, high)) | st.integers(low, high)

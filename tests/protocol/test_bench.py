@@ -35,7 +35,7 @@ def test_the_read_benchmark_accesses_the_fields_of_the_message(one: codec.Case) 
     read(one.value)
 
     class Nothing:
-        """Has no field at all."""
+        """A stand-in for a message, on which any field access fails."""
 
     with pytest.raises(AttributeError, match=names["plain"][0]):
         read(Nothing())

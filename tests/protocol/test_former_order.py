@@ -1,4 +1,7 @@
-"""Nine classes also accept positional arguments in their former field order, where the types show which is meant."""
+"""Nine message classes whose field order has changed still accept positional arguments in the old order.
+
+The types of the arguments determine which order is used.
+"""
 
 from importlib import import_module
 

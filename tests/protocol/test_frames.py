@@ -1,4 +1,4 @@
-"""Frames that real brokers and controllers exchanged: to the JSON Kafka prints for them, and back to the same bytes."""
+"""Frames recorded from real brokers and controllers decode to Kafka's JSON, and re-encode to the same bytes."""
 
 from __future__ import annotations
 

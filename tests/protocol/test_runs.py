@@ -264,7 +264,7 @@ def writer(one_by_one: Counted) -> codec_runs.WriteRuns:
 
 
 def content(partitions: list[MetadataResponsePartition]) -> bytes:
-    """The bytes of partitions, without their count."""
+    """Return the encoded elements of a Metadata response's partition array, without the array's length prefix."""
     before = BEFORE - 1 + len(varint(len(partitions) + 1))
     return careful.encode(MetadataResponseData, metadata(partitions), METADATA)[before:-AFTER]
 

@@ -1,4 +1,4 @@
-"""Whatever reads requests ignores bytes after the body, as Kafka does."""
+"""Every component that decodes requests ignores bytes after the body, as Kafka does."""
 
 import json
 import subprocess

@@ -40,7 +40,7 @@ def every_version() -> Iterator[tuple[type[Message], int]]:
 
 
 def message_value(cls: type[Message], version: int, rng: random.Random, *, unknown_tags: bool = True) -> Message:
-    """A message that this version can write, absent fields at their defaults."""
+    """Return a random message that `version` can encode. Fields that the version lacks keep their defaults."""
     flexible = is_flexible(cls, version)
     value = struct_value(cls, version, rng, flexible and unknown_tags)
     assert isinstance(value, cls)
@@ -48,7 +48,7 @@ def message_value(cls: type[Message], version: int, rng: random.Random, *, unkno
 
 
 def struct_value(cls: type[AnyStruct], version: int, rng: random.Random, unknown_tags: bool) -> AnyStruct:
-    """A struct with values in the fields that the version has."""
+    """Return a struct with random values in the fields that exist in `version`."""
     values = {
         field.attr: field_value(field, version, rng, unknown_tags)
         for field in layout(cls)
