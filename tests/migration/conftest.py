@@ -1,4 +1,4 @@
-"""Fixtures for the migration tests, including the fake and real ZooKeeper of the adapter's tests."""
+"""Fixtures for the migration tests, including the fake and real ZooKeeper from `tests/zookeeper`."""
 
 from __future__ import annotations
 

@@ -1,38 +1,39 @@
-"""A migration driver by itself, with as much of ZooKeeper and the log as it notices, for its tests and its stories.
+"""Runs a migration driver in isolation, with a simulated ZooKeeper and log, for unit tests and scenario files.
 
-The stories are in `scenarios/*.txt`; `tests/scenarios/runner.py` explains how they are written. The driver is that of
-controller 3000. Its clock begins at 1000 ms and moves only with `wait`. These are the commands, with what can be left
-out in brackets:
+The scenario files are `scenarios/*.txt`, and `tests/scenarios/runner.py` explains their format. The driver belongs to
+controller 3000. Its clock starts at 1000 ms and advances only with `wait`. Optional arguments are in brackets.
+
+General commands:
 
     start [voters=3000,3001] [metadata_version=21] [zk_migration_state=MIGRATION] [empty=true]
-                                a controller starts, on a log with these facts; otherwise before its first migration
-    reach STATE                 the driver goes the usual way from the start to this state; without a trace
-    poll                        the first poll, or ZooKeeper can be reached again
-    wait [MS]                   time passes; without a number until the driver's timer is due
-    leader ID                   the quorum has another leader, in the next epoch
+                                start a controller, by default with a log in PRE_MIGRATION
+    reach STATE                 advance a new driver to this state, without printing its effects
+    poll                        poll the driver, as at startup or after reconnecting to ZooKeeper
+    wait [MS]                   advance the clock, by default until the driver's timer is due
+    leader ID                   make this node the quorum leader in the next epoch
 
-What ZooKeeper holds, and what comes of the job that the driver started last:
+Commands that set ZooKeeper's contents or complete the driver's latest job:
 
     zookeeper [brokers=0,1] [replicas_on=0,1] [topics_without_id=t] [scram_users=u] [tokens=t]
     migration_znode [epoch=4] [offset=9]
-                                /migration, as a leader of that epoch left it, who wrote up to that offset
-    done                        its result arrives
-    repeat                      and arrives once more
-    failed FAILURE REASON       it gave up, for a reason of events.ZkFailure
-    refused REASON              the claim was refused
-    responded                   ZooKeeper responds to a read that is no part of a job
+                                set the leader epoch and the metadata offset in /migration
+    done                        deliver the job's result
+    repeat                      deliver the last result again
+    failed FAILURE REASON       fail the job with a member of events.ZkFailure
+    refused REASON              refuse the driver's attempt to become the controller in ZooKeeper
+    responded                   report a ZooKeeper response to a read outside any job
 
-What is committed to the log, and reported to the driver as a delta: what changed, with the values before:
+Commands that change the metadata and notify the driver, normally with a delta:
 
     register_brokers 0,1 [kraft=true] [listener=EXTERNAL] [security_protocol=3]
     register_controller ID [ready=false]
     create_topic NAME [configured=true]
-                                with one partition, on brokers 0 and 1
+                                create a topic with one partition on brokers 0 and 1
     change_isr NAME 0,1
     delete_topic NAME
-    set_config VALUE            of a broker
-    commit_copy                 the copy of ZooKeeper
-    load_image                  a snapshot that takes the place of everything
+    set_config VALUE            set a broker config
+    commit_copy                 commit the end of the metadata copy from ZooKeeper
+    load_image                  report that a snapshot has replaced the whole image
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ E = TypeVar("E", bound=effects.Effect)
 class DriverHarness:
     """A migration driver with its image and a manual clock. Each command returns the driver's effects."""
 
-    hidden = frozenset({"ops"})  # How a change is made in ZooKeeper is the planner's business.
+    hidden = frozenset({"ops"})  # The planner's tests cover the individual ZooKeeper operations.
 
     def __init__(self) -> None:
         self.start()

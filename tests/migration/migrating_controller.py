@@ -1,4 +1,4 @@
-"""A controller's writer and migration runner around a ZooKeeper, without log, sockets or brokers."""
+"""Runs a controller's metadata writer and migration runner against ZooKeeper, without disk, sockets or brokers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ DUAL_WRITE = MigrationDriverState.DUAL_WRITE
 
 
 def log_records(first: int, last: int) -> list[tuple[int, ApiMessageAndVersion]]:
-    """(offset, record) of the recorded log between two offsets, both included."""
+    """Return the (offset, record) pairs of Kafka's recorded metadata log from `first` to `last` inclusive."""
     entries = json.loads((DATA / "metadata-log.json").read_text())
     return [(entry["offset"], _from_dump(**entry)) for entry in entries if first <= entry["offset"] <= last]
 
@@ -140,7 +140,7 @@ class MigratingController:
         return await self.writer.write(operation, runs_in_premigration=True)
 
     async def lead_again(self, epoch, *facts):
-        """Make this controller the leader of a later epoch, without activation.
+        """Make this controller the leader of a later epoch, without writing activation records.
 
         `facts` are passed to `leader_changed`.
         """
@@ -189,7 +189,7 @@ class MigratingController:
         )
 
     def waiting(self) -> str:
-        """The last reason for which the migration waits."""
+        """Return the most recently reported reason why the migration is waiting, or an empty string."""
         reasons: list[str] = [e["reason"] for e in self.events if e["event"] == "migration_waiting"]
         return reasons[-1] if reasons else ""
 

@@ -1,4 +1,4 @@
-"""Which committed changes would have caused a problem under Kafka's controller."""
+"""Tests that pykraft reports the metadata changes that would have caused a problem under Kafka's controller."""
 
 import pytest
 

@@ -232,7 +232,7 @@ async def test_the_migration_names_a_malformed_znode_and_waits_for_its_repair(
 async def test_unusual_znodes_that_kafka_accepts_do_not_block_the_migration(
     path: str, text: str | None, lacks: object, autojump_clock: trio.testing.MockClock
 ) -> None:
-    """The znodes have no data, have an unknown version, or are not migrated."""
+    """The cases are znodes without data, znodes with an unknown version, and malformed znodes that are not copied."""
     server = sound()
     data = None if text is None else text.encode()
     if path in server.tree.nodes:

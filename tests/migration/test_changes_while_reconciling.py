@@ -1,4 +1,4 @@
-"""Metadata changes during a reconciliation of ZooKeeper, which it may or may not see, and which may be reverted."""
+"""Tests metadata changes that are made, and possibly reverted, while ZooKeeper is being reconciled with the log."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def checks(monkeypatch):
 
 @pytest.fixture
 def claimed():
-    """A migration whose controller has claimed ZooKeeper, and is held before its copy."""
+    """Yield a migration that is paused after the controller has taken over ZooKeeper and before it copies metadata."""
     with testing.kafka_migration(simulated=True, topics={"orders": 1}) as m:
         m.controllers.restart("migration")
         m.controller.migration.hold(before="ZK_MIGRATION")

@@ -1,4 +1,4 @@
-"""Becoming ZooKeeper's controller, and writing under the claim."""
+"""Tests how a KRaft controller claims the controller role in ZooKeeper, and how its later writes are fenced."""
 
 from __future__ import annotations
 
@@ -221,7 +221,10 @@ def test_a_claim_sets_controller_epoch_then_deletes_and_recreates_the_controller
 
 
 def test_the_epoch_in_zookeeper_is_above_every_kraft_epoch_in_partition_states() -> None:
-    """A ZooKeeper controller after a rollback elects no leader of a partition with a higher epoch than its own."""
+    """The claim must set /controller_epoch above the KRaft epoch, which dual write puts into partition states.
+
+    After a rollback, a ZooKeeper-mode controller elects no leader for a partition with a higher epoch than its own.
+    """
     plan = plan_claim(found("4", 9), None, found("4", 9), LEADER, 1)
     assert isinstance(plan, ClaimAttempt)
     assert plan.zk_controller_epoch == KRAFT_EPOCH + 1
@@ -431,7 +434,7 @@ async def test_writes_are_adapted_to_the_znodes_that_actually_exist(
 async def test_l3_the_migration_znode_version_is_tracked_after_node_exists_errors(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
-    """Kafka keeps the old version after NODEEXISTS although the last transaction of the topic was applied."""
+    """Kafka keeps a stale /migration version after NODEEXISTS, even if the topic's last transaction was applied."""
     state = await claimed(zookeeper)
     make(server, {paths.topic("t"): "{}", paths.topic_partition_state("t", 0): "old"})
     create = operation(

@@ -1,4 +1,7 @@
-"""A claim of ZooKeeper records which metadata log made it. Other logs are refused while that claim stands."""
+"""A controller that takes over ZooKeeper stores a "claim record" there, which identifies its metadata log.
+
+These tests check that controllers with other logs are refused while the record is valid.
+"""
 
 import json
 
@@ -26,7 +29,7 @@ MIGRATION = EMPTY.with_leader(NODE, 2).with_offset(50, 2)
 
 
 class Site:
-    """A ZooKeeper that the leader of CLAIMED has claimed."""
+    """A fake ZooKeeper with helpers to claim its controller role and to check which metadata logs are then refused."""
 
     def __init__(self):
         self.server = small_zookeeper()
@@ -48,7 +51,7 @@ class Site:
         return guard
 
     async def refused(self):
-        """Return whether OWN_LOG is refused, and whether EARLIER_ATTEMPT is."""
+        """Return whether a controller would be refused, for each of the logs OWN_LOG and EARLIER_ATTEMPT."""
         return [bool((await self.guard(log)).objection()) for log in (OWN_LOG, EARLIER_ATTEMPT)]
 
     def roll_back_by_hand(self):
@@ -156,7 +159,7 @@ def test_a_log_with_deleted_segments_is_accepted_unless_its_remainder_predates_t
 def test_a_log_that_has_written_to_zookeeper_since_the_last_claim_is_not_refused_as_a_backup(
     written_after_claim_ms, is_refused
 ):
-    """/controller can still hold the claim of a lost log after the operator has accepted the loss."""
+    """After an operator accepts the loss of a metadata log, /controller can still be from that log's last leader."""
     claim = znodes.Controller(broker_id=NODE, timestamp_ms=NOW_MS, kraft_controller_epoch=2)
     assert (
         bool(preconditions.log_repeats_claimed_epoch(OWN_LOG, MIGRATION, claim, written_after_claim_ms)) == is_refused

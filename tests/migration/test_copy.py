@@ -1,4 +1,4 @@
-"""The copy: ZooKeeper's contents as records, and what becomes of contents that cannot be read."""
+"""Tests copying ZooKeeper's metadata into KRaft records, including the handling of unreadable znodes."""
 
 from __future__ import annotations
 
@@ -211,7 +211,7 @@ def test_c53_names_of_quota_entities_are_read_unescaped(path: str, entity: list[
 
 
 async def test_l13_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
-    """Kafka continues in this case, and writes the records outside any transaction."""
+    """Kafka's controller continues after such a failure, and writes the records outside any transaction."""
 
     class Refuses:
         writes = 0
@@ -340,7 +340,7 @@ async def test_c35_a_new_copy_aborts_the_transaction_of_a_cancelled_one(
 async def test_the_end_offset_of_the_copy_is_stored_before_zookeeper_is_synced(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """Otherwise a new leader would find a migrated log, although /migration says that nothing was migrated."""
+    """If the offset were stored later, a new leader could find a migrated log while /migration shows no migration."""
     server = server_with({})
     async with migrating_controller(server.connect()) as h:
         await h.until_state(S.WAIT_FOR_BROKERS)

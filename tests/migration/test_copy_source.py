@@ -1,4 +1,7 @@
-"""The check before the claim says truthfully what Kafka's controller would do with a znode that pykraft refuses."""
+"""Tests the znode validation that precedes a migration, and the controller's password encoder settings.
+
+For an invalid znode, the validation must also report the problem that Kafka's controller would have with it.
+"""
 
 import json
 from random import Random

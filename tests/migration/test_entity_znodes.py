@@ -1,4 +1,4 @@
-"""A user, a client id or an address is one entity, however the name of its znode is spelled."""
+"""Tests that znode names that differ only in spelling, such as escaping, mean the same user, client id or IP."""
 
 import json
 from unittest.mock import Mock

@@ -221,7 +221,7 @@ def steps_in(log: Log) -> int:
 
 
 def json_tree(server: FakeZooKeeper) -> dict[str, Any]:
-    """The tree without versions and KRaft epochs, which differ from one leader to the next."""
+    """Return the parsed znodes by path, without znode versions and controller epochs, which vary between leaders."""
     result = {}
     for path, (data, _) in tree(server).items():
         content = json.loads(data) if data and data.startswith(b"{") else data
@@ -250,7 +250,10 @@ def another_takes_over(server: FakeZooKeeper, kraft_epoch: int) -> None:
 async def test_a_controller_fenced_by_a_zookeeper_broker_writes_nothing_more(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """A broker elected before the claim is deposed by it. One elected after the claim fences this controller."""
+    """A broker becomes the ZooKeeper controller before each of the migration's ZooKeeper requests in turn.
+
+    If the KRaft controller has already taken over ZooKeeper, it is fenced. Otherwise it replaces the broker.
+    """
     _, requests = await undisturbed()
     fenced = 0
     for at in range(requests):
@@ -355,7 +358,7 @@ async def test_the_next_leader_restores_manually_deleted_topic_znodes(autojump_c
 async def test_c26_the_driver_learns_of_a_leader_change_without_new_records(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """A controller that has lost the quorum gets no further records from which it could learn that."""
+    """A controller that is cut off from the quorum receives no more records, so it must be notified directly."""
     server = zookeeper()
     async with migrating_controller(server.connect()) as h:
         await h.register_brokers(0, 1)
@@ -374,7 +377,9 @@ async def test_c26_the_driver_learns_of_a_leader_change_without_new_records(
 async def test_c49_a_late_migration_znode_write_by_the_previous_leader_is_tolerated(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """KAFKA-16171: a version of `/migration` that was read is no longer right when the claim is made."""
+    """KAFKA-16171: the version of /migration changes after the new leader reads it and before that leader takes
+    over.
+    """
     counted = Meddled(zookeeper().connect())
     async with migrating_controller(counted) as h:
         await h.register_brokers(0, 1)
@@ -388,7 +393,7 @@ async def test_c49_a_late_migration_znode_write_by_the_previous_leader_is_tolera
             await h.register_brokers(0, 1)
             await h.until_written()
             assert await h.differences() == [], f"request {at}"
-            await h.write(*DUAL_WRITES[0])  # finds what the predecessor wrote after all the rest
+            await h.write(*DUAL_WRITES[0])  # Detects a late write that arrived after the sync.
             await h.until_written()
             assert await h.differences() == [], f"request {at}"
         stored = json.loads(server.tree.nodes[paths.MIGRATION].data or b"")

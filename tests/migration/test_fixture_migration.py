@@ -57,8 +57,11 @@ IMAGE_AFTER_MIGRATION = 125
 """The offset that /migration names in the tree dumped after the migration."""
 
 DUAL_WRITES = ((127, 131), (132, 132), (136, 136), (140, 140), (144, 144), (145, 146))
-"""First and last offset of each batch of the recorded dual writes: create during-dual-write, delete doomed,
-configs of orders, a quota of alice gone, a quota of new-client, two partitions more for orders."""
+"""The first and last offset of each batch that Kafka wrote during the recorded dual-write phase.
+
+In order, the batches create the topic `during-dual-write`, delete `doomed`, alter the configs of `orders`, remove a
+quota of `alice`, set a quota for `new-client`, and add two partitions to `orders`.
+"""
 
 
 def recorded_tree(name: str) -> TreeDump:
@@ -66,7 +69,7 @@ def recorded_tree(name: str) -> TreeDump:
 
 
 def without_migration(tree: TreeDump) -> TreeDump:
-    """The tree as if a ZooKeeper controller still held it and no migration had begun."""
+    """Return a copy of `tree` without /migration, and with a ZooKeeper-mode broker in /controller."""
     controller = znodes.encode_controller(znodes.Controller(broker_id=0, timestamp_ms=1, kraft_controller_epoch=-1))
     taken_back = {**tree, paths.CONTROLLER: ZnodeDump(controller, 0, ephemeral=False)}
     taken_back.pop(paths.MIGRATION, None)
@@ -79,7 +82,7 @@ async def migrate(h: MigratingController) -> None:
 
 
 def copied(records: list[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
-    """The records after the start of the copy's transaction."""
+    """Return the records of the "ZK Migration" transaction, without its BeginTransactionRecord."""
     start = next(
         at
         for at, (message, _) in enumerate(records)
@@ -96,7 +99,7 @@ BROKERS_WERE_RESTARTED = ("isr", "leader", "leaderEpoch", "partitionEpoch")
 
 
 def comparable(record: ApiMessageAndVersion) -> dict[str, Any]:
-    """The record without what is drawn at random or changed between dump and copy."""
+    """Return a record as JSON, without random ACL ids and the partition fields that broker restarts have changed."""
     result = as_json(record)
     ignored = {"AccessControlEntryRecord": ("id",), "PartitionRecord": BROKERS_WERE_RESTARTED}
     for name in ignored.get(result["type"], ()):
@@ -202,7 +205,10 @@ async def test_l8_migrating_an_unchanged_cluster_rewrites_no_metadata_znodes(har
 
 @pytest.mark.parametrize("merged", [False, True], ids=["one by one", "all at once"])
 async def test_dual_writes_produce_the_same_znodes_as_kafka(harness: Harness, merged: bool) -> None:
-    """Separate writes also match Kafka's versions and notifications. Merged writes set each znode only once."""
+    """If changes are written one by one, the znode versions and change notifications must match Kafka's too.
+
+    If they are merged, each znode is set only once, so versions and notifications are not compared.
+    """
     async with harness.open() as port:
         await load_tree(port, without_migration(recorded_tree("after-migration")), ephemerals=Ephemerals.EPHEMERAL)
         async with migrating_controller(port) as h:

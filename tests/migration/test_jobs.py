@@ -1,4 +1,4 @@
-"""The copy and the reconciliation, when the log or ZooKeeper changes under them."""
+"""Tests the metadata copy and the reconciliation when the log or ZooKeeper changes while they run."""
 
 from random import Random
 

@@ -1,4 +1,7 @@
-"""With `like_kafka`, the claim and the fenced writes fail where Kafka's do. Otherwise they report that and go on."""
+"""With `like_kafka`, taking over and writing to ZooKeeper fail in the same cases as in Kafka's controller.
+
+By default, pykraft reports that Kafka would have failed, and continues.
+"""
 
 import pytest
 
@@ -18,7 +21,7 @@ NEW_TOPIC = [ZkOperation(ZkOperationType.CREATE_TOPIC, "t", [Create(path, b"new"
 
 
 class Site:
-    """A ZooKeeper whose epoch is 50, and the problems that its controllers have avoided."""
+    """A fake ZooKeeper with /controller_epoch 50. `avoided` lists the Kafka problems that pykraft reports avoiding."""
 
     def __init__(self):
         self.server = FakeZooKeeper(now_ms=lambda: 1)

@@ -1,4 +1,7 @@
-"""What `like_kafka` changes in the writes, the requests and their order. `stories` compares both ways with Kafka."""
+"""Tests how `like_kafka` changes the ZooKeeper writes, the broker requests and their order.
+
+The package `tests.migration.stories` compares both modes with real Kafka.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -109,7 +112,7 @@ async def test_in_like_kafka_mode_a_reconcile_keeps_empty_config_znodes(sides):
 
 
 def written_paths(sides, planner, delta):
-    """Return the last name in the path of each write, without the number of a notification."""
+    """Return the last path component of each write planned for `delta`, cut at `_` to drop sequence numbers."""
     return [op.path.rpartition("/")[2].split("_")[0] for each in planner.delta(sides.image, delta) for op in each.ops]
 
 
@@ -181,7 +184,7 @@ def register(broker_id, fenced=False):
 
 
 def summary(requests):
-    """Return the first letter of each request, with its type and the numbers of its partitions."""
+    """Summarize each request as (initials, partition indexes), where "UF" means an UpdateMetadata of type FULL."""
     return [
         (
             type(each).__name__[0] + (RequestType(each.type).name[0] if hasattr(each, "type") else ""),

@@ -1,4 +1,4 @@
-"""What a broker can read between the transactions of a write, and writes that exceed a limit of one transaction."""
+"""Tests ZooKeeper writes that span several transactions, and the intermediate states that a broker can read."""
 
 import json
 
@@ -55,7 +55,7 @@ async def test_the_config_of_a_recreated_topic_replaces_the_old_one_and_is_annou
 async def test_an_interrupted_creation_leaves_no_config_without_its_topic(
     sides, monkeypatch, is_recreated, operations_max
 ):
-    """The next sync would report such a znode as `leftover-config`, although Kafka's controller had left none."""
+    """The next sync would wrongly report an orphaned config znode as Kafka's `leftover-config` problem."""
 
     def exists(path):
         return path in sides.server.tree.nodes

@@ -31,7 +31,7 @@ KRAFT_EPOCH = 3
 
 
 class Cluster:
-    """An image that records are applied to, with the deltas that follow."""
+    """A metadata image and a `Propagator`. `changed` applies records and returns the resulting broker requests."""
 
     def __init__(self) -> None:
         self.image = MetadataImage()
@@ -193,7 +193,7 @@ def test_l10_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_
 
 
 def test_l10_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(cluster: Cluster) -> None:
-    """Kafka lists the online replicas as offline here."""
+    """Kafka's controller wrongly lists a deleted topic's online replicas as offline."""
     gone = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=101, fenced=1)
     cluster.apply(gone, *(PartitionChangeRecord(partition_id=n, topic_id=ORDERS, leader=0, isr=[0]) for n in (0, 1)))
     cluster.image.take_delta()

@@ -1,4 +1,4 @@
-"""A ZooKeeper-mode broker ends with the metadata of the log, although it reads while the controller writes."""
+"""A ZooKeeper-mode broker that reads znodes during the controller's writes still ends up with the log's metadata."""
 
 from random import Random
 

@@ -76,7 +76,10 @@ def test_an_epoch_that_began_after_its_zookeeper_claim_is_detected_as_reused(log
 
 
 def elected(log, migration):
-    """Return a driver whose node leads the last epoch of a log, and the effects of its first read of ZooKeeper."""
+    """Elect a driver's node in the last epoch of `log`, and let the driver read `migration` from /migration.
+
+    Return the harness and the resulting effects.
+    """
     harness = DriverHarness()
     harness.start(zk_migration_state=ZkMigrationState.MIGRATION)
     epochs, times = [(each.epoch, each.offset) for each in log], {each.epoch: each.timestamp_ms for each in log}

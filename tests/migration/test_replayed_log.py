@@ -1,4 +1,4 @@
-"""Which logs Kafka's controller could replay wrongly at its start."""
+"""Tests detecting the metadata logs that Kafka's controller could replay incorrectly at startup."""
 
 import pytest
 

@@ -249,7 +249,10 @@ async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
 
 @pytest.mark.parametrize("can_commit", [True, False], ids=["restored", "deposed"])
 async def test_only_a_leader_that_can_still_commit_marks_its_log_as_refused(c, server, can_commit, autojump_clock):
-    """A deposed leader also finds a later epoch in /migration, but its log is valid: its successor continues it."""
+    """A later epoch in /migration can mean that the log was restored from a backup, or that the leader was deposed.
+
+    A deposed leader cannot commit. Its log is valid, because its successor continues it.
+    """
     epoch = c.runner.driver.leadership.kraft_controller_epoch
     successor = c.runner.driver.leadership.with_leader(NODE_ID + 1, epoch + 2)
     await set_data(c.port, paths.MIGRATION, successor.encode(), ANY_VERSION)

@@ -1,4 +1,4 @@
-"""The driver's table of transitions, and what is remembered about leadership."""
+"""Tests the migration driver's state transitions and `ZkMigrationLeadershipState`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A record of the copy that cannot be encoded is traced to its znode."""
+"""If a migrated record cannot be encoded, the error identifies the znode that it came from."""
 
 import pytest
 

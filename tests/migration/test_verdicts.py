@@ -1,4 +1,4 @@
-"""`pykraft migration status` calls a cluster healthy only if it works, and its advice loses nothing."""
+"""`pykraft migration status` reports a cluster as healthy only if it works, and its advice loses no topics."""
 
 from random import Random
 

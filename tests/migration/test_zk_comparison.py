@@ -1,4 +1,4 @@
-"""`zk diff` while the cluster changes between the reading of ZooKeeper and that of the log."""
+"""Tests `zk diff` when metadata changes after it reads ZooKeeper and before it reads the log."""
 
 from random import Random
 

@@ -116,7 +116,7 @@ async def test_c55_a_deleted_topic_takes_its_config_along_in_one_operation(sides
 
 
 async def test_c28_writing_does_not_change_the_delta(sides: Sides) -> None:
-    """KAFKA-15149: brokers are told of new partitions from the same delta."""
+    """KAFKA-15149: the same delta is also used to send new partitions to the brokers, so it must stay intact."""
     await sides.follow(*topic(1, "t"))
     sides.apply(partition(1, 1), PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, isr=[0]), *topic(2, "u"))
     delta = sides.image.take_delta()

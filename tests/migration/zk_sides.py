@@ -85,7 +85,7 @@ def acl(
 
 
 class Sides:
-    """An image, and a ZooKeeper that this controller has claimed."""
+    """The two sides of dual write: a metadata image, and the fake ZooKeeper that its changes are written to."""
 
     def __init__(self) -> None:
         self.image = MetadataImage()
@@ -109,7 +109,7 @@ class Sides:
         return dict(count_by_type(operations))
 
     async def follow(self, *records: Any) -> dict[str, int]:
-        """Commit records and write their delta."""
+        """Apply records to the image, write the delta to ZooKeeper, and return the write counts by type."""
         self.apply(*records)
         delta = self.image.take_delta()
         assert delta is not None

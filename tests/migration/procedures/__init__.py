@@ -1,1 +1,1 @@
-"""Generated stories of the whole migration procedure, with the mistakes of an operator."""
+"""Generated migration procedures ("stories"): an operator's steps through a whole migration, with mistakes."""

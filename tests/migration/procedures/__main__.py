@@ -1,4 +1,4 @@
-"""Records procedures under Kafka's controllers, and compares pykraft with recordings, which needs no JVM.
+"""Records migration procedures under Kafka's controllers, or compares pykraft with the recordings (without a JVM).
 
 python -m tests.migration.procedures record DIRECTORY --seeds 1 2 3
 python -m tests.migration.procedures compare DIRECTORY --seeds 1 2 3 --like-kafka

@@ -1,4 +1,4 @@
-"""The causes for which `pykraft migration status` blocks a stage, each with its message, a check and its remedy."""
+"""The reasons why `pykraft migration status` reports a blocked stage, each with a message, a check and a remedy."""
 
 import json
 from collections.abc import Callable
@@ -14,7 +14,10 @@ STOP = ("stop-controllers",)
 
 
 class Operator:
-    """A simulated operator who runs steps and can inspect the cluster. `rng` decides where advice leaves a choice."""
+    """A simulated operator who runs migration steps and can inspect the cluster.
+
+    `rng` chooses when the advice of `pykraft migration status` allows several actions.
+    """
 
     def __init__(self, cluster, zookeeper, told, rng):
         self.cluster = cluster
@@ -123,7 +126,7 @@ def _is_other_cluster(operator):
 
 
 async def _format_again(operator, stage):
-    """Fix a cluster id mismatch. The test's controllers have a fixed id, so ZooKeeper and the brokers change theirs."""
+    """Fix a cluster id mismatch by giving ZooKeeper and the brokers the controllers' id, which is fixed in tests."""
     await operator.take(*STOP)
     if "empty data directory" in stage["detail"]:
         await operator.take("erase-disks")

@@ -1,7 +1,7 @@
-"""Takes the steps of a story under one implementation, and notes the outcome of each.
+"""Runs the steps of a migration procedure with Kafka's or pykraft's controllers, and records each outcome.
 
-The brokers are scripted. ZooKeeper's controller is a model with two rules of KafkaController.scala and
-PartitionStateMachine.scala: an election raises /controller_epoch by one, and a partition whose state has a higher
+The brokers are scripted. The ZooKeeper-mode controller is modelled by two rules from KafkaController.scala and
+PartitionStateMachine.scala: an election increments /controller_epoch, and a partition whose state has a higher
 controller epoch gets no leader.
 """
 
@@ -54,7 +54,10 @@ async def started_cluster(story, version, start_node, directory, zookeeper):
 
 
 async def run_story(story, version, start_node, directory, zookeeper, on_outcome):
-    """Run a story's steps and call `on_outcome` after each. Stop when it returns False."""
+    """Run the steps of the migration procedure `story`, passing each outcome to `on_outcome`.
+
+    Stop early if `on_outcome` returns False.
+    """
     async with started_cluster(story, version, start_node, directory, zookeeper) as cluster:
         for step in story["steps"]:
             if on_outcome(await cluster.take(*step)) is False:
@@ -281,7 +284,10 @@ class Cluster:
         await self.quorum.send(isrs.AlterPartitionRequestData(state.leader, image.brokers[state.leader].epoch, [topic]))
 
     async def _let_time_pass(self):
-        """Append idle records, enough to reach any offset that another log with the same epoch stored in /migration."""
+        """Simulate idle time by appending records that change nothing.
+
+        If /migration has a later offset in the log's current epoch, append enough records to reach that offset.
+        """
         if image := self.quorum.image:
             stored = await self.read(paths.MIGRATION) or {}
             lag = (

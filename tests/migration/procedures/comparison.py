@@ -49,7 +49,7 @@ class Comparison:
         self.steps = 0
 
     def add(self, pykraft):
-        """Compare the outcome of the next step, and return whether the story can go on."""
+        """Compare pykraft's outcome of the next step with Kafka's, and return whether the comparison can continue."""
         step = self._recording["story"]["steps"][self.steps]
         kafka = deepcopy(self._recording["outcomes"][self.steps])
         told_now = self.told[self._told_before :]
@@ -88,9 +88,10 @@ class Comparison:
                 pykraft["znodes"].pop(path, None)
 
     def _controller_epoch(self, kafka, pykraft):
-        """Ignore that pykraft's /controller_epoch is higher.
+        """Tolerate a higher /controller_epoch in pykraft's outcome than in Kafka's.
 
-        If that lets a partition elect a leader, pykraft must have reported the difference.
+        A leader election that succeeds only because of the higher epoch is tolerated too, if pykraft has reported the
+        `controller-epoch` problem.
         """
         if int(pykraft["znodes"][paths.CONTROLLER_EPOCH]) > int(kafka["znodes"][paths.CONTROLLER_EPOCH]):
             kafka["znodes"][paths.CONTROLLER_EPOCH] = pykraft["znodes"][paths.CONTROLLER_EPOCH]
@@ -99,10 +100,10 @@ class Comparison:
 
 
 def _rewrites(kafka, pykraft):
-    """Ignore znode rewrites that change no meaning.
+    """Normalize both outcomes in place to ignore znode rewrites that do not change the metadata.
 
-    Kafka's new controller writes its epoch into unchanged partition states. pykraft's rewrites the assignment of a
-    topic that changes during reconciliation, which adds empty reassignment maps.
+    A new Kafka controller writes its epoch into unchanged partition states. A new pykraft controller rewrites the
+    assignment of a topic that changes during reconciliation, which adds empty reassignment maps.
     """
     for path, content in pykraft["znodes"].items():
         if (kafkas := kafka["znodes"].get(path)) is None:

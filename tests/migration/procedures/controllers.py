@@ -1,7 +1,7 @@
-"""One controller node of either implementation, as a story starts, kills and polls it.
+"""A common interface for starting, killing and polling a Kafka or pykraft controller node.
 
-`poll(offset)` makes the migration driver try again without its backoff, and returns the driver's state, EXITED,
-NO_DRIVER, or BUSY while the node has not handled the log up to `offset`. So no story waits for a fixed time.
+`poll(offset)` makes the migration driver retry without its backoff, so that tests need no fixed sleeps. It returns the
+driver's state, EXITED, NO_DRIVER, or BUSY while the node has not processed the log up to `offset`.
 """
 
 from contextlib import suppress

@@ -1,7 +1,7 @@
-"""Draws a story: the steps of Kafka's migration guide, with the mistakes of an operator.
+"""Generates random migration procedures: the steps of Kafka's migration guide, with operator mistakes.
 
-A step is a JSON list, whose first item names a method of `Cluster`. The guide is a list of sections, each a list of
-steps. A mistake leaves a section out, repeats it, takes it too early, or adds an incident.
+A step is a JSON list whose first item is the name of a `Cluster` method. The guide is a list of sections, each a list
+of steps. A mistake skips a section, repeats it, runs it too early, or adds an incident.
 """
 
 import json
@@ -14,7 +14,7 @@ BROKERS = (1, 2, 3, 4)
 SPARE = 4
 """A broker without replicas, which can be retired."""
 PROBE = "probe"
-"""The topic whose leader dies. Its replicas are 1 and 2; all other topics are on broker 3."""
+"""The topic for testing leader elections. Its replicas are on brokers 1 and 2, and other topics are on broker 3."""
 USERS = ("app1", "app2", "app3")
 STAGES = ("quorum", "dual-write", "hybrid", "kraft-brokers")
 CREDENTIAL = {"SCRAM-SHA-256": "salt=c2FsdA==,stored_key=YQ==,server_key=Yg==,iterations=4096"}

@@ -42,9 +42,9 @@ async def _failover_repairs(operator, status):
 
 
 async def dropped_write(operator, status):
-    """Make ZooKeeper reject one write before another advances /migration, and check the status.
+    """Check the migration status after ZooKeeper rejects one write and a later write advances /migration.
 
-    The rejected write is lost only with `like_kafka`.
+    Return whether the rejected write was lost, which happens only with `like_kafka`.
     """
     is_deletion, path = operator.rng.random() < 0.5, paths.topic("rejected")
     if is_deletion:
@@ -60,7 +60,7 @@ async def dropped_write(operator, status):
 
 
 async def lost_response(operator, status):
-    """Write /migration as Kafka's idle controller would, as if the response was lost, and check the status."""
+    """Simulate a lost response to an idle Kafka controller's write of /migration, and check the migration status."""
     quorum = operator.cluster.quorum
     with mock.patch.object(status_facts, "STANDSTILL_S", 0):
         await quorum.idle(5)
@@ -100,7 +100,7 @@ async def wrong_address(operator, status):
 
 
 def wrong_zookeeper(address):
-    """Return the ZooKeeper at one of the addresses of `wrong_address`."""
+    """Return a fake ZooKeeper that holds another cluster if `address` is "other-cluster", and is empty otherwise."""
     zookeeper = FakeZooKeeper()
     if address == "other-cluster":
         zookeeper.create(paths.CLUSTER_ID, json.dumps({"version": "1", "id": OTHER_CLUSTER_ID}))

@@ -8,7 +8,10 @@ from tests.migration.procedures.generator import BROKERS, TOPIC_WITHOUT_ID, conf
 
 
 class Ending(NamedTuple):
-    """The active controller's state, whether a partition gets a new leader, and the number of topics in ZooKeeper."""
+    """The final result of a migration procedure.
+
+    It has the active controller's state, whether a partition gets a new leader, and the number of topics in ZooKeeper.
+    """
 
     state: str
     elects: bool

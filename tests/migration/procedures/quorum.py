@@ -1,5 +1,7 @@
-"""The controllers of a story. No timeout ever expires: the story calls each election, so that two runs have the same
-leaders and epochs."""
+"""The controller quorum on which a generated migration procedure runs.
+
+Elections are triggered explicitly instead of by timeouts, so that two runs have the same leaders and epochs.
+"""
 
 import json
 import shutil
@@ -79,7 +81,7 @@ class Quorum:
             shutil.copytree(self._directory / source, self._directory / target)
 
     def fail_elections(self, count):
-        """Leave the stopped controllers as if they had been candidates without a majority."""
+        """Simulate `count` failed elections by raising the epoch in the stopped controllers' quorum-state files."""
         for path in self._state_files():
             state = json.loads(path.read_text())
             path.write_text(
@@ -96,16 +98,16 @@ class Quorum:
         return response
 
     async def idle(self, records):
-        """Append records that change nothing, in place of the NoOpRecords that come with time."""
+        """Append `records` records that change nothing, to simulate an idle controller's periodic NoOpRecords."""
         request = ControllerRegistrationRequestData(OBSERVER_ID, bytes(16), True, [Listener("CONTROLLER", HOST, 1)])
         for _ in range(records - 1):
             await self._send(self.leader, request)
         await self.send(request)
 
     async def idle_until_a_snapshot(self):
-        """Append idle records until the leader has a snapshot past the last change.
+        """Append filler records until the leader has a snapshot that includes the last metadata change.
 
-        If the story deletes segments, continue until the change's segment is deleted.
+        If segment deletion is enabled, continue until the segment with that change is deleted.
         """
         offset, directory = self.image.offset, self._directory / "disks" / str(self.leader) / METADATA_DIRECTORY
 

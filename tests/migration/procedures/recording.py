@@ -1,4 +1,4 @@
-"""Records a story under Kafka's controllers, and compares pykraft's with a recording."""
+"""Records a migration procedure with Kafka's controllers, and compares pykraft's outcomes with the recording."""
 
 import tempfile
 from functools import partial
@@ -15,9 +15,9 @@ from tests.migration.stories.recording import loaded_zookeeper
 
 
 def record(story, host, server, version):
-    """Run a story under Kafka's controllers and return the recording.
+    """Run the migration procedure `story` with Kafka's controllers and return a recording of its outcomes.
 
-    `host` is the result of `start_host`, and `server` the address of a ZooKeeper server.
+    `host` is the result of `start_host`, and `server` is the address of a ZooKeeper server.
     """
     outcomes = []
     _run(story, version, partial(KafkaNode, host), server, outcomes.append)
@@ -33,7 +33,7 @@ def under_pykraft(story, version, *, like_kafka):
 
 
 def compare(recording, *, like_kafka):
-    """Repeat a recorded story under pykraft, with ZooKeeper in memory, and return the `Comparison`."""
+    """Repeat a recorded migration procedure with pykraft and an in-memory ZooKeeper, and return the `Comparison`."""
     comparison = Comparison(recording, like_kafka)
     start_node = partial(PykraftNode, recording["version"], like_kafka, comparison.told)
     _run(recording["story"], recording["version"], start_node, None, comparison.add)

@@ -1,8 +1,9 @@
-"""Tests the result of `pykraft migration status` after each step of a story, by what the cluster does.
+"""Checks `pykraft migration status` against the cluster's real behaviour after each step of a migration.
 
-A healthy verdict must survive a probe. A blocked stage must name a cause that holds. At one blocked point the operator
-leaves the story and follows the advice, which must lose no topic. At one healthy point of dual write, each of the
-story's `hidden_faults` is injected and repaired.
+If the status is healthy, a new topic must reach ZooKeeper and the brokers. If a stage is blocked, the reported cause
+must be true. At one blocked step, the simulated operator abandons the planned steps and follows the printed advice,
+which must lose no topic. At one healthy step in dual write, each of the procedure's `hidden_faults` is injected and
+repaired.
 """
 
 import argparse
@@ -213,7 +214,9 @@ class _Judge:
         return self._fail(f"healthy, but a new topic misses brokers {unreached}{' and ZooKeeper' * is_unwritten}")
 
     async def _status(self, *options):
-        """Return the printed status, or None where the command ends with an error."""
+        """Run `pykraft migration status` and return its JSON, or None without a leader or after an expected
+        ZnodeError.
+        """
         if self._quorum.leader is None:
             return None
         words = ["--bootstrap-controller", ",".join(self._quorum.addresses), "--zookeeper", "zk", "--json", *options]

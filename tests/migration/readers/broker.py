@@ -1,8 +1,8 @@
-"""A model of how a ZooKeeper-mode broker reads its configs, one step at a time. It uses none of pykraft's code.
+"""A step-by-step model of how a ZooKeeper-mode broker reads its configs. It uses none of pykraft's code.
 
-Each thread of the broker is a generator. It yields the next action with the names that Kafka could take for it, since
-Kafka's order is that of hash tables, and is sent one of these names.
-Sources: ZkConfigManager, ConfigHandler, ZkNodeChangeNotificationListener, AclAuthorizer, LogManager (Kafka 3.9).
+Each broker thread is a generator that yields its next action and the names that the action could apply to. The caller
+sends back one of the names, because Kafka processes them in arbitrary hash table order. Sources: ZkConfigManager,
+ConfigHandler, ZkNodeChangeNotificationListener, AclAuthorizer, LogManager (Kafka 3.9).
 """
 
 import json
@@ -24,9 +24,9 @@ class Applied(NamedTuple):
 
     values: dict
     was_outdated: bool = False
-    """The znode has changed between the read and the use."""
+    """Whether the znode changed after the broker read it and before the broker applied its values."""
     was_gone: bool = False
-    """The znode was deleted between the listing and the read."""
+    """Whether the znode was deleted after the broker listed it and before the broker read it."""
 
 
 class Broker:
@@ -43,14 +43,14 @@ class Broker:
         self.applied = {}
         self.is_listening = self.is_serving = False
         self.requests = deque()
-        """For each LeaderAndIsr that waits, the ids of all topics by name."""
+        """The queued LeaderAndIsr requests, each as a map from topic name to topic id."""
         self._followed = dict.fromkeys([CONFIG_CHANGES, *ACL_STORES], "")
         self._initializing = {}
 
     # -- the threads ---------------------------------------------------------------------------------------------
 
     def start(self):
-        """The main thread, as in KafkaServer.startup."""
+        """Load the ACLs and configs and then start serving, like the main thread in KafkaServer.startup."""
         for name in self.logs:
             self.applied["topics", name] = Applied(self._config(f"topics/{name}") or {})
         yield from self._load_acls()
@@ -87,7 +87,7 @@ class Broker:
                 self._followed[parent] = name
 
     def handle_requests(self):
-        """The handler of StopReplica and LeaderAndIsr. It ends when no request is left."""
+        """Process the queued StopReplica and LeaderAndIsr requests by deleting and creating logs."""
         while self.is_serving and self.requests:
             topics = self.requests[0]
             for name in [name for name, topic_id in self.logs.items() if topics.get(name) != topic_id]:
@@ -186,7 +186,10 @@ def _announced_acls(store, content):
 
 
 def steps(thread, choose):
-    """Run a thread, and yield each action with its name once it is done. `choose(action, names)` returns that name."""
+    """Run a generator that models a broker thread, and yield (action, name) for each completed step.
+
+    `choose(action, names)` picks the name that the action applies to.
+    """
     with suppress(StopIteration):
         action, names = next(thread)
         while True:

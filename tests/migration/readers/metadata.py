@@ -1,4 +1,4 @@
-"""Generates a ZooKeeper as Kafka's tools and other programs have written it, and changes of its metadata."""
+"""Generates random znodes, as Kafka's tools and other programs write them, and random metadata changes."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ from .broker import CONFIG_CHANGES
 RATE = "producer_byte_rate"
 CLIENT_IDS = ("app", "app:1", "batch job", None)
 FOREIGN_CHILD = "owner"
-"""The name of a znode that another program keeps below one of Kafka's."""
+"""The name of a child znode that a third-party program creates under Kafka's znodes."""
 READ = {"host": "*", "operation": "Read", "permissionType": "Allow"}
 
 
@@ -49,7 +49,7 @@ def values_of_log(image):
 
 
 class Metadata:
-    """The metadata of one seed, with `count` users and as many topics."""
+    """Randomly generated cluster metadata with `count` users and `count` topics."""
 
     def __init__(self, rng, count):
         self._rng = rng

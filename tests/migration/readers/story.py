@@ -28,7 +28,10 @@ SETTLE_S = 300
 
 
 class SlowPort(FakeZooKeeperPort):
-    """A ZooKeeper port that delays and drops transactions, limits their size, and has the story check applied ones."""
+    """A fake ZooKeeper client that delays transactions, drops some at random and limits their size.
+
+    It passes each applied transaction to `Story.check_transaction`.
+    """
 
     def __init__(self, story):
         super().__init__(story.zookeeper, False, frozenset(), story.request_bytes_max, 10)
@@ -55,7 +58,7 @@ class SlowPort(FakeZooKeeperPort):
 
 
 class Story:
-    """The migration of one seed. `findings` has a line for each fault."""
+    """A random migration during which a model broker reads ZooKeeper. `findings` lists the problems detected."""
 
     def __init__(self, seed):
         self._rng = rng = Random(seed)
@@ -71,7 +74,7 @@ class Story:
         self._broker_scope, self._broker_pauses = trio.CancelScope(), trio.Event()
         self._log, self._values = Log(), {}
         self._topic_configs = set()
-        """The name and the config of each topic that the log has had."""
+        """The (topic name, config) pairs that have existed in the metadata log at some point."""
         self._removed = set()
         """The users and client ids that have lost all their quotas and credentials at some point."""
         self.findings = []

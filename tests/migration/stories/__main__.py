@@ -1,4 +1,4 @@
-"""Records stories under Kafka's controller, and compares pykraft with recordings, which needs no JVM.
+"""Records generated migrations under Kafka's controller, or compares pykraft with the recordings (without a JVM).
 
 python -m tests.migration.stories record DIRECTORY --seeds 1 2 3
 python -m tests.migration.stories compare DIRECTORY --like-kafka

@@ -1,9 +1,9 @@
-"""Runs a story under one controller, and notes what each operation wrote to ZooKeeper and sent to the brokers.
+"""Runs a generated migration, and records what each operation writes to ZooKeeper and sends to the brokers.
 
-The brokers are only listeners, and send a heartbeat when the story says so. After each operation a marker topic is
-changed: once that change is in ZooKeeper and at every broker, nothing more of the operation can come.
+The brokers are stub listeners that send heartbeats only on demand. After each operation a marker topic is changed. Once
+that change has reached ZooKeeper and every broker, the operation is known to be complete.
 
-Only what differs between two runs of Kafka is replaced: random ids and salts, ports, times and log offsets.
+Only values that vary between two runs of Kafka are normalized: random ids and salts, ports, times and log offsets.
 """
 
 import json
@@ -47,7 +47,10 @@ _HEARTBEATS = {"unfence": {}, "fence": {"want_fence": True}, "shut-down": {"want
 
 
 def run_story(controller, zookeeper, version, next_operation):
-    """Return the outcome of the copy and of each operation. `next_operation(image, step)` returns None at the end."""
+    """Migrate a cluster, run operations on it, and return the outcomes of the metadata copy and of each operation.
+
+    `next_operation(image, step)` returns the next operation, or None to stop.
+    """
 
     async def run():
         async with connected(zookeeper) as port, trio.open_nursery() as nursery:
@@ -263,7 +266,10 @@ class Cluster:
         return self.image.topics_by_name[MARKER].partitions[0]
 
     async def _mark_end(self):
-        """Change the marker topic, wait until ZooKeeper and all brokers have that, and return the earlier requests."""
+        """Wait until the current operation has propagated, and return the requests that each broker received for it.
+
+        To detect the end, change the marker topic and wait for that change to reach ZooKeeper and the brokers.
+        """
         epoch, replicas = self._marker.partition_epoch + 1, list(self._marker.replicas[::-1])
         assert not error_codes(plain(await self._ask(admin.reassign(MARKER, 0, replicas))))
 
@@ -286,7 +292,10 @@ class Cluster:
         return {broker: [each for each in requests if not is_marker(each)] for broker, requests in received.items()}
 
     async def _changed_znodes(self):
-        """Return the znodes that were written, with None for a deleted one, and take the new notifications."""
+        """Return the znodes changed since the last call (None if deleted) and the new change notifications.
+
+        The notifications are then deleted from ZooKeeper.
+        """
         tree = await dump_tree(self._port)
         tree.pop(claim_record.PATH, None)  # Only pykraft's controllers read it.
         notified = [path for path in tree if paths.parent(path) in SEQUENTIAL_PARENTS]

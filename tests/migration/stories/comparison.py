@@ -1,4 +1,4 @@
-"""Compares the outcomes of a story under Kafka's controller and under pykraft."""
+"""Compares the outcomes of a generated migration under Kafka's controller and under pykraft."""
 
 import json
 from collections import Counter
@@ -13,10 +13,10 @@ _TOPIC_RECORDS = ("TopicRecord", "PartitionRecord")
 
 @dataclass
 class Verdict:
-    """The result of comparing a story under both controllers.
+    """The result of comparing a generated migration under Kafka's controller and under pykraft.
 
-    `counts` counts the operations: all, those with requests, the equal ones, and those that show each documented
-    difference.
+    `counts` has the number of operations in total, with requests, with equal outcomes, and with each documented
+    difference. `unlisted` has the undocumented differences.
     """
 
     counts: Counter = field(default_factory=Counter)

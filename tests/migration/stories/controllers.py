@@ -1,4 +1,7 @@
-"""The two controllers that a story runs under. Each is the only voter, so a failover is a kill and a restart."""
+"""The Kafka and pykraft controllers for generated migrations.
+
+Each is the only voter of its quorum, so a failover is a kill followed by a restart.
+"""
 
 from contextlib import contextmanager
 

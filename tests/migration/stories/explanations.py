@@ -1,7 +1,7 @@
 """Removes the documented differences between Kafka and pykraft from the outcomes of an operation.
 
-Each method removes one difference, so whatever remains unequal is undocumented. The methods use only the story, its
-outcomes and the log, and none of pykraft's migration code.
+Each method removes one difference, so whatever remains unequal is undocumented. The methods use only the operations,
+their outcomes and the log, and none of pykraft's migration code.
 """
 
 from copy import deepcopy
@@ -15,7 +15,7 @@ _SYNCS = ("copy", "failover")
 
 
 class Explanations:
-    """Removes the documented differences from each pair of outcomes, keeping state across one story."""
+    """Removes the documented differences from Kafka's and pykraft's outcomes, keeping state across one migration."""
 
     def __init__(self):
         self._trees = {}, {}
@@ -101,7 +101,7 @@ class Explanations:
                     state["offline_replicas"] = [each for each in state["replicas"] if each in offline]
 
     def _ends_offline_replicas(self, request):
-        """Whether a request is an UpdateMetadata with just the unchanged partitions of the broker that returns."""
+        """Return whether `request` is an UpdateMetadata that only marks a returning broker's replicas as online."""
         if self._returned is None or request["api"] != "UpdateMetadata":
             return False
         returned = int(self._returned)
@@ -161,7 +161,7 @@ def _is_deletion(request):
 
 
 def _deletes(request):
-    """Whether a request only deletes replicas, or topics: then the last state of each partition is a deletion."""
+    """Return whether `request` is a StopReplica, or marks all of its partitions as deleted."""
     if request["api"] == "StopReplica":
         return True
     topics = request["topic_states"]
@@ -187,7 +187,7 @@ def _as_full(kafkas, pykrafts):
 
 
 def _keep(request, is_kept):
-    """Leave only some partitions in a request. `is_kept` gets the topic id and the number of each."""
+    """Filter a request in place, keeping the partitions for which `is_kept([topic id, partition index])` is true."""
     for topic in request["topic_states"]:
         topic["partition_states"] = [
             each for each in topic["partition_states"] if is_kept([topic["topic_id"], each["partition_index"]])
@@ -199,7 +199,7 @@ def _keep(request, is_kept):
 
 
 def _meaning(znode):
-    """Return the content of a znode without the epoch of its writer; an empty config is as good as none."""
+    """Return a znode's content normalized for comparison: without `controller_epoch`, and None for an empty config."""
     data = znode and znode["data"]
     if not isinstance(data, dict):
         return data

@@ -1,7 +1,8 @@
-"""Draws a story: the znodes of a ZooKeeper-mode cluster, and the operations that follow their copy.
+"""Generates random znodes for a ZooKeeper-mode cluster, and random operations to run after the metadata copy.
 
-An operation is a JSON list that names no random id, so that it can be recorded under one controller and repeated under
-another. Each is a single request, and so a single batch of the log: Kafka merges batches depending on their timing.
+An operation is a JSON list without random ids, so that it can be recorded under one controller and repeated under
+another. Each operation is a single request, and thus a single log batch, because Kafka merges batches depending on
+their timing.
 """
 
 import json
@@ -40,7 +41,7 @@ _YEAR_2100_MS = 4_102_444_800_000
 
 
 def draw_znodes(rng):
-    """Return the tree of a cluster with every kind of metadata, also reassignments and deletions under way."""
+    """Return a random znode tree with every kind of metadata, including ongoing reassignments and deletions."""
     values, versions = {}, {}
     for name in rng.sample(TOPICS, rng.randint(1, len(TOPICS))):
         _draw_topic(rng, name, values, versions)

@@ -1,4 +1,4 @@
-"""Records a story under Kafka's controller, and repeats a recorded one under pykraft."""
+"""Records a generated migration under Kafka's controller, and repeats the recording under pykraft."""
 
 import uuid
 from random import Random
@@ -15,7 +15,7 @@ from tests.migration.stories.generator import draw_operation, draw_znodes
 
 
 def record(directory, server, version, seed, steps):
-    """Run a generated story under Kafka's controller and return the recording. `server` is ZooKeeper's address."""
+    """Run a generated migration under Kafka's controller and return the recording. `server` is ZooKeeper's address."""
     rng, zookeeper = Random(f"operations {seed}"), trio.run(_loaded, server, seed)
 
     def draw(image, step):
@@ -26,7 +26,10 @@ def record(directory, server, version, seed, steps):
 
 
 def repeat(recording, server=None, **options):
-    """Return the outcomes under a pykraft controller with these options. Without a `server`, ZooKeeper is in memory."""
+    """Repeat a recording's operations on a pykraft controller with `options`, and return their outcomes.
+
+    `server` is the address of a real ZooKeeper. By default an in-memory one is used.
+    """
     version, zookeeper = recording["version"], trio.run(_loaded, server, recording["seed"])
     operations = (each["operation"] for each in recording["outcomes"][1:])
     with pykraft_controller(zookeeper, version, **options) as controller:
@@ -38,7 +41,10 @@ async def _loaded(server, seed):
 
 
 async def loaded_zookeeper(server, tree):
-    """Return a ZooKeeper with these znodes: a new chroot of `server`, or without a server one in memory."""
+    """Load `tree` into a new chroot of the ZooKeeper at `server`, and return the connect string.
+
+    If `server` is None, load the tree into a `FakeZooKeeper` and return that instead.
+    """
     zookeeper = FakeZooKeeper()
     if server is not None:
         async with connected(server) as port:
