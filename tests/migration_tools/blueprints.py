@@ -1,8 +1,7 @@
-"""Seeded blueprints of running ZooKeeper-mode clusters, and what Kafka does with each in a migration.
+"""Generates descriptions ("blueprints") of ZooKeeper-mode clusters, with the expected result of migrating each.
 
-`test_blueprints.py` gives them to the checks of a dry run.
-`tests/with_kafka/kafka/test_generated_migrations.py` builds them
-from real Kafka. Nothing here comes from pykraft's tables: `hazards` and `session_ms` are the expected results.
+`test_blueprints.py` runs the dry-run checks on them, and `tests/with_kafka/kafka/test_generated_migrations.py` builds
+them with real Kafka. The expected results, `hazards` and `session_ms`, are independent of pykraft's own tables.
 """
 
 from __future__ import annotations
@@ -29,7 +28,10 @@ OLD_CONTROLLERS = f"controller-release:{UNCLEAN}"
 
 @dataclass(frozen=True)
 class Places:
-    """Where a cluster is. All nodes share one host; `port` gives the port of a node's listener."""
+    """A cluster's directory, ZooKeeper address and ports.
+
+    All nodes share one host. `port(node id, listener name)` returns a listener's port.
+    """
 
     directory: Path
     zookeeper: str
@@ -38,11 +40,11 @@ class Places:
 
 @dataclass(frozen=True)
 class Blueprint:
-    """Two brokers and one controller.
+    """Describes a test cluster with two brokers and one controller, and the course of its migration.
 
-    `unclean` says where unclean elections are enabled. `changes` were made with kafka-configs. `event` happens at the
-    stage `turn`, from which the migration is rolled back before it begins again. `is_repaired` says that the operator
-    has followed the remedies of the dry run.
+    `unclean` says where unclean elections are enabled, and `changes` lists the changes made with kafka-configs. At the
+    stage `turn`, `event` happens and the migration is rolled back and started again. `is_repaired` means that the
+    operator has applied the remedies that the dry run suggests.
     """
 
     brokers_version: str = "3.9.1"
@@ -68,7 +70,7 @@ class Blueprint:
 
     @property
     def session_ms(self):
-        """The time after which ZooKeeper takes a silent broker for dead."""
+        """The session timeout that ZooKeeper grants the brokers."""
         return self.granted_ms(self.requested_session_ms or 18_000)
 
     def granted_ms(self, requested_ms):
@@ -80,7 +82,9 @@ class Blueprint:
         return "SASL_PLAINTEXT" if self.has_authorizer and self.protocol == "PLAINTEXT" else self.protocol
 
     def hazards(self):
-        """Return the ids of the blockers without which the migration would fail or change the cluster."""
+        """Return the ids of the blockers that a dry run must report, because migrating would fail or alter
+        behaviour.
+        """
         found = {f"several-log-dirs:nodes/broker-{id_}.properties" for id_ in BROKERS if self._lacks_directory_ids}
         if self.is_repaired:
             return found
@@ -176,7 +180,7 @@ class Blueprint:
         return settings
 
     def dynamic(self, id_, places):
-        """Return the dynamic configs of a broker, or for None those of all brokers. Secrets are not encrypted."""
+        """Return a broker's dynamic configs, or the cluster-wide ones if `id_` is None. Secrets are not encrypted."""
         if id_ is None:
             found = {"log.retention.ms": "86400000"} if "retention" in self.changes else {}
             return found | {"cluster": {UNCLEAN: "true"}, "overruled": {UNCLEAN: "false"}}.get(self.unclean, {})

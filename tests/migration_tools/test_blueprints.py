@@ -1,4 +1,4 @@
-"""The checks of a dry run on generated clusters: they block what would go wrong on Kafka, and nothing else."""
+"""Tests on generated clusters that a dry run blocks exactly the migrations that would go wrong on real Kafka."""
 
 import json
 from random import Random
@@ -36,7 +36,7 @@ LISTENERS = ("CLIENTS", "INTERNAL", "APPS")
 
 
 class Planned:
-    """A blueprint as znodes and files, with the plan and the controller's file that `migration plan` writes."""
+    """The znodes and properties files of a generated cluster, with the files that `migration plan` writes for it."""
 
     def __init__(self, blueprint, directory):
         self.blueprint = blueprint

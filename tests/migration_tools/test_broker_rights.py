@@ -75,7 +75,7 @@ def test_a_kerberos_principal_is_checked_against_super_users_and_acls(settings, 
 
 
 def with_certificates(directory, store_of_c1, store_of_broker):
-    """This machine has the key stores b1.pem, c0.pem and c1.pem."""
+    """Write the key stores b1.pem, c0.pem and c1.pem, and return TLS settings for a broker and two controllers."""
     for host in ("b1", "c0", "c1"):
         issued = authority().issue_cert(f"{host}.invalid", common_name=host)
         issued.private_key_and_cert_chain_pem.write_to_path(directory / f"{host}.pem")

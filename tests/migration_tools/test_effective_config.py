@@ -1,4 +1,4 @@
-"""The dry run on a broker's file together with its dynamic configs, and on the releases of the nodes."""
+"""Tests the dry-run checks that depend on dynamic broker configs or on the nodes' Kafka releases."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Ids of findings, and their acceptance."""
+"""Tests the ids of preflight findings, and how an operator accepts a finding by its id."""
 
 import shlex
 import tomllib

@@ -1,4 +1,4 @@
-"""Every precondition by itself: a cluster where all hold, and one change that makes exactly one fail."""
+"""Tests each migration precondition by changing a healthy cluster so that exactly that precondition fails."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SECRET = {"version": 1, "config": {"listener.name.sasl_ssl.ssl.keystore.password
 
 
 def recorded(name: str = "before") -> TreeDump:
-    """The tree of a real cluster of three brokers."""
+    """Return a ZooKeeper tree that was recorded from a real cluster of three brokers."""
     return tree_from_json(tree_path(name).read_bytes(), name)
 
 
@@ -283,13 +283,13 @@ def test_each_violated_properties_precondition_gives_its_blocker(
 
 
 def changed_file(name: str, changes: dict[str, str | None]) -> dict[str, dict[str, str]]:
-    """FILES with one of them changed; None takes a key out."""
+    """Return a copy of FILES with `changes` applied to the file `name`. A value of None removes the key."""
     return {**FILES, name: {key: value for key, value in {**FILES[name], **changes}.items() if value is not None}}
 
 
 @pytest.mark.parametrize("directories", ["/a,/b", "/a"])
 def test_c32_several_log_dirs_need_directory_ids(directories: str) -> None:
-    """KAFKA-15450: a ZooKeeper-mode broker before 3.7-IV2 does not start in migration mode with more than one."""
+    """KAFKA-15450: before 3.7-IV2, a broker with several log directories does not start in migration mode."""
     files = changed_file("b0", {"log.dirs": directories, "inter.broker.protocol.version": "3.7-IV1"})
     assert ("several-log-dirs" in codes(check_properties(files, facts(), CONNECT))) is (directories == "/a,/b")
 
@@ -341,7 +341,7 @@ def test_c65_c68_a_generated_broker_id_must_be_set_explicitly_in_the_properties(
 
 
 def kraft_mode(**changes: str) -> dict[str, str]:
-    """Broker 0 after its restart in KRaft mode."""
+    """Return the properties of broker 0 in KRaft mode, with `changes` applied."""
     old = ("zookeeper.connect", "zookeeper.metadata.migration.enable", "broker.id")
     return {key: value for key, value in BROKER.items() if key not in old} | {
         "process.roles": "broker",

@@ -1,4 +1,7 @@
-"""The preflight predicts the copy: it reads only Kafka's znodes, encodes the records, and names what stays behind."""
+"""Tests that the preflight predicts the result of the metadata copy.
+
+It reads only Kafka's znodes, encodes their records, and reports the znodes that will not be copied.
+"""
 
 import json
 from random import Random

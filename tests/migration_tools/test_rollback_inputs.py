@@ -1,4 +1,4 @@
-"""A rollback after the metadata log was recovered, or has got a snapshot."""
+"""Tests rolling back a migration after the metadata log was recovered or snapshotted."""
 
 import shutil
 from functools import partial

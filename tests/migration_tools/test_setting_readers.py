@@ -1,4 +1,4 @@
-"""The table of who reads each setting. tests/with_kafka/oracle compares its keys with Kafka's own."""
+"""Tests the table of which nodes read each setting. tests/with_kafka/oracle compares its keys with Kafka's."""
 
 from __future__ import annotations
 

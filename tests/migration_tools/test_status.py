@@ -1,4 +1,4 @@
-"""The stages of a migration: what holds one up, and what to do for it."""
+"""Tests the stages in `pykraft migration status`: what blocks each stage, and which steps are advised."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.migration_tools.images import broker, image_of
 def test_a_broker_of_3_4_that_sends_heartbeats_in_migration_mode_is_ready(
     migrating: bool, fenced: bool, state: StageState
 ) -> None:
-    """3.4 never sets ZkMigrationReady in ApiVersions."""
+    """Kafka 3.4 never sets ZkMigrationReady in ApiVersions, so an unfenced registration has to show readiness."""
     image = MetadataImage()
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION), 0, 1)
     image.apply(RegisterBrokerRecord(broker_id=0, is_migrating_zk_broker=migrating, fenced=fenced), 1, 1)

@@ -1,4 +1,4 @@
-"""An observation of a small cluster, and copies of it with other values."""
+"""Builds sample `Observation`s, the snapshots of a cluster's behaviour that are compared during a migration."""
 
 from __future__ import annotations
 

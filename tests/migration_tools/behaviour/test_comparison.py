@@ -1,4 +1,4 @@
-"""What counts as a difference from the baseline, and how it is reported."""
+"""Tests which changes from a cluster's pre-migration behaviour count as differences, and how they are reported."""
 
 from __future__ import annotations
 

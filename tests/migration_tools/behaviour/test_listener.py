@@ -1,4 +1,4 @@
-"""The login with which a broker's listener is contacted."""
+"""Tests which credentials the migration's behaviour check uses to connect to a broker's listener."""
 
 from types import SimpleNamespace
 

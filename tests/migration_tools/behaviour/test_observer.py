@@ -1,4 +1,4 @@
-"""The observer's requests, and what it makes of a broker that denies or delays them."""
+"""Tests the requests that record a cluster's behaviour, including when a broker denies or delays them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Seeded clusters in ZooKeeper mode: the brokers' files, and controller files that are written by `plan` or by hand."""
+"""Generates random ZooKeeper-mode clusters as properties files for brokers and controllers.
+
+The controller files either come from `pykraft migration plan` or imitate handwritten ones.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +91,7 @@ def planned(brokers, controller_ids=(3000,), *, is_dynamic=False):
 
 
 def generate(seed):
-    """Return a cluster, and whether `plan` has written its controller files."""
+    """Return a random cluster, and whether its controller files come from `pykraft migration plan`."""
     rng = Random(seed)
     shared = {key: rng.choice(values) for key, values in OPTIONAL.items() if rng.random() < 0.25}
     shared |= {
@@ -154,7 +157,7 @@ def _listeners(rng, shared):
 
 
 def _hand_written(rng, controller_ids):
-    """Return the settings that all controllers share, some with a mistake, and a client's file."""
+    """Return random shared controller settings, sometimes with a mistake, and a client properties text or None."""
     settings = {
         "process.roles": "controller",
         "controller.listener.names": "CONTROLLER",

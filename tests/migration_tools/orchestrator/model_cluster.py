@@ -39,7 +39,7 @@ TO_KRAFT: Final = [
 
 @dataclass
 class Cluster:
-    """Nodes that do at once what a migration's step has them do."""
+    """A cluster model in which each migration step takes effect immediately."""
 
     modes: dict[int, Mode] = field(default_factory=lambda: dict.fromkeys((*BROKERS, *CONTROLLERS), Mode.ZOOKEEPER))
     state: ZkMigrationState = ZkMigrationState.PRE_MIGRATION

@@ -20,7 +20,7 @@ LAG = 5_000
 
 @dataclass
 class Node:
-    """`file` is the mode of the server.properties, `process` that of the running process, if there is one."""
+    """A model node. `file` is the mode in its server.properties, and `process` the mode it runs in, or None if down."""
 
     id: int
     kind: Kind
@@ -110,7 +110,7 @@ class World:
         )
 
     def harm(self, node, mode, state):
-        """Return what the cluster loses when a running node stops."""
+        """Return the problems that stopping `node` would cause, such as too small an ISR or a lost quorum majority."""
         if node.kind is Kind.BROKER:
             alive = {each.id for each in self.brokers if each.process is not None} - {node.id}
             return [

@@ -1,4 +1,7 @@
-"""When a run records and compares the cluster's behaviour. Every run has a new check, as a new process has."""
+"""Tests when `migration run` records the cluster's behaviour and compares it with the pre-migration baseline.
+
+Each run gets a new `BehaviourCheck`, as it would in a new process.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,10 @@ NO_DENIAL_ID = "changed:acl:TOPIC:LITERAL:orders:User:eve:DENY:READ"
 
 
 class ObservedCluster:
-    """The model cluster with a ZooKeeper for the baseline. `behave` gets the number of steps made so far."""
+    """A model cluster with a fake ZooKeeper that stores its pre-migration behaviour.
+
+    `behave(steps)` returns the behaviour that is observed after that many migration steps.
+    """
 
     def __init__(self) -> None:
         self.plan, self.model, self.zookeeper = SimpleNamespace(settle_s=0), Cluster(), FakeZooKeeper()

@@ -1,4 +1,4 @@
-"""What each node's file gets from the others, what the dry run refuses, and what a rollback restores."""
+"""Tests the nodes' properties files: inherited settings, dry-run blockers, and restoration by a rollback."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""No generated command removes or overwrites a file that the migration has not created, in seeded directory trees.
+"""A migration plan's generated commands must not remove or overwrite files that the migration did not create.
 
-The commands run in a shell as they are written. Stand-ins for ssh and sudo keep them in a temporary directory.
+The commands run unmodified in a shell, on random directory trees. Stubs for ssh and sudo confine them to a temporary
+directory.
 """
 
 import fcntl
@@ -130,7 +131,9 @@ class Host:
             path.write_text(str(path))
 
     def files(self):
-        """Return each file's identity and content. Opening .lock would release this process's lock on it."""
+        """Return each file's inode and content by path. `.lock` is not read, as that would release this
+        process's lock.
+        """
         found = [Path(directory, name) for directory, _, names in os.walk(self.root) for name in names]
         return {path: (path.lstat().st_ino, b"" if path.name == ".lock" else path.read_bytes()) for path in found}
 

@@ -1,6 +1,6 @@
-"""No step stops a node that the cluster cannot spare, in seeded random states of a cluster.
+"""Tests on random cluster states that no migration step stops a node that the cluster needs to stay available.
 
-The harm of a stop is computed from the world that the state was made of, not from the orchestrator's own predicates.
+The effect of stopping a node is computed from the test's own model, independently of the orchestrator's checks.
 """
 
 from collections import Counter
@@ -37,7 +37,7 @@ def test_no_step_stops_a_node_that_the_cluster_cannot_spare():
 @pytest.mark.parametrize("goal", ["finalized", "back"])
 @pytest.mark.parametrize("check_works", [True, False])
 def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
-    """An ssh that has failed for `restart` may fail for `check` too, although the controller runs."""
+    """The retry must wait even if the node's `check` command fails: ssh may be broken while the controller runs."""
     cluster = Cluster()
     cluster.go(FORWARD, 9)
     cluster.modes[3002], cluster.due, cluster.down = Mode.KRAFT, 3002, 3001

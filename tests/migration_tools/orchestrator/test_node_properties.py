@@ -1,4 +1,4 @@
-"""What the server.properties of a node becomes in each mode, and that nothing else in it changes."""
+"""Tests how a node's server.properties is rewritten for each mode, leaving unrelated settings unchanged."""
 
 from __future__ import annotations
 

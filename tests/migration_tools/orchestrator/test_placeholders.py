@@ -1,4 +1,4 @@
-"""Values reach the commands of a plan as text, whatever quotes and shells the plan has."""
+"""Placeholder values reach a migration plan's shell commands as literal text, however the commands are quoted."""
 
 import json
 import subprocess

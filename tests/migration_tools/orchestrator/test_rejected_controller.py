@@ -34,7 +34,10 @@ def reject(m, apis=("LeaderAndIsr", "UpdateMetadata")):
 
 
 def run(m, goal, timeout_s=120, accept=()):
-    """Run the orchestrator as `pykraft migration run` does: it knows neither the test's rules nor the disks."""
+    """Run the orchestrator towards `goal`, and return its outcome and output lines.
+
+    Like `pykraft migration run`, it has no access to the test's fault rules or the nodes' disks.
+    """
     lines = []
 
     def report(text):
@@ -50,7 +53,10 @@ def reach(m, goal, accept=()):
 
 
 def stops(m, goal, reason):
-    """Run until a timeout has this reason, and return its text. On a slow machine an earlier step may time out."""
+    """Rerun the orchestrator until it times out with `reason` in its output, and return the end of that output.
+
+    Several runs may be needed, because an earlier step can time out on a slow machine.
+    """
     errors = []
 
     def has_stopped():

@@ -1,4 +1,7 @@
-"""When a rollback risks unreplicated messages. Broker 1 leads orders-0 in epoch 4, with end offset 100."""
+"""Tests detecting unreplicated messages that a rollback could lose.
+
+In these tests, broker 1 leads orders-0 in epoch 4, with end offset 100.
+"""
 
 import pytest
 

@@ -20,7 +20,7 @@ from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, 
 
 
 class TimedCluster:
-    """A cluster and its executor. Replicas are in sync again `sync_s` after each step, whose time is recorded."""
+    """A model cluster that executes steps and records their times. Replicas resync `sync_s` seconds after each step."""
 
     def __init__(self, settle_s: float, sync_s: float) -> None:
         self.plan, self.sync_s = SimpleNamespace(settle_s=settle_s), sync_s
@@ -194,7 +194,7 @@ async def test_finalizing_times_out_at_once_if_the_rollback_window_outlasts_the_
 
 
 class DyingCluster(TimedCluster):
-    """A broker's process ends three seconds after its restart."""
+    """A model cluster in which a broker's process exits three seconds after its restart."""
 
     async def poll(self, *, forward: bool) -> ClusterState:
         if len(self.times) == 1:

@@ -1,4 +1,4 @@
-"""The next step of an orchestrated migration: forward, the rollback from every point, and every reason to wait."""
+"""Tests how the orchestrator chooses its next step when migrating or rolling back, and when it waits instead."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_a_rollback_completes_when_a_node_does_not_start_with_its_new_settings(s
 
 @pytest.mark.parametrize(("steps", "mode"), [(0, Mode.ZOOKEEPER), (3, Mode.ZOOKEEPER), (6, Mode.MIGRATION)])
 def test_a_rollback_begins_with_the_node_whose_restart_failed(steps: int, mode: Mode) -> None:
-    """A node may keep failing in migration mode, so a rollback uses that mode only after the metadata copy."""
+    """Before the metadata copy, the node goes straight to ZooKeeper mode, as it may keep failing in migration mode."""
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     failing = next_step(cluster.facts(), FORWARD)
@@ -95,7 +95,7 @@ def test_a_rollback_is_refused_after_finalizing() -> None:
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
 @pytest.mark.parametrize("steps", range(len(TO_KRAFT)))
 def test_an_interrupted_node_restart_is_resumed_before_any_other_step(steps: int, phases: Sequence[Phase]) -> None:
-    """The node of the interrupted change may be down, and so be the cause of under-replicated partitions."""
+    """Under-replicated partitions must not delay the restart, because the interrupted node may be their cause."""
     cluster = Cluster()
     step = cluster.go(FORWARD, steps)
     assert step.node is not None
