@@ -72,7 +72,10 @@ def config(configs):
 
 
 def write_cluster(directory, port, znodes=()):
-    """Write the files, with `port` on the loopback address for every node, and return the arguments of the command."""
+    """Write the cluster's plan, properties and ZooKeeper dump, and return the `migration rehearse` arguments.
+
+    Every node gets the address 127.0.0.1:`port`.
+    """
     address, entry = f"127.0.0.1:{port}", {"principal": "User:app", "permissionType": "Allow", "host": "*"}
     files = {"PLAN.toml": PLAN, "controller-9000.properties": CONTROLLER, "client.properties": CLIENT}
     for name, text in (files | {f"broker-{id_}.properties": BROKER for id_ in BROKERS}).items():

@@ -1,4 +1,4 @@
-"""A rehearsal starts from the real files and znodes, and contacts no real node."""
+"""`pykraft migration rehearse` uses a cluster's real properties files and znodes, but contacts none of its nodes."""
 
 import json
 import socket

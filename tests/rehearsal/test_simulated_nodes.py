@@ -103,7 +103,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 
 class Deaths:
-    """Kills the orchestrator once after each command and each write, which also covers the moment before the next."""
+    """Kills the orchestrator once after each node command, file write and ZooKeeper write."""
 
     def __init__(self, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
         self._cluster, self.died = cluster, set[tuple[str, int]]()
@@ -141,7 +141,7 @@ class Deaths:
             yield port
 
     def orchestrate(self, phases: Sequence[Phase]) -> Outcome:
-        """Start an orchestrator again and again, until one gets to the end."""
+        """Restart the orchestrator each time it is killed, and return the outcome of the run that finishes."""
         code: Outcome | None = None
         while code is None:
             try:
@@ -163,7 +163,7 @@ def test_an_orchestrator_that_is_killed_and_restarted_at_every_point_still_finis
 
 
 def test_an_orchestrator_that_loses_zookeeper_goes_on(cluster: Cluster) -> None:
-    """The connection breaks at every second write, before or after it is made, and now and then the session ends."""
+    """ZooKeeper writes fail in rotation: by a disconnect before or after they are applied, or by a session expiry."""
     kinds = (FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE)
     faults = [cluster.zookeeper.inject(Fault(kinds[n % 3], On.WRITE, ROOT, skip=2 * n)) for n in range(8)]
     assert trio.run(cluster.orchestrate, FORWARD) is Outcome.REACHED
@@ -241,7 +241,7 @@ def test_a_second_orchestrator_waits_during_the_last_restart_too(cluster: Cluste
 def test_agents_reach_the_target_stage_although_the_leading_agent_is_killed_repeatedly(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After each restart of a node the agent that orchestrates is ended, and started again."""
+    """After each node restart, the agent that holds the migration lock is killed and started again."""
     for module in ("agents", "migrate"):
         monkeypatch.setattr(f"pykraft.migration_tools.orchestrator.{module}.POLL_INTERVAL_S", 0.01)
     plan, lives, deaths = cluster.nodes.plan, dict[str, trio.CancelScope](), list[str]()
@@ -396,7 +396,10 @@ def test_a_restart_outlasts_the_loss_of_zookeeper(cluster: Cluster) -> None:
 def test_a_command_without_effect_is_reported_and_repeated(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, done, phases, command, text
 ) -> None:
-    """The same run repeats the command once, and so does the next. The brokers respond to no request, as behind TLS."""
+    """The orchestrator retries the command once and gives up, and its next run tries again.
+
+    It cannot query the brokers in this test, as if they required TLS.
+    """
     assert trio.run(cluster.orchestrate, FORWARD[:done]) is Outcome.REACHED
     skipped, lines = [], []
 
@@ -473,7 +476,7 @@ def test_an_edit_on_the_node_during_a_run_is_fetched_before_its_restart(cluster:
 async def test_a_returning_agent_does_not_restart_a_running_node_for_a_stale_request(
     cluster: Cluster, autojump_clock: trio.abc.Clock, runs: bool, restarts: int
 ) -> None:
-    """The health checks behind the request may be hours old."""
+    """An old restart request is unsafe, because the health checks that allowed it may be hours old."""
     commands_ = []
 
     async def execute(command: str) -> int:
