@@ -34,7 +34,7 @@ class Harness(Protocol):
         """Open a session on the test's tree."""
 
     async def expire(self, port: ZooKeeperPort) -> None:
-        """Let the server end the port's session."""
+        """Make the server expire the session of the client `port`."""
 
     async def stop(self) -> None:
         """Stop the server."""
@@ -101,9 +101,9 @@ class RealHarness:
             yield port
 
     async def expire(self, port: ZooKeeperPort) -> None:
-        """Close the session from a second connection that takes it over, until the port has noticed.
+        """Expire the session of the client `port` by taking it over from a second connection and closing it.
 
-        The port may take its session back before the close arrives, so this is repeated after a while.
+        Repeat until the client has a new session, because it may reconnect before the close arrives.
         """
         assert isinstance(port, KazooPort)
         before = port.session.status.sessions
@@ -124,7 +124,7 @@ class RealHarness:
 
 
 async def create_sequential(port: ZooKeeperPort, prefix: str, data: bytes | None) -> str:
-    """Create `prefix` plus ZooKeeper's counter and return the whole path. Raises RequestFailedError."""
+    """Create a sequential znode at `prefix` and return its full path. Raises RequestFailedError."""
     ops = [Create(prefix, data, sequential=True)]
     results = await port.multi(ops)
     require_applied("creating", ops, results)

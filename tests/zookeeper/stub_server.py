@@ -1,4 +1,4 @@
-"""A small part of ZooKeeper's protocol, to simulate old servers and servers that refuse us."""
+"""A minimal ZooKeeper server stub that simulates old servers and servers that reject the client."""
 
 import struct
 from collections import Counter
@@ -13,12 +13,13 @@ STAT_BYTES = struct.pack("!qqqqiiiqiiq", *([0] * 11))
 
 
 class StubServer:
-    """Serves `data` like a ZooKeeper 3.5, which answers a multiRead with UNIMPLEMENTED and closes the connection.
+    """Serves `data` like ZooKeeper 3.5, which responds to a multiRead with UNIMPLEMENTED and closes the connection.
 
-    The first `refusals` connections that authenticate are refused. Of all multis, each with one check, the first
-    `multis_answered` get an answer; the next one closes the connection. `asked` counts requests by type,
-    `multis_seen` the multis on each connection. The next `hang_ups` connections are closed without a session.
-    A SASL request closes the connection without a response.
+    The first `refusals` authentication attempts are rejected. Each multi must consist of one check. The first
+    `multis_answered` multis get a response, and the next one closes the connection, as does any SASL request. The next
+    `hang_ups` connections are closed without a session.
+
+    `asked` counts the requests by type, and `multis_seen` counts the multis on each connection.
     """
 
     def __init__(self, data: dict[str, bytes], *, refusals: int = 0, multis_answered: int = 0) -> None:
@@ -84,7 +85,7 @@ class StubServer:
 
 
 class _Frames:
-    """Frames with a 4-byte length in front."""
+    """Reads and writes frames with a 4-byte length prefix on a stream."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream

@@ -1,6 +1,6 @@
-"""What every ZooKeeper port must do. Runs on the fake and, in the kafka tier, on a real ZooKeeper 3.8.
+"""Contract tests for `ZooKeeperPort`, run on the fake and, with the `kafka` mark, on a real ZooKeeper 3.8.
 
-Other tests can rely on the fake because it passes the same tests as the real one.
+Other tests can rely on the fake because it passes the same tests as the real server.
 """
 
 from contextlib import suppress
@@ -334,7 +334,7 @@ async def test_requests_fail_during_an_outage_and_the_client_reconnects_afterwar
 
 
 async def test_a_transaction_lost_in_a_pipeline_is_not_overtaken(harness: Harness) -> None:
-    """The server stops in the middle; what was applied is the start of the sequence, without gaps."""
+    """If the server stops during a pipeline, the applied transactions must be a prefix of the sequence sent."""
     async with harness.open() as port:
         await apply(port, Create("/c", b"0"))
         applied = 0

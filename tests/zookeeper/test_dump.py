@@ -1,4 +1,4 @@
-"""Dumps of whole trees: what is read, written to a file, and loaded, with versions and counters."""
+"""Tests dumping a znode tree to a file and loading it back, including znode versions and sequence counters."""
 
 import json
 from unittest.mock import patch

@@ -1,4 +1,4 @@
-"""Requests we build ourselves, against kazoo's own serializer where it has one."""
+"""Tests pykraft's Jute encoding of ZooKeeper messages, comparing it with kazoo's serializer where possible."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""kazoo's errors become the port's errors, for single requests and for batches of reads."""
+"""Tests that kazoo's exceptions are translated to pykraft's, for single requests and for batches of reads."""
 
 import pytest
 from kazoo import exceptions

@@ -1,4 +1,4 @@
-"""Znode paths and the escaping of names: what Kafka's Sanitizer and ZkData give."""
+"""Tests that znode paths and escaped names match Kafka's Sanitizer and ZkData."""
 
 import pytest
 

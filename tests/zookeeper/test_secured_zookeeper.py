@@ -1,4 +1,4 @@
-"""A real ZooKeeper that takes TLS, or requires SASL authentication, or both."""
+"""Tests connecting to a real ZooKeeper with TLS, SASL authentication, or both."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connect strings and jute.maxbuffer mean what they mean to ZooKeeper's Java client."""
+"""Connect strings and jute.maxbuffer are interpreted as in ZooKeeper's Java client."""
 
 import pytest
 

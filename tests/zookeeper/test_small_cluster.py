@@ -1,4 +1,4 @@
-"""A migration is tested without Java, with public names alone."""
+"""Tests a migration from `small_zookeeper`, using only pykraft's public API and no Java."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Znode contents: those of a real cluster are read and written back the same; errors name the broken znode."""
+"""Tests znode encoding and decoding: a real cluster's znodes round-trip, and errors include the znode's path."""
 
 import json
 import re
