@@ -1,4 +1,4 @@
-"""The handle of a controller in asynchronous tests: the same for asyncio and trio."""
+"""Tests that the async API of a test controller works under both asyncio and trio."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`compact` and `apply_retention` of a cluster, and what its brokers clean without being asked."""
+"""Tests a cluster's `compact` and `apply_retention` methods, and its brokers' automatic log cleaning."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""The listeners and the security in the options of a cluster: each broker's ports, and what is refused."""
+"""Tests a cluster's listener and security options: the ports that brokers get, and which options are rejected."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A cluster from a log: real clients see the recorded state, and what was wrong stays wrong until the test mends it."""
+"""Tests `cluster(from_log=...)`: clients see the recorded state, whose faults persist until the test fixes them."""
 
 import gzip
 import json

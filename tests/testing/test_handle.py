@@ -1,4 +1,4 @@
-"""The controller in a thread and in a nursery, as a test uses it."""
+"""Tests the API for running a test controller in a thread or in a trio nursery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In-process nodes beside frozen clocks, forks, gevent, pyfakefs and other things in a test's process."""
+"""Tests in-process nodes when the test's process uses frozen clocks, forks, gevent, pyfakefs and the like."""
 
 import gc
 import multiprocessing

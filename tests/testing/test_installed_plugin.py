@@ -1,4 +1,7 @@
-"""What pytest rewrites if pykraft is installed from its wheel. In an editable checkout it rewrites less."""
+"""Tests pytest's assertion rewriting with pykraft installed from a wheel.
+
+pytest rewrites fewer modules in an editable install.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Misusing the test fixtures gives an error with the correct usage, and the handles name their methods alike."""
+"""Misusing a test fixture raises an error that shows the correct usage, and method names are consistent."""
 
 import asyncio
 import contextlib

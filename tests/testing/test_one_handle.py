@@ -1,4 +1,4 @@
-"""A controller and a quorum, blocking and asynchronous, have the same members, which give the same results."""
+"""The sync and async test APIs for a controller and for a quorum have the same members and give the same results."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ def test_the_event_name_type_lists_every_event():
 
 
 async def story(h, done):
-    """Use a handle; `done` turns the result of a call into its value. Returns what a test could observe."""
+    """Run a fixed sequence of calls on the controller or quorum `h`, and return the observed results.
+
+    `await done(result)` resolves a call's result, so that the same code works for the sync and async APIs.
+    """
     seen = []
     with pytest.raises(FaultError, match="did you mean"):
         await done(h.wait_event("broker_unfence"))

@@ -1,4 +1,4 @@
-"""A cluster shares the interpreter with the test: pauses of the test do not disturb it, and it leaves no trace."""
+"""An in-process cluster survives pauses such as breakpoints, and restores Python's thread switch interval."""
 
 import ctypes
 import os

@@ -1,4 +1,7 @@
-"""An offset or a time that `history`, `diagnose` or `bisect` prints includes its change in every other command."""
+"""Tests passing an offset or time printed by `history`, `diagnose` or `bisect` to other commands.
+
+The state that those commands select must include the change that was printed.
+"""
 
 import json
 import random

@@ -1,4 +1,4 @@
-"""The pytest plugin, as the tests of somebody else use it."""
+"""Tests the pytest plugin by running sample user tests with it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several controllers of one quorum: whatever happens to one, the others go on with all that was acknowledged."""
+"""Tests that a controller quorum survives the failure of one controller without losing acknowledged changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A test writes and reads records, and waits for groups, through the handle. Real clients see the same."""
+"""Tests a cluster's methods for producing, reading and waiting for consumer groups, compared with real clients."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,7 @@
-"""What a replay gives the brokers that join it, and when it has waited enough for them. No test needs Java."""
+"""Tests the settings for brokers that join a metadata log replay, and how the replay waits for those brokers.
+
+None of these tests needs Java.
+"""
 
 import shutil
 from pathlib import Path
@@ -38,7 +41,10 @@ def directory_ids(log_dirs):
 
 @pytest.fixture
 def settings_of(tmp_path, monkeypatch):
-    """A function that returns the node and the server.properties of a broker of `kafka_cluster`, and starts no JVM."""
+    """Return a function that sets up a `kafka_cluster` broker for a replay without starting a JVM.
+
+    The function returns the broker's node and its server.properties.
+    """
     monkeypatch.setattr(real_kafka, "require_kafka", jars.patch_release)
     monkeypatch.setattr(Lab, "_jvm", lambda lab, version, main, config, *_: Process("broker", [], config.parent))
     monkeypatch.setattr(Process, "start", lambda process: process)
@@ -213,7 +219,7 @@ def test_a_replay_step_times_out_if_the_broker_dies_after_fetching_it(monkeypatc
 def test_a_broker_without_heartbeats_passes_a_replay_step_only_while_it_keeps_fetching(
     monkeypatch, requests, is_enough
 ):
-    """Each request has an offset and a time. Offset 5 is released at time 0."""
+    """Each request is (kind, offset, time in seconds). The replay step makes offset 5 available at time 0."""
     seen = Followers()
     with monkeypatch.context() as patch:
         for kind, offset, time_s in requests:

@@ -1,4 +1,4 @@
-"""Admin clients watch a replay at its `bootstrap_servers`."""
+"""Tests that admin clients can inspect a metadata log replay through its `bootstrap_servers`."""
 
 import re
 

@@ -1,4 +1,7 @@
-"""A replay's Fetch stays cheap, and `wait_for` neither passes a starting broker nor blames a step for a timeout."""
+"""Tests the cost of a Fetch from a metadata log replay, and the replay's `wait_for` option.
+
+`wait_for` must wait until a broker has finished starting, and a timeout must report its real cause.
+"""
 
 import shutil
 import socket

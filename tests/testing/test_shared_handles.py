@@ -1,4 +1,4 @@
-"""A cluster that tests share has the checks and the report of a function-scoped one."""
+"""A cluster shared between tests gets the same unused-rule checks and failure reports as a function-scoped one."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""Simulated brokers as tests use them: what they know of the cluster, and how they come and go."""
+"""Tests simulated brokers: their view of the metadata, and their registration, fencing and shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes in a temporary directory never wait for the disk, and nodes in a user's directory stay durable."""
+"""Test nodes skip fsync in a temporary directory, but not in a data directory that the user supplies."""
 
 import os
 

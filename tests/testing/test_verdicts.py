@@ -1,4 +1,4 @@
-"""Tests as users write them, which must neither pass without testing anything nor fail for no reason."""
+"""Checks that typical user tests written with `pykraft.testing` neither pass vacuously nor fail spuriously."""
 
 from __future__ import annotations
 

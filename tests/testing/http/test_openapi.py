@@ -1,5 +1,8 @@
-"""/openapi.json is valid, its examples work, and a fuzzer that follows it finds no status 500 and no response outside
-its schema. With PYKRAFT_PROFILE=nightly the fuzzer runs longer."""
+"""Tests that /openapi.json is valid and that its examples work.
+
+Requests fuzzed from the schema must cause no status 500 and no response that violates the schema. With
+PYKRAFT_PROFILE=nightly the fuzzer runs longer.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from tests.testing.http.process import remote
 
 ROUTES = [route for table in all_tables() for route in table]
 ENDS_CONTROLLERS = re.compile(r"/restart|/kill_leader|/partition|/controllers/.*|/on_disk|/crash")
-"""After these routes an election may be due, which takes far longer than a request."""
+"""Matches the routes that can trigger a controller election. Elections are slow, so these routes are fuzzed less."""
 OVER_HTTP = {
     "requests": "list_requests",
     "wait_request": "list_requests",
@@ -37,7 +40,7 @@ OVER_HTTP = {
     "stop": "stop_controller",
     "start": "start_controller",
 }
-"""The methods of a handle whose routes have other names."""
+"""Maps methods of the Python test API to their HTTP route names, where the two names differ."""
 EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
 """Existing resources that every second fuzzed request names, since random values would never match them."""
 ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}

@@ -50,7 +50,7 @@ class Controlled:
 
     @property
     def reported(self) -> dict[str, Any]:
-        """The `ready` event, which a migration's first state event may precede."""
+        """The controller's `ready` event. During a migration it may not be the first event."""
         return next(each for each in self.events if each["event"] == "ready")
 
     @property

@@ -8,7 +8,7 @@ from tests.testing.migration.twins import TIMEOUT_S
 
 
 def create_and_store_topic(m, name):
-    """Create a topic and wait until /migration has its offset, which a sync stores after the topic's znodes."""
+    """Create a topic and wait until ZooKeeper has both its znodes and the updated offset in /migration."""
     m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
     offset_before = m.controller.read(lambda image: image.offset)
     m.controller.create_topic(name)

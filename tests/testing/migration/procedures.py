@@ -1,7 +1,7 @@
-"""Operators' own procedures with their mistakes, written with the fixture's public members only.
+"""Manual migration procedures with operator mistakes, written against the public API of `kafka_migration`.
 
-Each takes a function that starts a migration, and asserts the outcome under Kafka's controller. With
-`is_guarded`, it asserts what pykraft does without `like_kafka`.
+Each takes a function that starts a migration, and asserts the outcome that Kafka's controller has. With `is_guarded`,
+it instead asserts the outcome with pykraft's safety checks, that is, without `like_kafka`.
 """
 
 import json
@@ -55,7 +55,7 @@ def to_dual_write(m):
 
 
 def brokers_come_too_early(start, is_guarded):
-    """One broker is down, then has an older protocol, and then starts in KRaft mode before the copy."""
+    """Check that no metadata is copied while a broker is down, has an older protocol, or starts in KRaft mode."""
     with start(topics={"orders": 1}) as m:
         m.controllers.start()
         m.broker(2).stop()
@@ -72,7 +72,7 @@ def brokers_come_too_early(start, is_guarded):
 
 
 def finalized_too_early(start, is_guarded):
-    """The controller loses its migration settings while the brokers are in ZooKeeper mode (KAFKA-20960)."""
+    """Restart the controller without migration settings while brokers are still in ZooKeeper mode (KAFKA-20960)."""
     with start(topics={"orders": 1, "moved": 1}) as m:
         to_dual_write(m)
         assert_write(m, "orders", succeeds=True)
@@ -90,7 +90,10 @@ def finalized_too_early(start, is_guarded):
 
 
 def second_attempt(start, is_guarded):
-    """A rollback leaves /migration, and a controller with an empty disk starts."""
+    """Roll back without deleting /migration, then migrate again with an empty controller disk.
+
+    The topics in ZooKeeper survive only with `is_guarded`.
+    """
     with start(brokers=1, topics={"orders": 1}) as m:
         to_dual_write(m)
         m.controllers.stop()
@@ -106,7 +109,10 @@ def second_attempt(start, is_guarded):
 
 
 def elections_before_the_copy(start, is_guarded):
-    """The quorum's epoch is above ZooKeeper's, and a rollback by hand does not raise that (KAFKA-20488)."""
+    """Migrate with a quorum epoch above /controller_epoch, then roll back manually (KAFKA-20488).
+
+    Afterwards, a partition created during dual write can elect a new leader only with `is_guarded`.
+    """
     with start(topics={"orders": 1}) as m:
         m.controllers.start()
         assert reaches_state(m, "PRE_MIGRATION")
@@ -132,7 +138,9 @@ def elections_before_the_copy(start, is_guarded):
 
 
 def migration_znode_without_data(start, is_guarded):
-    """zookeeper-security-migration has created /migration (KAFKA-19480)."""
+    """Check that an empty /migration, as zookeeper-security-migration creates it, stalls the migration
+    (KAFKA-19480).
+    """
     with start(brokers=1, topics={"orders": 1}) as m:
         m.zookeeper.create("/migration")
         m.controllers.start()
@@ -162,7 +170,7 @@ PROCEDURES = [
 
 
 def edit_znodes(zookeeper):
-    """Assert what `create`, `set` and `delete` do, which is the same for both kinds of ZooKeeper."""
+    """Check the `create`, `set` and `delete` methods of a real or simulated ZooKeeper."""
     zookeeper.create("/tool/locks/a")
     assert (zookeeper.get("/tool/locks"), zookeeper.get("/tool/locks/a")) == (b"", None)
     zookeeper.set("/tool/locks/a", "Zürich")

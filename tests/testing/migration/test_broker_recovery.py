@@ -1,4 +1,4 @@
-"""What ZooKeeper-mode brokers get from a whole controller after a rejection, a move, an outage and a failover."""
+"""Tests the requests to ZooKeeper-mode brokers after a rejected request, a reassignment, an outage or a failover."""
 
 from functools import partial
 

@@ -112,7 +112,7 @@ def test_an_advance_timeout_says_why_the_stage_was_not_reached(kafka_migration):
 @pytest.mark.integration
 @simulated
 def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration, monkeypatch):
-    """Only the wait raises the error, even if it sees it while the broker is still stopping."""
+    """The error is raised only by `advance`, even if the broker is still shutting down at that time."""
 
     async def stop_slowly(broker, serve=SimulatedBroker.serve, **options):
         try:

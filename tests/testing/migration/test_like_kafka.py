@@ -1,6 +1,6 @@
-"""With `like_kafka` a cluster has the problems of Kafka's controller. Without it, the test is told of each.
+"""With `like_kafka`, pykraft reproduces the known problems of Kafka's controller. By default it reports them.
 
-tests/with_kafka/kafka/test_known_problems.py has the same steps under Kafka's controller.
+tests/with_kafka/kafka/test_known_problems.py runs the same steps under Kafka's controller.
 """
 
 import subprocess

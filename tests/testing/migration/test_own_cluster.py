@@ -1,4 +1,4 @@
-"""A migration test has the shape of a user's cluster: its dump, its builds, and brokers that come and change."""
+"""Tests modelling a user's cluster with `kafka_migration`: ZooKeeper dumps, local builds and broker changes."""
 
 import json
 from pathlib import Path

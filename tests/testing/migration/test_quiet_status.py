@@ -1,4 +1,4 @@
-"""`pykraft migration status` and `run` are right about a cluster that shows no sign of its faults."""
+"""Tests that `pykraft migration status` and `run` detect faults that have no visible symptoms."""
 
 import json
 import socket
@@ -31,7 +31,10 @@ DEADLINE_S = 60
 
 @pytest.fixture
 def migrated(monkeypatch):
-    """Start a simulated migration, whose ZooKeeper the commands find at any --zookeeper."""
+    """Yield a function that starts a simulated migration and advances it to a stage.
+
+    Commands then connect to its ZooKeeper, whatever their --zookeeper argument is.
+    """
     with ExitStack() as stack:
 
         def start(stage, **options):
@@ -261,7 +264,7 @@ def test_unreadable_user_znodes_do_not_hide_a_stalled_topic_write(is_deleted, mi
 
 
 def drop_a_write(m):
-    """ZooKeeper rejects a config, and the next change moves /migration past it."""
+    """Make ZooKeeper reject a config write, then create a topic so that /migration advances past the lost change."""
     rule = m.controller.on_zookeeper("set", "/config/topics/orders", error="NoAuth", times=1)
     m.controller.alter_configs({"retention.ms": 777}, topic="orders")
     rule.wait(timeout_s=DEADLINE_S)
@@ -341,7 +344,10 @@ def test_the_migration_znode_keeps_the_key_order_that_identifies_pykraft():
 
 
 def lose_the_response_to_an_idle_write(m, **fields):
-    """Write /migration as Kafka's controller does after a NoOpRecord, unknown to the controller, and stay idle."""
+    """Simulate a lost response to the /migration write that Kafka's controller makes after a NoOpRecord.
+
+    The znode is updated without the controller's knowledge, and the cluster then stays idle.
+    """
     idle_beyond_the_limit(m)
     fields = {"kraft_metadata_offset": m.controller.read(lambda image: image.offset)} | fields
     m.zookeeper.set("/migration", as_kafka_writes(json.loads(m.zookeeper.get("/migration")) | fields))

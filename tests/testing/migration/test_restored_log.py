@@ -193,7 +193,7 @@ def test_a_backup_is_refused_after_a_restart_before_its_first_look_at_zookeeper(
 
 
 def grow(m):
-    """Give the log more records than a migration of the same cluster has written."""
+    """Write 100 config changes, so that the metadata log is longer than after a fresh migration of the same cluster."""
     for number in range(100):
         m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
     assert m.zk_diff(timeout_s=TIMEOUT_S) == []

@@ -25,7 +25,10 @@ def names(request):
 
 
 def fail_over(c):
-    """Restart the controller, wait until both brokers have its LeaderAndIsr, and return a mark from before."""
+    """Restart the controller and wait until both brokers have responded to its LeaderAndIsr.
+
+    Return the journal position before the restart, for use as `since`.
+    """
     before = c.mark()
     c.restart()
     for broker in 1, 2:

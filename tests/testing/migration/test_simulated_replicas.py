@@ -1,6 +1,6 @@
-"""Simulated brokers act on the requests that they receive.
+"""Tests that simulated brokers act on the controller's requests.
 
-tests/with_kafka/kafka/test_twin_brokers.py has real ones too.
+tests/with_kafka/kafka/test_twin_brokers.py also covers real brokers.
 """
 
 import pytest

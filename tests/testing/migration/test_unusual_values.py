@@ -1,4 +1,4 @@
-"""Unusual but legal values through a whole migration, and values that an earlier release has written wrongly."""
+"""Tests migrating unusual but valid values, and values that an earlier release wrote incorrectly."""
 
 import json
 from random import Random

@@ -1,4 +1,4 @@
-"""`pykraft migration wait --json` prints the whole verdict, but its exit code is that of the stage."""
+"""`pykraft migration wait --json` prints the full status, but its exit code depends only on the awaited stage."""
 
 import json
 from contextlib import asynccontextmanager

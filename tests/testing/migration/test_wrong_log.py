@@ -1,4 +1,4 @@
-"""No step leads forward with controllers of another cluster, or with a log that is older than ZooKeeper."""
+"""A migration does not advance if the controllers belong to another cluster or their log is behind ZooKeeper."""
 
 import json
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""Clients of ZooKeeper-mode brokers see nothing that Kafka's order of writes and requests would prevent."""
+"""Kafka's controller writes to ZooKeeper before it notifies brokers. pykraft must give clients the same guarantees."""
 
 import pytest
 

@@ -81,7 +81,7 @@ def recreate_while_broker_2_is_down(m):
 
 
 def fail_over_without_zookeeper(m, change):
-    """Make a change that only the next controller can write."""
+    """Call `change` while ZooKeeper is down, then restart the controller, so that its next term writes the change."""
     assert m.zk_diff(timeout_s=TIMEOUT_S) == []
     m.zookeeper.kill()
     change()
