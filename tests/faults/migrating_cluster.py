@@ -112,7 +112,10 @@ class MigratingCluster:
             return error
 
     def crash_everywhere(self, state: str) -> None:
-        """Crash and restart the controller at each crash point, while the migration is held at `state` and resumes."""
+        """Crash and restart the controller before and after each crash point, with the migration paused at `state`.
+
+        The migration is then resumed.
+        """
         c = self.c
         for at, before in product(CrashPoint, (True, False)):
             if at is CrashPoint.ZOOKEEPER_WRITE:
@@ -152,7 +155,10 @@ def _filled_chroot(address: str) -> str:
 def disturbed_migrations(
     disturb: Callable[[Controller, int], Rule[Any]], *, first: int = 1, step: int = 1, address: str | None = None
 ) -> int:
-    """Repeat the migration with a fault at the nth operation, for rising n. Return the first n that is not reached."""
+    """Run one migration for each n = `first`, `first + step`, ..., with a fault injected at its nth operation.
+
+    `disturb(controller, n)` adds the fault rule. Return the first n for which the rule does not fire.
+    """
     nth = first
     while True:
         with migrating_cluster("UNINITIALIZED", address) as cluster:
@@ -167,9 +173,10 @@ def disturbed_migrations(
 
 @contextmanager
 def migrating_cluster(held_before: str | None = None, address: str | None = None) -> Iterator[MigratingCluster]:
-    """A cluster that begins its migration, with two simulated brokers in ZooKeeper mode.
+    """Yield a cluster that is starting its migration, with two simulated brokers in ZooKeeper mode.
 
-    Its ZooKeeper is a fake one, unless there is the `address` of a real one.
+    It uses the real ZooKeeper at `address`, or a fake one by default. The migration pauses before the state
+    `held_before`.
     """
     zookeeper = fake_zookeeper() if address is None else _filled_chroot(address)
     with pykraft.testing.controller(node_id=3000, zookeeper=zookeeper, seed=1) as c:

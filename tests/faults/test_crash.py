@@ -1,4 +1,4 @@
-"""A controller that ends at a point of its work, as if it were killed there."""
+"""Tests crash rules, which stop a controller at a chosen point as if it were killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rules for the disk, and what becomes of a controller whose disk fails."""
+"""Tests disk fault rules, and how a controller behaves when its disk fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The migration stops before the states that a test names, and goes on step by step."""
+"""Tests pausing a migration before a chosen driver state, and advancing it one state at a time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Controllers fail while they migrate a cluster: another one goes on, and nothing acknowledged is lost."""
+"""If the active controller fails during a migration, another takes over and no acknowledged change is lost."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quo
 @pytest.mark.parametrize("state", [state.name for state in MigrationDriverState])
 @pytest.mark.expiry
 def test_the_migration_survives_leader_failures_in_each_state(state: str) -> None:
-    """The first leader dies before the state's work, and the second one during it."""
+    """The first leader is killed while paused before `state`. Its successor crashes after a ZooKeeper write."""
     zookeeper = fake_zookeeper()
     with migrating_quorum(zookeeper, state) as q:
         q.leader.migration.wait_held()
@@ -63,7 +63,7 @@ def test_the_migration_survives_leader_failures_in_each_state(state: str) -> Non
 
 
 def _check_claim(zookeeper: FakeZooKeeper, leader: Controller) -> None:
-    """Assert that /controller and /migration name the leader, and that the epochs in ZooKeeper fit its epoch."""
+    """Assert that /controller and /migration point to `leader`, and that /controller_epoch exceeds its epoch."""
     holder, migration = content(zookeeper, "/controller"), content(zookeeper, "/migration")
     assert (holder["brokerid"], holder["kraftControllerEpoch"]) == (leader.node_id, leader.leader_epoch)
     assert migration["kraft_controller_id"] == leader.node_id

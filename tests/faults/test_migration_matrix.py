@@ -1,7 +1,7 @@
-"""A migration that is interrupted everywhere: nothing acknowledged is lost, and ZooKeeper equals the log at the end.
+"""Interrupts a migration at each point, and checks that no acknowledged change is lost and ZooKeeper matches the log.
 
-With a fake ZooKeeper and with a real one, of which each migration has a chroot. The faults at requests to ZooKeeper
-come in turn, so that each request gets one of them. In the nightly build each gets all: five times as long.
+The tests use a fake ZooKeeper, or a real one with a chroot per migration. Normally each ZooKeeper request gets one of
+five faults, in rotation. The nightly build injects all five at each request.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def test_the_migration_survives_rejected_zookeeper_transactions_and_stale_reads(
 @pytest.mark.parametrize("before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("at", [point.value for point in CrashPoint])
 def test_the_migration_survives_a_crash_at_each_step(at: Any, before: bool) -> None:
-    step = 5 if at == CrashPoint.REPLY.value else 1  # There are many, most of them alike.
+    step = 5 if at == CrashPoint.REPLY.value else 1  # Replies are numerous and mostly alike.
     assert disturbed_migrations(lambda c, nth: c.crash(at=at, before=before, nth=nth, optional=True), step=step) > 5
 
 

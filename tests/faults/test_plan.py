@@ -151,7 +151,7 @@ def test_an_invalid_plan_is_refused_with_its_path_and_the_reason(text: str, mess
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 def test_plan_options_match_the_python_parameters(kind: Kind) -> None:
-    """A method that takes `**fields` may receive some of the plan's options through it."""
+    """A TOML rule may have more options than its Python method has named parameters, if the method takes `**fields`."""
     parameters = inspect.signature(getattr(Controller, kind.name)).parameters
     named = {name for name, each in parameters.items() if each.kind is not each.VAR_KEYWORD and name != "self"}
     assert named <= set(kind.words)

@@ -289,7 +289,7 @@ def test_a_corrupt_rule_skips_fetches_without_records(c: Controller) -> None:
 
 
 def test_wait_request_examines_each_request_only_once(c: Controller, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rescanning would be slow, because hundreds of brokers keep adding to thousands of requests."""
+    """Rescanning the journal for each new request would be slow with hundreds of brokers and thousands of requests."""
     looked: Counter[int] = Counter()
     usual = Match.__call__
 

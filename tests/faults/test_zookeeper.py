@@ -1,4 +1,4 @@
-"""Rules for ZooKeeper: what the migration sees of each."""
+"""Tests how each ZooKeeper fault rule affects the controller's reads and writes."""
 
 from __future__ import annotations
 
