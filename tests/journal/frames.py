@@ -18,7 +18,10 @@ ANSWER = encode_response(63, 1, 1, BrokerHeartbeatResponseData())
 
 
 def exchange(api, version, request, response=None, *, client_id="client", correlation_id=1, is_incoming=True, **sent):
-    """Return a completed request whose messages have these fields; `sent` has fields of its KafkaRequest."""
+    """Build a completed journal entry from the field values in `request` and `response`.
+
+    `sent` is passed on to `KafkaRequest`.
+    """
     key = api_key(api)
     head = RequestHeaderData(key, version, correlation_id, client_id)
     frame = encode_request(head, Fields(request_class(key), request).new())

@@ -1,4 +1,4 @@
-"""Journals in files: what is written can be read, after a kill, too, and a slow disk never blocks."""
+"""Tests that journal files can be read back, even after the writer is killed, and that a slow disk never blocks."""
 
 from __future__ import annotations
 

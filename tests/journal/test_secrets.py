@@ -1,4 +1,4 @@
-"""Secrets are blanked before a frame is kept, wherever they stand."""
+"""Tests that the journal blanks secrets anywhere in a request or response before storing it."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_every_protocol_field_with_a_secret_sounding_name_is_classified() -> Non
 
 
 def filled(cls: type[AnyStruct], version: int) -> Any:
-    """A struct with one element in each array and SECRET in each field of bytes or text."""
+    """Return an instance of `cls` with one element in each array and SECRET in its bytes and string fields."""
     struct: Any = cls()
     for field in layout(cls):
         if version not in field.versions or version in field.tagged:
