@@ -16,7 +16,7 @@ WIDTH: Final = 120
 
 
 def describe(value: Any, hidden: Collection[str] = ()) -> list[str]:
-    """The lines that show a struct or dataclass: its type, and its fields as `text` shows them."""
+    """Format a struct or dataclass as wrapped lines: its type name, followed by `name=value` for its fields."""
     fields = [f"{name}={text(field, hidden)}" for name, field in _fields(value, hidden)]
     line = " ".join([type(value).__name__, *fields])
     return textwrap.wrap(line, WIDTH, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)

@@ -1,16 +1,16 @@
-"""Runs scenario files: a story of a state machine as commands, each with its effects below.
+"""Runs scenario files, which test a state machine with a list of commands, each followed by its expected effects.
 
-    # Why this story is told.
+    # What this scenario tests.
 
     > leader 7 epoch=8
     LeaderChanged leader_id=7 epoch=8
 
-`#` begins a comment, `>` a command. The lines below a command are its trace: its effects in their order, and after
-`now` what has changed of the state that is visible from outside. `pytest --rewrite` writes all traces anew; read the
-difference before you commit it.
+`#` begins a comment and `>` begins a command. The lines below a command are its trace: its effects in order, then a
+`now` line with any changes to the observable state. `pytest --rewrite` regenerates the traces. Review the diff before
+you commit it.
 
-The commands are the public methods of the harness that runs the file, with their parameters in order or by name; a list
-has commas: `voters=1,2`. Each harness lists them at its top.
+The commands are the public methods of the harness that runs the file, and each harness lists them in its module
+docstring. Arguments are positional or named, and lists are comma-separated: `voters=1,2`.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ class Harness(Protocol):
     """Fields that no trace shows."""
 
     def facts(self) -> Mapping[str, object]:
-        """The state that is visible from outside."""
+        """Return the observable state by name. After each command, the trace shows the values that changed."""
 
 
 def scenarios(module: str) -> pytest.MarkDecorator:
-    """Runs a test once for each file in the folder `scenarios` beside the module, as `path`."""
+    """Return a mark that parametrizes a test's `path` with each `scenarios/*.txt` file next to `module`."""
     paths = sorted(Path(module).with_name("scenarios").glob("*.txt"))
     return pytest.mark.parametrize("path", paths, ids=lambda path: path.stem)
 
@@ -58,7 +58,7 @@ def check(path: Path, harness: Harness, *, rewrite: bool) -> None:
 
 
 def _run(path: Path, text: str, harness: Harness) -> str:
-    """The file's text with the traces of this run."""
+    """Run the commands in a scenario's `text`, and return the text with each command's actual output below it."""
     lines: list[str] = []
     in_trace = False
     facts = dict(harness.facts())

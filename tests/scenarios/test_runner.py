@@ -1,4 +1,4 @@
-"""Scenario files: how they are run and written anew, and how values are printed."""
+"""Tests running and rewriting scenario files, and formatting values for their traces."""
 
 from __future__ import annotations
 
