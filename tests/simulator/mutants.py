@@ -59,7 +59,7 @@ def _without(effect_class: type, method: Callable[..., None]) -> Callable[..., N
 
 
 def _append_at_once(self: Any, records: list[Record]) -> Any:
-    """`Process._append` that does not wait until the records are on disk."""
+    """A faulty replacement for `Process._append` that reports records as flushed before they are on disk."""
     disk = self.disk
     self._invariants.writes(self.node_id, disk.end_offset, records)
     disk.records += records
@@ -474,7 +474,10 @@ def who_is_no_voter_stands_for_election(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(70)
 def only_a_voter_by_its_own_log_stands_for_election(patch: pytest.MonkeyPatch) -> None:
-    """Let a node be a candidate only if its own log lists it as a voter, as in Kafka. Then no node may be electable."""
+    """Let a node be a candidate only if its own log lists it as a voter, as in Kafka.
+
+    This can leave the quorum without any electable node.
+    """
     patch.setattr(RaftNode, "_can_be_candidate", property(lambda self: self.is_voter))
 
 
@@ -485,7 +488,7 @@ def a_leader_keeps_counting_the_voters_that_elected_it(patch: pytest.MonkeyPatch
 
 @mutant(1339)
 def who_once_heard_a_leader_wants_no_election(patch: pytest.MonkeyPatch) -> None:
-    """Make a node that has ever fetched from a leader reject pre-votes until it starts its own."""
+    """Make a node that has ever fetched from a leader reject pre-votes until it starts a pre-vote itself."""
     transition, on_timeout, grant_vote = RaftNode._transition, RaftNode._on_timeout, RaftNode._grant_vote
 
     def remember(self: Any) -> None:

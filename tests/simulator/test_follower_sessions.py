@@ -1,4 +1,4 @@
-"""Faults of replication that the simulator has found, and that few seeds reach."""
+"""Regression tests for replication bugs that the simulator finds with only a few seeds."""
 
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic

@@ -1,4 +1,4 @@
-"""Whatever happens in a scenario, nothing acknowledged is lost; and the simulator notices mistakes."""
+"""Tests that no simulated scenario loses acknowledged data, and that the simulator detects injected bugs."""
 
 from __future__ import annotations
 
