@@ -1,26 +1,25 @@
-"""A quorum node by itself, with the log that it knows of, for its stories.
+"""Runs a single `RaftNode` with a fake log, for scenario files.
 
-The stories are in `scenarios/*.txt`; `tests/scenarios/runner.py` explains how they are written. The node is 3000, the
-only voter. Its clock begins at 0 ms and moves only with `wait`; requests are numbered from 1 on, which is their token.
-These are the commands, with what can be left out in brackets. What a request leaves out is as an honest peer would have
-it: the node's epoch, and a log that is equal to the node's.
+The scenario files are `scenarios/*.txt`, and `tests/scenarios/runner.py` explains their format. The node has id 3000
+and is the only voter. Its clock starts at 0 ms and advances only with `wait`. Requests get the tokens 1, 2, and so on.
+Optional arguments are in brackets. By default, a request comes from a peer with the same epoch and log as the node.
 
-    start [log=1,1,4] [snapshot=2]      a node starts on a log of records with these leader epochs, of which a snapshot
-                                        holds the first two
-    lead [log=1,1,4] [snapshot=2]       the same, and the first record of its own epoch is committed; without a trace
-    append COUNT                        its controller appends records
-    flushed [END]                       the log is on disk, up to this offset
-    wait MS                             time passes
+    start [log=1,1,4] [snapshot=2]      start a node whose records have these leader epochs, with a snapshot of the
+                                        first two records
+    lead [log=1,1,4] [snapshot=2]       start, then commit the first record of the new epoch, without printing effects
+    append COUNT                        append records, as the controller would
+    flushed [END]                       report that the log is on disk up to this offset
+    wait MS                             advance the clock
     fetch [OFFSET] [last_epoch=4] [epoch=5] [replica=1] [wait_ms=500] [directory=a]
-                                        a replica asks for records from OFFSET on; the one before is of last_epoch
-    drop NUMBER                         the connection of that request is closed
+                                        deliver a Fetch with this fetch offset and last fetched epoch
+    drop NUMBER                         close the connection of the request with this token
     vote EPOCH [candidate=7] [last=9,4] [pre_vote=true] [directory=a] [voter=3000] [voter_directory=b]
-                                        a candidate whose log ends at offset 9, epoch 4, asks for the vote of that voter
+                                        deliver a Vote from a candidate whose log ends at offset 9 in epoch 4
     begin_quorum_epoch EPOCH [leader=7] [voter=3000]
-                                        a leader makes itself known to that voter
-    describe_quorum                     somebody asks how far the replicas are
-    resign [EPOCH]                      the controller cannot go on as leader of that epoch
-    shut_down                           the node is about to stop
+                                        deliver a BeginQuorumEpoch from `leader`, addressed to `voter`
+    describe_quorum                     deliver a DescribeQuorum
+    resign [EPOCH]                      make the node resign as the leader of this epoch
+    shut_down                           begin the node's shutdown
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ FACTS: Final = ("role", "epoch", "leader_id", "epoch_start_offset", "high_waterm
 class QuorumHarness:
     """A quorum node, its log and its clock."""
 
-    hidden = frozenset({"topic", "topic_id", "topic_name"})  # Those of the metadata log, always.
+    hidden = frozenset({"topic", "topic_id", "topic_name"})  # These always identify the metadata topic.
 
     def __init__(self) -> None:
         self._log = FactLog()

@@ -108,14 +108,14 @@ def carry_out(quorum: RaftNode, log: FactLog, effects: list[Effect], now_ms: int
 
 
 def leader(log: FactLog, now_ms: int = 0, **changes: Any) -> RaftNode:
-    """A node that leads, its first record committed."""
+    """Return a leader that has committed the first record of its epoch."""
     quorum = node(log, **changes)
     carry_out(quorum, log, quorum.step(Started(), now_ms), now_ms)
     return quorum
 
 
 def led(**changes: Any) -> RaftNode:
-    """A leader of epoch 5 with offsets 0-2 of epoch 1, 3-5 of epoch 4, 6-9 of its own."""
+    """Return a leader in epoch 5 whose log has offsets 0-2 from epoch 1, 3-5 from epoch 4 and 6-9 from epoch 5."""
     log = FactLog([1] * 3 + [4] * 3)
     quorum = leader(log, **changes)
     log.append(5, 3)
@@ -141,7 +141,7 @@ def fetch(
     cluster_id: str | None = CLUSTER,
     directory_id: bytes = bytes(16),
 ) -> FetchRequestData:
-    """A Fetch as an observer of 3.9 sends it."""
+    """Build a metadata Fetch request like the one that a Kafka 3.9 observer sends."""
     fetched = FetchPartition(
         current_leader_epoch=epoch,
         fetch_offset=offset,

@@ -1,4 +1,4 @@
-"""The leader's decision on a fetch offset and epoch."""
+"""Tests how the leader classifies a Fetch's offset and epoch: valid, diverging, or in need of a snapshot."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_an_empty_replica_is_sent_to_the_latest_snapshot_even_when_the_log_is_wh
 
 
 def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
-    """Epochs of a leader's and a follower's log that agree up to some offset and then differ."""
+    """Return a strategy for a leader's and a follower's log (as record epochs) that share a prefix and then diverge."""
 
     def build(parts: tuple[list[int], list[int], list[int]]) -> tuple[list[int], list[int]]:
         shared, ours, theirs = map(sorted, parts)
@@ -100,7 +100,7 @@ def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
 @pytest.mark.integration
 @given(histories())
 def test_repeated_truncation_brings_a_follower_to_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
-    """Kafka's follower truncates to the end of the diverging epoch in its own log or in the leader's response."""
+    """The follower truncates as in Kafka: to the diverging epoch's end in its own log or the leader's, if earlier."""
     leader, follower = map(FactLog, logs)
     common = 0
     while common < min(leader.end_offset, follower.end_offset) and leader.epochs[common] == follower.epochs[common]:

@@ -1,4 +1,4 @@
-"""A follower's handling of snapshots, and of responses that it must not believe."""
+"""Tests how a follower handles snapshots and invalid responses."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The addresses at which a voter reaches its leader, and which it reports for itself."""
+"""Tests which address a voter uses to reach its leader, and which address it reports for itself."""
 
 import pytest
 

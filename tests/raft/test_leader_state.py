@@ -58,7 +58,7 @@ def test_observers_are_told_apart_by_id_and_directory_and_voters_by_id() -> None
         voters.fetched(key, 0, 0, 0)
     assert [observer.key for observer in voters.observers(0)] == [ReplicaKey(7, b"a" * 16), ReplicaKey(7, b"b" * 16)]
     assert [voter.key.id for voter in voters.voters] == [1, 2]
-    # A voter with a directory id is somebody else with another one.
+    # A replica with a voter's node id but a different directory id is an observer.
     known = LeaderState(1, [ReplicaKey(1), ReplicaKey(2, b"a" * 16)], 5, 0)
     known.fetched(ReplicaKey(2, b"b" * 16), 3, 3, 0)
     known.fetched(ReplicaKey(2, b"a" * 16), 3, 3, 0)

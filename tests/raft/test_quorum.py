@@ -1,4 +1,4 @@
-"""The quorum node: how it starts, and how it describes itself. Its stories are in `scenarios/`."""
+"""Tests a `RaftNode`'s startup and DescribeQuorum responses. Multi-step tests are in `scenarios/`."""
 
 from __future__ import annotations
 

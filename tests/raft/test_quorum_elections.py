@@ -82,7 +82,7 @@ def test_a_sole_voter_does_not_step_down(request_of: Any, node_id: int, epoch: i
 
 
 def test_a_sole_voter_steps_down_for_a_later_epoch_of_a_former_voter() -> None:
-    """Otherwise a voter that has not learned of its removal would keep starting elections."""
+    """If the leader ignored the later epoch, a voter that is unaware of its removal would keep starting elections."""
     other = ReplicaKey(7, b"another disk id!")
     own = ReplicaKey(NODE, b"our directory id")
     both, alone = (VoterSet(map(VoterNode, keys)) for keys in ((own, other), (own,)))
@@ -154,7 +154,7 @@ def test_requests_of_another_cluster_or_topic_are_refused_as_a_whole(request_of:
 
 
 def test_a_sole_voter_does_not_elect_itself_while_handling_a_request() -> None:
-    """The request could end that epoch before its LeaderChange record is appended."""
+    """If the node elected itself, the request could end the new epoch before its LeaderChange record is appended."""
     quorum = led()
     ask(quorum, end(6, 7, [NODE]))
     effects = quorum.step(received(vote(8)), 1)

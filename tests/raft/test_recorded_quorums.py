@@ -176,7 +176,7 @@ class Replayed:
     def hears(self, sender: int, request: Message, response: Any) -> None:
         """Deliver a recorded response to the matching pending request.
 
-        A Fetch matches whatever its destination, because nodes look for the leader at random.
+        A pending Fetch matches regardless of its destination, because nodes look for the leader at random.
         """
         for sent in reversed(self._sent):
             is_fetch = isinstance(request, FetchRequestData) and isinstance(sent.request, FetchRequestData)

@@ -1,4 +1,4 @@
-"""The table of roles."""
+"""Tests which transitions between Raft roles are allowed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only a leader whose epoch and last change are committed changes the voter set."""
+"""A leader changes the voter set only after committing a record in its epoch and any previous voter change."""
 
 import pytest
 

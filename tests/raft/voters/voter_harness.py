@@ -1,15 +1,17 @@
-"""One voter of three, for its stories. The commands are those of `tests/raft/quorum_harness.py`, and besides:
+"""Runs one voter of a three-voter quorum, for scenario files.
 
-start [log=1,1,4] [epoch=5] [leader=3001] [voted=3000] [pre_votes=true]
-                                    node 3000 starts; its file quorum-state says this of its last epoch
-answer NUMBER [epoch=5] [leader=3001] [error=6] [yes=true]
-                                    the answer to a request of this node comes: to Vote, BeginQuorumEpoch or
-                                    EndQuorumEpoch
-fetched NUMBER [records=5,5] [committed=7] [diverges=3,1]
-                                    the leader answers a Fetch with records of these epochs, or says that its log
-                                    of epoch 1 ends at offset 3
-lost NUMBER                         there is no answer
-sleep MS                            time passes, and the process stands still
+It supports the commands of `tests/raft/quorum_harness.py` and the following. NUMBER identifies a request that the node
+has sent.
+
+    start [log=1,1,4] [epoch=5] [leader=3001] [voted=3000] [pre_votes=true]
+                                    start node 3000 with this epoch, leader and vote in its quorum-state file
+    answer NUMBER [epoch=5] [leader=3001] [error=6] [yes=true]
+                                    deliver a Vote, BeginQuorumEpoch or EndQuorumEpoch response
+    fetched NUMBER [records=5,5] [committed=7] [diverges=3,1]
+                                    deliver a Fetch response with records of these epochs, or with the diverging
+                                    epoch 1 and its end offset 3
+    lost NUMBER                     fail the request without a response
+    sleep MS                        advance the clock without running the node, as if its process were paused
 """
 
 from __future__ import annotations
