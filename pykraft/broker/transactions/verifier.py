@@ -68,7 +68,7 @@ class Verifier:
             except ApiError as error:
                 errors[replica] = error
         names = [(replica.topic, replica.index) for replica, each in waiting.items() if each is not None]
-        codes = await self._ask_patiently(transactional_id, producer, names, adds=adds) if names else {}
+        codes = await self._send_with_retries(transactional_id, producer, names, adds=adds) if names else {}
         for replica, verification in waiting.items():
             code = codes.get((replica.topic, replica.index), ErrorCode.NONE)
             if code is ErrorCode.TRANSACTION_ABORTABLE and not knows_abortable:
@@ -107,7 +107,7 @@ class Verifier:
         begins_at_0 = adds and release.requires_sequence_0_in_version_2
         return replica.log.producers.begin_verification(*producer, sequence, bumps_epoch=adds, begins_at_0=begins_at_0)
 
-    async def _ask_patiently(
+    async def _send_with_retries(
         self, transactional_id: str, producer: tuple[int, int], names: Collection[PartitionName], *, adds: bool
     ) -> dict[PartitionName, ErrorCode]:
         topics = [m.AddPartitionsToTxnTopic(*each) for each in by_topic(names).items()]

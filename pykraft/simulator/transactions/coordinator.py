@@ -189,7 +189,7 @@ class _Verifier(Verifier):
     def __init__(self, own: Coordinator) -> None:
         self._own, self._services = own, cast("Any", own)
 
-    async def _ask_patiently(
+    async def _send_with_retries(
         self, transactional_id: str, producer: tuple[int, int], names: Collection[PartitionName], *, adds: bool
     ) -> dict[PartitionName, ErrorCode]:
         async def handle() -> Collection[PartitionName]:
