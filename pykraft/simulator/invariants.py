@@ -27,7 +27,7 @@ class Invariants:
         self._committed_in: list[int] = []
         """For each committed record, the epoch whose leader committed it."""
 
-    def is_in_epoch(self, node_id: int, epoch: int) -> None:
+    def check_epoch(self, node_id: int, epoch: int) -> None:
         """Record the epoch that a node has stored or started with, and check that it has not decreased."""
         before = self._epochs[node_id]
         if epoch < before:
@@ -40,7 +40,7 @@ class Invariants:
         if leader_id != node_id:
             raise InvariantError(f"epoch {epoch} has two leaders, {leader_id} and {node_id}")
 
-    def is_elected(self, node_id: int, epoch: int, voters: Collection[int]) -> None:
+    def check_election(self, node_id: int, epoch: int, voters: Collection[int]) -> None:
         """Check that a newly elected leader is a voter and has all records committed in earlier epochs."""
         if node_id not in voters:
             raise InvariantError(f"node {node_id} is elected for epoch {epoch}, and the voters are {voters}")

@@ -172,7 +172,7 @@ class Process:
                 self._world.note(self.node_id, event)
                 effects = self.quorum.step(event, self._world.now_ms)
                 if isinstance(event, Started):
-                    self._invariants.is_in_epoch(self.node_id, self.quorum.epoch)
+                    self._invariants.check_epoch(self.node_id, self.quorum.epoch)
                 event = None
                 for effect in effects:
                     self._world.note(self.node_id, effect)
@@ -214,11 +214,11 @@ class Process:
             case PersistQuorumState(state):
                 yield self._world.disk_ms(self)
                 self.disk.quorum_state = state
-                self._invariants.is_in_epoch(self.node_id, state.leader_epoch)
+                self._invariants.check_epoch(self.node_id, state.leader_epoch)
                 if state.leader_id >= 0:
                     self._invariants.leads(state.leader_id, state.leader_epoch)
             case AppendControlRecords(epoch, records):
-                self._invariants.is_elected(self.node_id, epoch, self._electable())
+                self._invariants.check_election(self.node_id, epoch, self._electable())
                 written = [Record(epoch, self._world.new_value()) for _ in records]
                 for record, (kind, value) in zip(written, records, strict=True):
                     if kind == KRAFT_VOTERS:

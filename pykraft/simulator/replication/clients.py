@@ -85,7 +85,7 @@ class Producers:
                 del replica.watchers[on_change]
                 if not code:
                     broker.check()
-                    self._invariants.is_acknowledged(base_offset, batch)
+                    self._invariants.note_acknowledged(base_offset, batch)
                     self.acknowledged += 1
                     self._world.note(broker.id, f"{replica} acknowledges offset {base_offset}")
                 on_result(code)
@@ -140,7 +140,7 @@ class Consumer:
                 header = read_header(batch)
                 if not header.base_offset <= self.positions[index] < header.next_offset <= result.high_watermark:
                     raise InvariantError(f"{TOPIC}-{index}: a consumer at {self.positions[index]} gets {header}")
-                self._invariants[index].is_committed("a consumer", batch)
+                self._invariants[index].check_committed("a consumer", batch)
                 self.positions[index] = header.next_offset
         self._moved = [index for index, offset in self.positions.items() if offset != before[index]]
         has_failed = any(each.error_code for each in results)

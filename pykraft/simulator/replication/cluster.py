@@ -198,7 +198,7 @@ class FaultyCluster:
             broker.replicas.lose_disk()
         for replica in broker.replicas.partitions.values():
             replica.log.truncate(self._random.randint(replica.log.start_offset, replica.log.end_offset))
-            self.invariants[replica.index].has_lost_records(replica)
+            self.invariants[replica.index].note_lost_records(replica)
         self._stopped_cleanly.discard(broker.id)
         broker.start()
 

@@ -54,14 +54,14 @@ class PartitionInvariants:
         if log.high_watermark > checked_to:
             self._checked_to[replica] = log.high_watermark
             for batch in log.batches(checked_to, log.high_watermark):
-                self.is_committed(f"broker {broker_id}", batch)
+                self.check_committed(f"broker {broker_id}", batch)
         if replica.is_leader and epoch >= self._latest[1]:
             if (log.end_offset if replica.is_committing else log.high_watermark) < self._latest[0]:
                 raise self._fail(f"leader {broker_id} has gone back behind the committed offset {self._latest[0]}")
             if log.high_watermark > self._latest[0]:
                 self._latest = log.high_watermark, epoch
 
-    def is_committed(self, who: str, batch: bytes) -> None:
+    def check_committed(self, who: str, batch: bytes) -> None:
         """Record a batch as committed. Raises InvariantError if another batch was committed at its offsets."""
         header = read_header(batch)
         if self.may_lose:
@@ -72,13 +72,13 @@ class PartitionInvariants:
                 what = "an acknowledged record is lost" if offset in self._acknowledged else "the replicas differ"
                 raise self._fail(f"{what}: {who} has another one at offset {offset}, below the high watermark")
 
-    def is_acknowledged(self, base_offset: int, batch: bytes) -> None:
+    def note_acknowledged(self, base_offset: int, batch: bytes) -> None:
         """Record a batch as acknowledged with acks=all. Raises InvariantError if it is not committed at that offset."""
         if not self.may_lose and self._committed.get(base_offset, b"")[HEADER_SIZE:] != batch[HEADER_SIZE:]:
             raise self._fail(f"a batch is acknowledged at offset {base_offset}, where it is not committed")
         self._acknowledged |= dict.fromkeys(range(base_offset, base_offset + read_header(batch).record_count), batch)
 
-    def has_lost_records(self, replica: SimulatedPartition) -> None:
+    def note_lost_records(self, replica: SimulatedPartition) -> None:
         """Note that a fault has taken records from the end of a replica's log."""
         self._checked_to[replica] = min(self._checked_to.get(replica, 0), replica.log.end_offset)
 
@@ -96,7 +96,7 @@ class PartitionInvariants:
             if logs[leader].end_offset <= max(self._acknowledged, default=-1):
                 raise self._fail("an acknowledged record is lost: the log ends before it")
             for batch in expected:
-                self.is_committed(f"leader {leader}", batch)
+                self.check_committed(f"leader {leader}", batch)
         sent = Counter((each.producer_id, each.base_sequence) for each in headers if each.producer_id >= 0)
         if not (self.may_lose or self.may_repeat) and max(sent.values(), default=1) > 1:
             raise self._fail("a batch of an idempotent producer is stored twice")

@@ -198,7 +198,7 @@ class Reader:
             if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and (replica := broker.replica(self.index)):
                 self.position = max(self.position, replica.log.start_offset)
             for record in self._committed_records(result):
-                self._invariants.is_read(f"a reader of {TOPIC}-{self.index} at broker {broker.id}", record)
+                self._invariants.check_read(f"a reader of {TOPIC}-{self.index} at broker {broker.id}", record)
                 self.records.append(record)
 
     def _committed_records(self, result: PartitionData) -> Iterator[Record]:

@@ -44,7 +44,7 @@ class TransactionInvariants:
         self.attempts.append(Attempt(len(self.attempts)))
         return self.attempts[-1]
 
-    def is_read(self, who: str, record: Record) -> None:
+    def check_read(self, who: str, record: Record) -> None:
         """Check that a record read with read_committed belongs to a transaction that its producer tried to commit."""
         attempt = self.attempts[int(record.value or b"")]
         if not (attempt.may_commit or self.may_lose):
