@@ -38,7 +38,7 @@ _Steps: TypeAlias = Generator[int]
 """A generator that applies records step by step, and yields the number of records in each step."""
 
 
-class FollowsImage(Protocol):
+class ImageListener(Protocol):
     """State derived from the image: loaded with each new image, updated with each published change."""
 
     def load(self, image: MetadataImage) -> None: ...
@@ -53,7 +53,7 @@ class ImageLoader:
     log meanwhile. All methods raise CorruptLogError, ProtocolError and ReplayError.
     """
 
-    def __init__(self, opened: MetadataLog, release: Release, followers: Sequence[FollowsImage]) -> None:
+    def __init__(self, opened: MetadataLog, release: Release, followers: Sequence[ImageListener]) -> None:
         self._log = opened
         self._release = release
         self._followers = followers
@@ -89,7 +89,7 @@ class ImageLoader:
         return current
 
     async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
-        """Load and return a new image. Unless `delta_from` is given, also reload the `FollowsImage` subscribers.
+        """Load and return a new image. Unless `delta_from` is given, also reload the `ImageListener` subscribers.
 
         With `delta_from`, the subscribers later get the changes after that offset as a delta. Otherwise they are loaded
         without the records of an open transaction, which they would keep after an abort, since an abort publishes

@@ -33,7 +33,7 @@ Unregistered = Callable[[frozenset[int]], Awaitable[Collection[int]]]
 """Returns the given nodes that are neither registered brokers nor controllers. Raises ApiError if it cannot tell."""
 
 
-class Refusals:
+class JoinFailureReporter:
     """Reports brokers that cannot join: rejected ones, and those that fetch the log but never register.
 
     Times are monotonic, in ms.

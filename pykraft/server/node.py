@@ -42,8 +42,8 @@ from pykraft.server.diagnostics import diagnostic, run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.gauges import Gauges
-from pykraft.server.image_loader import FollowsImage, ImageLoader
-from pykraft.server.join_failures import Refusals
+from pykraft.server.image_loader import ImageListener, ImageLoader
+from pykraft.server.join_failures import JoinFailureReporter
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
@@ -111,13 +111,15 @@ class Node:
         self._quorum = quorum
         self._endpoints = endpoints
         self._emit = emit = diagnostic("reporting an event", emit)
-        self._followers: list[FollowsImage] = []
+        self._followers: list[ImageListener] = []
         self._loader = ImageLoader(log, config.release, self._followers)
         self.writer = Writer(
             config=config, cluster_id=cluster_id, rng=rng, log=quorum, reload=self._loader.reload, now_ms=now_ms
         )
         endpoint = endpoints[0]
-        self.refusals = Refusals(config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id)
+        self.refusals = JoinFailureReporter(
+            config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id
+        )
         self.services = services = Services(
             config=config,
             cluster_id=cluster_id,
@@ -167,7 +169,7 @@ class Node:
         """The finalized features at this moment."""
         return FeatureLevels(self.services.features.levels, self.services.features.offset)
 
-    def add_followers(self, *followers: FollowsImage) -> None:
+    def add_followers(self, *followers: ImageListener) -> None:
         """Register objects to be updated whenever the metadata image changes. Call this before `run`."""
         self._followers += followers
         for follower in followers:

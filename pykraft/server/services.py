@@ -26,7 +26,7 @@ from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterR
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
 from pykraft.raft import voter_set
 from pykraft.raft.events import RaftRequest, RaftResponse
-from pykraft.server.join_failures import Refusals
+from pykraft.server.join_failures import JoinFailureReporter
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.unsent import UnsentResponses
 
@@ -158,7 +158,7 @@ class Services(msgspec.Struct, frozen=True):
     now_ms: Callable[[], int]
     unsent: UnsentResponses
     gate: Gate
-    refusals: Refusals | None = None
+    refusals: JoinFailureReporter | None = None
     features: FinalizedFeatures = msgspec.field(default_factory=FinalizedFeatures)
 
 

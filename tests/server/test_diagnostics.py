@@ -10,7 +10,7 @@ from pykraft.server.announcer import Announcer
 from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.server.gated_node import run_gated_node
 from pykraft.server.gauges import Gauges
-from pykraft.server.join_failures import Refusals
+from pykraft.server.join_failures import JoinFailureReporter
 from pykraft.server.metrics import Metrics
 from pykraft.server.settings import NodeSettings
 from tests.server.client import DEADLINE_S, connected, registration
@@ -36,8 +36,8 @@ async def fail_to_accept(self, listeners):
 @pytest.mark.parametrize(
     ("owner", "name", "broken"),
     [
-        (Refusals, "run", fail_later),
-        (Refusals, "note_registration", fail),
+        (JoinFailureReporter, "run", fail_later),
+        (JoinFailureReporter, "note_registration", fail),
         (Announcer, "__call__", fail),
         (Metrics, "serve", fail_to_accept),
         (Metrics, "record_request", fail),

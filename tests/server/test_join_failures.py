@@ -17,7 +17,7 @@ from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.fetch_request import FetchRequestData, ReplicaState
 from pykraft.server import join_failures as module
-from pykraft.server.join_failures import REGISTRATION_MS_MAX, REPEAT_MS, Refusals
+from pykraft.server.join_failures import REGISTRATION_MS_MAX, REPEAT_MS, JoinFailureReporter
 from pykraft.testing import ControllerError, serve_controller
 from pykraft.transport import KafkaRequest
 from tests.server.client import DEADLINE_S, connected, fetch, header, registration
@@ -31,7 +31,7 @@ class Events(list[dict[str, Any]]):
         self.append({"event": event, **fields})
 
 
-def read(refusals: Refusals, node: int) -> None:
+def read(refusals: JoinFailureReporter, node: int) -> None:
     refusals.note_fetch(FetchRequestData(replica_state=ReplicaState(replica_id=node)), ErrorCode.NONE, "h")
 
 
@@ -44,7 +44,7 @@ async def test_a_broker_that_fetches_but_never_registers_is_reported(
         return nodes - {6}
 
     events = Events()
-    refusals = Refusals(NODE_ID, "c", "k:9093", events)
+    refusals = JoinFailureReporter(NODE_ID, "c", "k:9093", events)
     nursery.start_soon(refusals.run, unregistered)
     for node in (5, 6, -1):
         read(refusals, node)
@@ -71,7 +71,7 @@ async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump
         return nodes
 
     events = Events()
-    refusals = Refusals(NODE_ID, "c", "k:9093", events)
+    refusals = JoinFailureReporter(NODE_ID, "c", "k:9093", events)
     nursery.start_soon(refusals.run, unregistered)
     for node in (5, 6):
         read(refusals, node)
@@ -136,7 +136,7 @@ async def test_only_the_broker_id_of_a_registration_is_decoded(
         return nodes
 
     events = Events()
-    refusals = Refusals(NODE_ID, "c", "k:9093", events)
+    refusals = JoinFailureReporter(NODE_ID, "c", "k:9093", events)
     nursery.start_soon(refusals.run, unregistered)
     frame = encode_request(header(ApiKey.BROKER_REGISTRATION, 4), BrokerRegistrationRequestData(broker_id=5))
     refusals.note_registration(frame.removesuffix(frame[-8:]))
@@ -148,7 +148,7 @@ async def test_only_the_broker_id_of_a_registration_is_decoded(
 
 async def test_a_broker_with_the_controllers_node_id_is_reported() -> None:
     events = Events()
-    read(Refusals(NODE_ID, "c", "k:9093", events), NODE_ID)
+    read(JoinFailureReporter(NODE_ID, "c", "k:9093", events), NODE_ID)
     assert events[0]["reason"] == "1 is the node.id of this controller; give the broker another one"
 
 

@@ -12,7 +12,7 @@ RESTART_S: Final = 20.0
 """How long a reconnected broker has to register before its progress is judged by its fetches alone."""
 
 
-class Report(NamedTuple):
+class ReportedOffset(NamedTuple):
     """An offset in a broker's request, and the monotonic time of that request."""
 
     offset: int
@@ -23,9 +23,9 @@ class Followers:
     """The offsets that brokers report. The server's thread notes them, and any thread may read them."""
 
     def __init__(self) -> None:
-        self._fetches: dict[int, Report] = {}
-        self._repeated_fetches: dict[int, Report] = {}
-        self._heartbeats: dict[int, Report] = {}
+        self._fetches: dict[int, ReportedOffset] = {}
+        self._repeated_fetches: dict[int, ReportedOffset] = {}
+        self._heartbeats: dict[int, ReportedOffset] = {}
         self._kafka_connected_s: dict[int, float] = {}
         self._starting: set[int] = set()
 
@@ -35,9 +35,9 @@ class Followers:
 
     def fetched(self, broker_id: int, fetch_offset: int) -> None:
         """Record the offset and the time of a broker's Fetch request."""
-        fetch, earlier = Report(fetch_offset, real_time.monotonic()), self._fetches.get(broker_id)
+        fetch, earlier = ReportedOffset(fetch_offset, real_time.monotonic()), self._fetches.get(broker_id)
         if earlier is not None:
-            self._repeated_fetches[broker_id] = Report(min(earlier.offset, fetch_offset), fetch.time_s)
+            self._repeated_fetches[broker_id] = ReportedOffset(min(earlier.offset, fetch_offset), fetch.time_s)
         self._fetches[broker_id] = fetch
 
     def applied(self, broker_id: int, offset: int, *, is_starting: bool = False) -> None:
@@ -46,7 +46,7 @@ class Followers:
             self._starting.add(broker_id)
         else:
             self._starting.discard(broker_id)
-        self._heartbeats[broker_id] = Report(offset, real_time.monotonic())
+        self._heartbeats[broker_id] = ReportedOffset(offset, real_time.monotonic())
 
     def has_fetched(self, broker_id: int, offset: int) -> bool:
         """Return whether a broker's last Fetch was past an offset."""
@@ -82,7 +82,7 @@ class Followers:
         silence = f", and has sent no Fetch or heartbeat for {silent_s:.0f} s" if silent_s >= SILENCE_S else ""
         return f"broker {broker_id} {lack}{silence}"
 
-    def _silent_from_s(self, broker_id: int, heartbeat: Report) -> float:
+    def _silent_from_s(self, broker_id: int, heartbeat: ReportedOffset) -> float:
         """Return the time from which a broker's heartbeats count as stopped; later if it may be restarting."""
         connected_s = self._kafka_connected_s.get(broker_id, heartbeat.time_s)
         return connected_s + RESTART_S if connected_s > heartbeat.time_s else heartbeat.time_s + SILENCE_S
