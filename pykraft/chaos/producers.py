@@ -45,7 +45,7 @@ _OWN_ERRORS: Final = frozenset(
 """The errors that the application's own records or permissions cause, so that no retry is expected."""
 
 
-class Step(NamedTuple):
+class ProducerRequest(NamedTuple):
     """A producer's request other than Produce. `error` is None if it has succeeded."""
 
     api: str
@@ -84,7 +84,7 @@ class _Producer:
     has_reconnected: bool = False
     has_failed: bool = False
     partitions: dict[tuple[str, int], _Progress] = field(default_factory=dict)
-    failed_steps: list[Step] = field(default_factory=list)
+    failed_steps: list[ProducerRequest] = field(default_factory=list)
 
     @property
     def topics(self) -> set[str]:
@@ -121,7 +121,7 @@ class Producers:
         """Forget the producers of an instance that has been ended: those whose last connection is no longer open."""
         self._producers = {key: producer for key, producer in self._producers.items() if producer.peer in open_peers}
 
-    def _producer(self, request: Attempt | Step, producer_id: int, peer: str) -> _Producer:
+    def _producer(self, request: Attempt | ProducerRequest, producer_id: int, peer: str) -> _Producer:
         key = request.transactional_id or (request.client, producer_id)
         if key not in self._producers:
             self._producers[key] = _Producer(request.client, request.arrived_s)
@@ -151,7 +151,7 @@ class Producers:
             progress.failures.append(attempt)
             del progress.failures[1:-FAILURES_MIN]
 
-    def on_step(self, step: Step, peer: str) -> None:
+    def on_step(self, step: ProducerRequest, peer: str) -> None:
         """Record the outcome of a producer's request other than Produce."""
         producer = self._producer(step, -1, peer)
         failed = producer.failed_steps

@@ -17,7 +17,7 @@ from pykraft.chaos.evidence import NO_RESPONSE
 from pykraft.chaos.input_and_output import WrittenInput
 from pykraft.chaos.ledger import Ledger, Occasion
 from pykraft.chaos.markers import Contents, contents_of, transaction_of
-from pykraft.chaos.producers import Step
+from pykraft.chaos.producers import ProducerRequest
 from pykraft.chaos.ranges import Ranges
 from pykraft.chaos.redeliveries import Redeliveries
 from pykraft.chaos.signal_trap import Moment
@@ -320,7 +320,7 @@ class Recorder:
                 (self._epoch_s + exchange.arrived_s, self.now_s()),
             )
             self.ledger.producers.on_step(
-                Step(api, client, transactional_id, exchange.broker.broker_id, *times, error), exchange.peer
+                ProducerRequest(api, client, transactional_id, exchange.broker.broker_id, *times, error), exchange.peer
             )
         return error is None
 

@@ -33,7 +33,7 @@ class Moment(Enum):
     IN_FAULT = "during another fault"
 
 
-class Aim(NamedTuple):
+class SignalTrigger(NamedTuple):
     """When to signal the application: once `moments` have occurred in order. `held` requests never reach the broker."""
 
     moments: tuple[Moment, ...]
@@ -61,21 +61,21 @@ class Behaviour:
     has_transactions: bool = False
     commit_interval_s: float = math.inf
 
-    def aim(self, *, is_kill: bool) -> Aim:
+    def aim(self, *, is_kill: bool) -> SignalTrigger:
         """Return the timing of the signal that is most likely to expose a flaw in the application."""
         if not self.consumes:
-            return Aim((Moment.WRITTEN,))
+            return SignalTrigger((Moment.WRITTEN,))
         turn = self.kills + (1 if self.writes_first else self.turn)
         seeks_repeat = self.is_exactly_once and turn % 2 == 1
         if self.has_transactions or (self.writes_first and (seeks_repeat or not is_kill)):
             # Right after a commit, work that is only queued is at stake too.
-            return Aim((Moment.COMMITTED, Moment.WRITTEN))
+            return SignalTrigger((Moment.COMMITTED, Moment.WRITTEN))
         may_hold = is_kill and self.is_alone
         if may_hold and seeks_repeat:  # Requests do not show when a result is stored outside Kafka.
-            return Aim((Moment.FETCHED, Moment.COMMITTING), held=Moment.COMMITTING)
+            return SignalTrigger((Moment.FETCHED, Moment.COMMITTING), held=Moment.COMMITTING)
         if may_hold and self.writes_output:  # A commit by a timer overtakes a write that takes long.
-            return Aim((Moment.WRITING, Moment.COMMITTED), held=Moment.WRITING)
-        return Aim((Moment.COMMITTING,))
+            return SignalTrigger((Moment.WRITING, Moment.COMMITTED), held=Moment.WRITING)
+        return SignalTrigger((Moment.COMMITTING,))
 
 
 class Trap:
@@ -93,7 +93,7 @@ class Trap:
         self._fire = fire
         self._is_kill = is_kill
         self._in_fault_s = in_fault_s
-        self._aim: Aim | None = None
+        self._aim: SignalTrigger | None = None
         self._awaited: list[Moment] = []
         self._first_work_s = math.inf
         self._held_since_s = math.inf
