@@ -60,7 +60,7 @@ class Begin(msgspec.Struct, tag="journal", tag_field="type"):
     writer: str
 
 
-class Asked(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True, kw_only=True):
+class RequestLine(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True, kw_only=True):
     """The journal line for a request. `api` and `version` repeat what is in the frame, so that grep finds them."""
 
     number: int
@@ -74,7 +74,7 @@ class Asked(msgspec.Struct, tag="request", tag_field="type", omit_defaults=True,
     frame: bytes
 
 
-class Answered(msgspec.Struct, tag="answer", tag_field="type", omit_defaults=True):
+class ResponseLine(msgspec.Struct, tag="answer", tag_field="type", omit_defaults=True):
     """The response to request `number`, or the reason why there is none."""
 
     number: int
@@ -91,7 +91,7 @@ class LeftOut(msgspec.Struct, tag="left_out", tag_field="type"):
     requests: int
 
 
-Line: TypeAlias = Begin | Asked | Answered | LeftOut
+Line: TypeAlias = Begin | RequestLine | ResponseLine | LeftOut
 
 _decoder: Final = msgspec.json.Decoder(Line)
 
@@ -127,7 +127,7 @@ class JournalFile:
         self._report_left_out()
         key, version = (int.from_bytes(sent.frame[at : at + 2], "big", signed=True) for at in (0, 2))
         self._put(
-            Asked(
+            RequestLine(
                 number=request.number,
                 time_ms=request.time_ms,
                 peer=sent.peer,
@@ -151,7 +151,7 @@ class JournalFile:
             unanswered = f"the response of {len(frame)} bytes is missing: the disk was too slow"
             frame = None
         duration_ms = round((request.duration_s or 0.0) * 1000, 3)
-        self._put(Answered(request.number, duration_ms, frame, unanswered, request.faults, request.records))
+        self._put(ResponseLine(request.number, duration_ms, frame, unanswered, request.faults, request.records))
 
     def close(self) -> None:
         """Write the queued lines and close the file, waiting at most CLOSE_WAIT_S seconds."""
@@ -170,7 +170,7 @@ class JournalFile:
             self._queue.put(LeftOut(self._left_out))
             self._left_out = 0
 
-    def _put(self, line: Asked | Answered) -> None:
+    def _put(self, line: RequestLine | ResponseLine) -> None:
         self._queued_bytes += len(line.frame or b"")
         self._queue.put(line)
 
@@ -186,7 +186,7 @@ class JournalFile:
                 except OSError as error:
                     log.error("%s cannot be written: %s; the journal ends here", self._path, error)
                     failed = True
-            if isinstance(line, Asked | Answered):
+            if isinstance(line, RequestLine | ResponseLine):
                 self._written_bytes += len(line.frame or b"")
         try:
             self._stream.close()
@@ -282,10 +282,10 @@ def read_journal(
                 _check_format(entry, name)
             case LeftOut():
                 on_gap(f"{entry.requests} requests are missing: the disk was too slow")
-            case Asked():
+            case RequestLine():
                 sent = KafkaRequest(entry.frame, entry.peer, entry.is_incoming, entry.broker_id)
                 unfinished.add(Request(sent, entry.time_ms, number=entry.number, node_id=entry.node_id))
-            case Answered():
+            case ResponseLine():
                 yield from unfinished.end(entry)
     if is_first:
         raise JournalError(f"{name} is empty: a journal has at least one line")
@@ -303,7 +303,7 @@ class _Unfinished:
     def add(self, request: Request) -> None:
         self._requests[request.number] = request
 
-    def end(self, entry: Answered) -> Iterator[Request]:
+    def end(self, entry: ResponseLine) -> Iterator[Request]:
         """Record a response, and return the requests that are no longer held back."""
         request = self._requests.get(entry.number)
         if request is None:
