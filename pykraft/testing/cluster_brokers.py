@@ -23,7 +23,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import TopicImage, TopicPartition
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
-from pykraft.testing.cluster_layout import BrokerPlace
+from pykraft.testing.cluster_layout import BrokerSpec
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 
 T = TypeVar("T")
@@ -42,7 +42,7 @@ class ClusterBrokers:
     `by_id` is replaced, never mutated, so any thread may read it. `build` creates a broker of a Kafka release.
     """
 
-    def __init__(self, build: Callable[[BrokerPlace, str], SimulatedBroker], places: list[BrokerPlace], release: str):
+    def __init__(self, build: Callable[[BrokerSpec, str], SimulatedBroker], places: list[BrokerSpec], release: str):
         self.release = release
         self.by_id = {each.broker_id: build(each, release) for each in places}
         self.last_groups: list[str] = []
@@ -94,7 +94,7 @@ class ClusterBrokers:
         """Start a trio task in the brokers' thread, and block until it calls `task_status.started()`."""
         server_of(next(iter(self))).in_thread().start(task)
 
-    def add(self, place: BrokerPlace, release: str | None) -> SimulatedBroker:
+    def add(self, place: BrokerSpec, release: str | None) -> SimulatedBroker:
         """Start another broker, and return it once it listens."""
         broker = self._build(place, release or self.release)
         clients_of(broker).listener.observer = self._observer

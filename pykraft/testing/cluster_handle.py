@@ -178,7 +178,7 @@ class Cluster(Quorum):
 
         rules, rng = [self.rules, *(controller.rules for controller in self.controllers.values())], Random(seed)
 
-        def build(place: layout.BrokerPlace, release: str) -> SimulatedBroker:
+        def build(place: layout.BrokerSpec, release: str) -> SimulatedBroker:
             broker = SimulatedBroker(
                 place.broker_id,
                 nodes[0][0].cluster_id or "",

@@ -78,7 +78,7 @@ _MECHANISM_WITH_DOTS: Final = re.compile(r"\.scram\.sha\.(256|512)\.")
 log = logging.getLogger(__name__)
 
 
-class BrokerPlace(NamedTuple):
+class BrokerSpec(NamedTuple):
     """A broker's id, port (0 for any free port), rack, and advertised port (None if it equals the bound port)."""
 
     broker_id: int
@@ -92,7 +92,7 @@ def broker_places(
     port: int | Sequence[int],
     racks: Sequence[str],
     advertised_port: int | Sequence[int] | None = None,
-) -> list[BrokerPlace]:
+) -> list[BrokerSpec]:
     """Give each broker its id, ports and rack. The options are as in `cluster`. Raises ConfigError."""
     if isinstance(brokers, Iterable) and not _is_text(brokers):
         ids = _distinct("broker id", brokers, _HIGHEST_ID)
@@ -104,7 +104,7 @@ def broker_places(
     if isinstance(racks, str) or len(racks) > len(ids) or not all(_matches(_RACK, each) for each in racks):
         raise ConfigError(f"racks {racks!r}: give a list of names, at most one for each of the {len(ids)} brokers")
     return [
-        BrokerPlace(each, ports[n], racks[n % len(racks)] if racks else None, advertised[n] if advertised else None)
+        BrokerSpec(each, ports[n], racks[n % len(racks)] if racks else None, advertised[n] if advertised else None)
         for n, each in enumerate(ids)
     ]
 
@@ -229,7 +229,7 @@ def kafkas_timing(needed: Mapping[str, str]) -> dict[str, str]:
 
 
 def cluster_properties(
-    settings: Mapping[str, str], places: Sequence[BrokerPlace], release: Release, *, authorizer: bool
+    settings: Mapping[str, str], places: Sequence[BrokerSpec], release: Release, *, authorizer: bool
 ) -> dict[str, str]:
     """Return the Kafka settings that all nodes share: the defaults for tests, overridden by `settings`.
 

@@ -19,7 +19,7 @@ from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.security.login_contexts import require_context
 from pykraft.security.settings import SecuritySettings
-from pykraft.testing.cluster_layout import BrokerPlace, check_hosts, check_number, local_host
+from pykraft.testing.cluster_layout import BrokerSpec, check_hosts, check_number, local_host
 
 _OWN_NAMES: Final = ("CONTROLLER", NODE_LISTENER)
 _INTER_BROKER_KEYS: Final = ("inter.broker.listener.name", "security.inter.broker.protocol")
@@ -34,7 +34,7 @@ class ClusterListeners:
     """
 
     def __init__(
-        self, settings: Mapping[str, str], places: Sequence[BrokerPlace], host: str, advertised_host: str | None
+        self, settings: Mapping[str, str], places: Sequence[BrokerSpec], host: str, advertised_host: str | None
     ) -> None:
         config = KafkaConfig.of(settings)
         self._bound, self._advertised = config.listeners, config.advertised_listeners
@@ -66,7 +66,7 @@ class ClusterListeners:
         if self._own or self.is_secured:
             self.shared["super.users"] = ";".join(filter(None, [config.get("super.users"), NODE_PRINCIPAL]))
 
-    def settings_of(self, place: BrokerPlace) -> dict[str, str]:
+    def settings_of(self, place: BrokerSpec) -> dict[str, str]:
         """Return a broker's listener settings. A broker that is added later gets `place.port` and free ports."""
         settings = dict(self._own)
         for key, addresses in zip(("listeners", "advertised.listeners"), self._addresses(place), strict=True):
@@ -75,7 +75,7 @@ class ClusterListeners:
             settings[key] = ",".join(f"{name}://{address}" for name, address in addresses.items())
         return settings
 
-    def _addresses(self, place: BrokerPlace) -> tuple[dict[str, HostPort], dict[str, HostPort]]:
+    def _addresses(self, place: BrokerSpec) -> tuple[dict[str, HostPort], dict[str, HostPort]]:
         """Return a broker's bound and advertised addresses. Port 0 means the port in `place`, or else a free one."""
         first, distance, advertised_distance = self._places[0], None, None
         if place in self._places:

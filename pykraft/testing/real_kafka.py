@@ -26,7 +26,7 @@ from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.recorded_broker import DEFAULT_LISTENER, BrokerPlace
+from pykraft.testing.recorded_broker import DEFAULT_LISTENER, RecordedBrokerSpec
 from pykraft.testing.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place, last_image
 from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
@@ -212,7 +212,7 @@ def _warn_of_old_release(handle: Replay, version: str) -> None:
         log.warning("Kafka %s lacks the log's metadata.version %s: give release='%s'", version, recorded.text, needed)
 
 
-def _broker_of_replay(lab: Lab, place: BrokerPlace, voters: str, extra: dict[str, object]) -> Node:
+def _broker_of_replay(lab: Lab, place: RecordedBrokerSpec, voters: str, extra: dict[str, object]) -> Node:
     """Start a real broker that follows a `Replay`, with the listener and the log directories from `place`.
 
     The settings in `extra` take precedence.

@@ -16,7 +16,7 @@ from pykraft.server.replay.server import LISTENER_NAME
 DEFAULT_LISTENER: Final = "PLAINTEXT"
 
 
-class BrokerPlace(NamedTuple):
+class RecordedBrokerSpec(NamedTuple):
     """The ids and the listener of a broker in a replay.
 
     `directory_ids` is empty if the log does not have the broker.

@@ -42,7 +42,7 @@ from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import RejectedError, WaitTimeoutError
 from pykraft.testing.from_log.source import LogSource, opened
-from pykraft.testing.recorded_broker import BrokerPlace, listener_name
+from pykraft.testing.recorded_broker import RecordedBrokerSpec, listener_name
 from pykraft.testing.start import directory_or_temporary, node_of, running
 
 WAIT_TIMEOUT_S: Final = 30.0
@@ -233,7 +233,7 @@ class Replay(Controller):
         defaults = {key.replace(".", "_"): value for key, value in defaults.items() if key not in given}
         return super().broker_properties(node_id, mode=mode, **defaults | overrides)
 
-    def _place_of(self, node_id: int) -> BrokerPlace:
+    def _place_of(self, node_id: int) -> RecordedBrokerSpec:
         last = self._server.last
         offset, released = self.read(lambda image: (image.offset, dict(image.brokers)))
         brokers, current = {**last.brokers, **released}, released.get(node_id)
@@ -243,7 +243,7 @@ class Replay(Controller):
             directory_ids = next((each.log_dirs for each in later if each.log_dirs), ())
         name = listener_name(brokers.get(node_id), brokers.values())
         port = self._server.addresses.hand_over(node_id) if self._is_isolated else free_port()
-        return BrokerPlace(self.cluster_id, node_id, name, port, directory_ids)
+        return RecordedBrokerSpec(self.cluster_id, node_id, name, port, directory_ids)
 
     def fence(self, broker: int, *, hold: bool = False) -> NoReturn:
         """Raise RejectedError: only the recorded log fences brokers."""
@@ -253,7 +253,7 @@ class Replay(Controller):
         raise RejectedError(f"{subject}: {NO_CHANGES}", ErrorCode.NOT_CONTROLLER)
 
 
-def broker_place(handle: Replay, node_id: int) -> BrokerPlace:
+def broker_place(handle: Replay, node_id: int) -> RecordedBrokerSpec:
     """Return the listener and directory ids for a real broker in a replay, and free its port.
 
     They come from the broker's current registration in the log, or else from its next one.

@@ -29,7 +29,7 @@ from pykraft.image.model import (
     ZkMigrationState,
 )
 from pykraft.security.settings import ANONYMOUS
-from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerPlace, broker_places, release_named
+from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerSpec, broker_places, release_named
 
 log = logging.getLogger(__name__)
 
@@ -92,9 +92,7 @@ class Shape:
         self._allow_for_size()
         self.left_out += self._other_differences()
 
-    def places(
-        self, port: int | Sequence[int], advertised_port: int | Sequence[int] | None = None
-    ) -> list[BrokerPlace]:
+    def places(self, port: int | Sequence[int], advertised_port: int | Sequence[int] | None = None) -> list[BrokerSpec]:
         """Return the brokers with their recorded ids and racks, on local ports. Raises ConfigError."""
         places = broker_places(list(self.brokers), port, (), advertised_port)
         return [each._replace(rack=self.brokers[each.broker_id].rack or None) for each in places]
