@@ -16,7 +16,7 @@ from pykraft.common.written_files import write_whole
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.ui import export
 from pykraft.ui.page import Page
-from pykraft.ui.serve import Place, Read, open_in_browser, serve_page
+from pykraft.ui.serve import Read, UiEndpoint, open_in_browser, serve_page
 
 
 def view_options(parser: argparse.ArgumentParser) -> None:
@@ -58,7 +58,7 @@ async def show_page(options: argparse.Namespace, page: Page, read: Read) -> int:
     """Serve a page until SIGTERM or SIGINT. Raises ListenError."""
     favour_event_loop()
     async with until_signal() as nursery:
-        place = await Place.at(*options.listen)
+        place = await UiEndpoint.at(*options.listen)
         nursery.start_soon(serve_page, page, place, read)
         print(json.dumps({"event": "ready", "ui": place.link}), flush=True)
         say(f"Serving the page at {place.link} (Ctrl-C to stop)")

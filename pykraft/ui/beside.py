@@ -27,8 +27,8 @@ from pykraft.journal.request import Request
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.ui.clients_view import ClientsView
-from pykraft.ui.present import Ask, ask_of
-from pykraft.ui.serve import Place
+from pykraft.ui.present import QueryRunner, query_runner
+from pykraft.ui.serve import UiEndpoint
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class Shown(NamedTuple):
 
 
 def show_beside(
-    place: Place, shown: Shown, journal: Iterable[Request], ask: Ask, clients: Clients | None = None
+    place: UiEndpoint, shown: Shown, journal: Iterable[Request], ask: QueryRunner, clients: Clients | None = None
 ) -> subprocess.Popen[bytes]:
     """Start the web UI in a child process, and hand it the listening sockets.
 
@@ -110,7 +110,7 @@ def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
 _NUMBER: Final = attrgetter("number")
 
 
-def _serve_queries(pipe: Connection, ask: Ask) -> None:
+def _serve_queries(pipe: Connection, ask: QueryRunner) -> None:
     """Run the UI process's queries against the controller.
 
     A failed query returns None and does not stop the controller.
@@ -152,8 +152,8 @@ async def run_with_pages(
     `run` gets a callback for events, and one to call with the node after each start. Raises ListenError, and whatever
     `run` raises.
     """
-    place = await Place.at(*address)
-    ask: Ask
+    place = await UiEndpoint.at(*address)
+    ask: QueryRunner
     process: subprocess.Popen[bytes] | None = None
 
     def report(event: str, **fields: object) -> None:
@@ -164,7 +164,7 @@ async def run_with_pages(
 
     def on_start(node: Node) -> None:
         nonlocal ask, process
-        ask = ask_of(node)
+        ask = query_runner(node)
         if process is None:
             process = show_beside(place, shown, journal, lambda look: ask(look), clients)
 

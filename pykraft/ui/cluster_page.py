@@ -34,7 +34,7 @@ from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.grid import Cluster, Kept, forget, grid
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
-from pykraft.ui.present import Present
+from pykraft.ui.present import LiveState
 from pykraft.ui.problems import diagnosis
 from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table
@@ -56,7 +56,7 @@ class ClusterPage:
         self,
         reading: Reading,
         cause: Callable[[int], Node | None] = lambda offset: None,
-        present: Callable[[], Present | None] = lambda: None,
+        present: Callable[[], LiveState | None] = lambda: None,
     ) -> None:
         self._history = History()
         self._tracks = Tracks()
@@ -284,7 +284,7 @@ class ClusterPage:
         delta: MetadataDelta,
         address: ClusterAddress,
         kept: Kept,
-        present: Present | None = None,
+        present: LiveState | None = None,
     ) -> Iterator[Node]:
         """Yield the HTML nodes of the selected tab."""
         moment = Moment(step.image, self._tracks.elections_until(step.number))

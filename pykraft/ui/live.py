@@ -22,8 +22,8 @@ from pykraft.ui.clients_view import ClientsView
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.page import Page, Reading, View
-from pykraft.ui.present import Ask, Look, Present, Watch
-from pykraft.ui.serve import Place, Read, serve_page
+from pykraft.ui.present import LiveState, QueryRunner, StateQuery, Watch
+from pykraft.ui.serve import Read, UiEndpoint, serve_page
 
 ANSWER_WAIT_S: Final = 2.0
 PAGES: Final = MappingProxyType({"Cluster": "?", "Requests": "?page=requests"})
@@ -37,7 +37,12 @@ class LivePages:
     """
 
     def __init__(
-        self, shown: Shown, requests: Iterator[Request | ClientsView | None], ask: Ask, *, has_clients: bool = False
+        self,
+        shown: Shown,
+        requests: Iterator[Request | ClientsView | None],
+        ask: QueryRunner,
+        *,
+        has_clients: bool = False,
     ) -> None:
         self._shown, self._received = shown, requests
         self._links = {**PAGES, "Clients": clients_page.LINK} if has_clients else PAGES
@@ -117,15 +122,15 @@ async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ..
     shown, token, link, has_clients = requests.recv()
     listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(socket.socket(fileno=fd))) for fd in sockets]
 
-    def ask(look: Look) -> Present | None:
+    def ask(look: StateQuery) -> LiveState | None:
         looks.send(look)
-        found: Present | None = looks.recv()
+        found: LiveState | None = looks.recv()
         return found
 
     pages = LivePages(shown, _received(requests), ask, has_clients=has_clients)
     send_again = None if shown.address is None else pages.send_again
     async with trio.open_nursery() as nursery:
-        place = Place(listeners, token, link)
+        place = UiEndpoint(listeners, token, link)
         nursery.start_soon(partial(serve_page, pages, place, *pages.reads, send_again=send_again))
         await trio.lowlevel.wait_readable(0)
         nursery.cancel_scope.cancel()

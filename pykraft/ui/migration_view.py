@@ -9,7 +9,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.formatting import clock
 from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
-from pykraft.ui.present import Lag, Present, ZooKeeperView
+from pykraft.ui.present import Lag, LiveState, ZooKeeperView
 from pykraft.ui.tracks import Election
 
 DATA_MAX: Final = 400
@@ -26,7 +26,7 @@ _VERDICTS: Final = {
 _TONES: Final = {StageState.BLOCKED: "bad", StageState.WAITING: "warn", StageState.UNKNOWN: "quiet"}
 
 
-def migration(image: MetadataImage, elections: Sequence[Election], present: Present | None) -> Iterator[Node]:
+def migration(image: MetadataImage, elections: Sequence[Election], present: LiveState | None) -> Iterator[Node]:
     """Render the migration tab. `present` is the controller's live state; None for a past offset or a stored log."""
     found = _stages(image, elections, present)
     yield e("p", _VERDICTS[verdict(found)], class_="verdict")
@@ -40,7 +40,7 @@ def migration(image: MetadataImage, elections: Sequence[Election], present: Pres
         yield from _compared(present.zookeeper)
 
 
-def _stages(image: MetadataImage, elections: Sequence[Election], present: Present | None) -> list[StageStatus]:
+def _stages(image: MetadataImage, elections: Sequence[Election], present: LiveState | None) -> list[StageStatus]:
     quorum = None if present is None else present.quorum
     zookeeper = None if present is None or present.zookeeper is None else present.zookeeper.facts
     if quorum is not None:

@@ -73,7 +73,7 @@ class Lag(NamedTuple):
     records: int
 
 
-class Present(NamedTuple):
+class LiveState(NamedTuple):
     """A controller's live state.
 
     `quorum` is None if the controller is not the leader. `zookeeper` is None unless a migration is being viewed.
@@ -84,12 +84,12 @@ class Present(NamedTuple):
     lags: Sequence[Lag] = ()
 
 
-Look: TypeAlias = Callable[[Node], Awaitable[Present]]
-Ask: TypeAlias = Callable[[Look], Present | None]
+StateQuery: TypeAlias = Callable[[Node], Awaitable[LiveState]]
+QueryRunner: TypeAlias = Callable[[StateQuery], LiveState | None]
 """Runs a query in the controller's event loop, from another thread. Returns None if the controller is unavailable."""
 
 
-def ask_of(node: Node) -> Callable[[Look], Present]:
+def query_runner(node: Node) -> Callable[[StateQuery], LiveState]:
     """Return a function with which other threads can query a node. Call this in the node's event loop."""
     token = trio.lowlevel.current_trio_token()
     return lambda look: trio.from_thread.run(look, node, trio_token=token)
@@ -98,15 +98,15 @@ def ask_of(node: Node) -> Callable[[Look], Present]:
 class Watch:
     """Polls a running controller's live state for the UI."""
 
-    def __init__(self, ask: Ask) -> None:
+    def __init__(self, ask: QueryRunner) -> None:
         self._ask = ask
         self.version = 0
-        self._present: Present | None = None
+        self._present: LiveState | None = None
         self._lags: deque[Lag] = deque(maxlen=LAGS_KEPT_MAX)
         self._shown_s = float("-inf")
         self._zookeeper_due_s = 0.0
 
-    def present(self) -> Present | None:
+    def present(self) -> LiveState | None:
         """Return the controller's latest live state, or None if it has yet to be polled.
 
         The call also records that a page is showing the state.
@@ -141,13 +141,13 @@ class Watch:
         on_more()
 
 
-async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> Present:
+async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> LiveState:
     """Return a node's live state. Without `is_shown`, skip the quorum; without `reads_zookeeper`, skip the znodes."""
     migration = node.migration
     lags = [] if migration is None else [Lag(node.services.now_ms(), migration.metrics.zk_write_behind_lag)]
     quorum = await _quorum(node) if is_shown else None
     zookeeper = None if migration is None or not reads_zookeeper else await _zookeeper(node, migration)
-    return Present(quorum, zookeeper, lags)
+    return LiveState(quorum, zookeeper, lags)
 
 
 async def _quorum(node: Node) -> PartitionData | None:

@@ -22,7 +22,7 @@ Read: TypeAlias = Callable[[Callable[[], None]], None]
 """A function that fills a page in a background thread, and calls its argument whenever there is new content."""
 
 
-class Place(NamedTuple):
+class UiEndpoint(NamedTuple):
     """The listening sockets and URL of the UI. On a non-loopback address, the URL includes an access token."""
 
     listeners: list[trio.SocketListener]
@@ -30,7 +30,7 @@ class Place(NamedTuple):
     link: str
 
     @classmethod
-    async def at(cls, host: str, port: int) -> Place:
+    async def at(cls, host: str, port: int) -> UiEndpoint:
         """Listen on an address; port 0 takes a free one. Raises ListenError."""
         listeners = await bind(host, port)
         port = listeners[0].socket.getsockname()[1]
@@ -39,7 +39,7 @@ class Place(NamedTuple):
         return cls(listeners, token, link)
 
 
-async def serve_page(page: Page, place: Place, *reads: Read, send_again: SendAgain | None = None) -> None:
+async def serve_page(page: Page, place: UiEndpoint, *reads: Read, send_again: SendAgain | None = None) -> None:
     """Serve a page until cancelled."""
     changes = Changes()
     async with trio.open_nursery() as nursery:

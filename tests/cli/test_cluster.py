@@ -208,7 +208,7 @@ main(sys.argv[1:])
         modules = set(running.line().split())
     assert "pykraft.testing.cluster_handle" in modules
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing"]
-    packages = ["conformance", "lab", "ui.beside", "server.migration", "testing.chaos.run"]
+    packages = ["conformance", "lab", "ui.page_process", "server.migration", "testing.chaos.run"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
 
 

@@ -111,7 +111,7 @@ def test_the_elections_page_shows_the_leader_and_who_voted_for_it(kraft_quorum: 
 
 
 def test_a_hanging_ui_process_is_killed_at_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(beside, "END_S_MAX", 0.1)
+    monkeypatch.setattr(page_process, "END_S_MAX", 0.1)
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"], stdin=subprocess.PIPE) as process:
         beside.end(process)
         assert process.returncode == -signal.SIGKILL
