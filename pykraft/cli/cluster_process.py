@@ -56,7 +56,7 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
         if options.ui is None:
             await run(emit)
         else:
-            from pykraft.ui.beside import Shown, run_with_pages
+            from pykraft.ui.page_process import Shown, run_with_pages
 
             broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
             shown = Shown("pykraft", directory / str(first_controller_id(broker_ids)))

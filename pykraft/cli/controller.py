@@ -270,7 +270,7 @@ async def _serve(options: argparse.Namespace, config: ControllerConfig, settings
         if options.ui is None:
             await run_node_with(emit)
             return
-        from pykraft.ui.beside import Shown, run_with_pages
+        from pykraft.ui.page_process import Shown, run_with_pages
 
         shown = Shown(f"controller {config.node_id}", nodes[0][0].data_directory)
         await run_with_pages(shown, options.ui, journal, run_node_with, emit)

@@ -593,13 +593,13 @@ class Handle(SetUpCalls):
         >>> c.ui()
         >>> breakpoint()
         """
-        from pykraft.ui.beside import Shown, show_beside
+        from pykraft.ui.page_process import Shown, start_page_process
         from pykraft.ui.serve import UiEndpoint, open_in_browser
 
         thread = self._group.wait_available()
         place = thread.call(lambda _: UiEndpoint.at("127.0.0.1", 0))
         shown = Shown(f"controller {thread.config.node_id}", thread.data_directory, thread.address)
-        show_beside(place, shown, self.journal, thread.call, self._page_of_clients())
+        start_page_process(place, shown, self.journal, thread.call, self._page_of_clients())
         open_in_browser(place.link)
         return place.link
 

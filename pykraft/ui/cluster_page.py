@@ -32,9 +32,9 @@ from pykraft.ui.change_list import AROUND, ChangeList
 from pykraft.ui.comparison import comparison, end, start
 from pykraft.ui.elements import Element, Node, e
 from pykraft.ui.grid import Cluster, Kept, forget, grid
+from pykraft.ui.live_state import LiveState
 from pykraft.ui.migration_view import migration
 from pykraft.ui.page import Reading, View, hidden, time_line
-from pykraft.ui.present import LiveState
 from pykraft.ui.problems import diagnosis
 from pykraft.ui.replicas import replicas
 from pykraft.ui.tables import TABLES, Moment, table

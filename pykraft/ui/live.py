@@ -17,12 +17,12 @@ from pykraft.journal.request import Request
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.transport import BlockingConnection, FrameError
 from pykraft.ui import clients_page
-from pykraft.ui.beside import Shown
 from pykraft.ui.clients_view import ClientsView
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.conversation_page import ConversationPage
+from pykraft.ui.live_state import LiveState, QueryRunner, StateQuery, Watch
 from pykraft.ui.page import Page, Reading, View
-from pykraft.ui.present import LiveState, QueryRunner, StateQuery, Watch
+from pykraft.ui.page_process import Shown
 from pykraft.ui.serve import Read, UiEndpoint, serve_page
 
 ANSWER_WAIT_S: Final = 2.0

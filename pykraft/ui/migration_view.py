@@ -9,7 +9,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.formatting import clock
 from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, stages, verdict
 from pykraft.ui.elements import Element, Node, e, shortened
-from pykraft.ui.present import Lag, LiveState, ZooKeeperView
+from pykraft.ui.live_state import Lag, LiveState, ZooKeeperView
 from pykraft.ui.tracks import Election
 
 DATA_MAX: Final = 400

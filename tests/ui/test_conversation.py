@@ -17,10 +17,10 @@ from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRe
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.transport import KafkaRequest
 from pykraft.ui import conversation_page
-from pykraft.ui.beside import dealt_with
 from pykraft.ui.conversation_page import ConversationPage
 from pykraft.ui.elements import to_html
 from pykraft.ui.page import Reading
+from pykraft.ui.page_process import completed_requests
 from tests.journal.frames import exchange
 from tests.log_tools.samples import DATA
 
@@ -67,7 +67,7 @@ def test_a_request_is_listed_only_once_it_has_completed() -> None:
         first, second, third = [*read_journal(stream, str(JOURNAL))][:3]
     took_s, second.duration_s = second.duration_s, None
     kept = [first, second]
-    found = dealt_with(kept)
+    found = completed_requests(kept)
     assert [next(found), next(found)] == [[first], []]
     kept.append(third)
     assert next(found) == [third]

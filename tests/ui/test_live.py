@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
 from pykraft.testing import Quorum
-from pykraft.ui import beside
+from pykraft.ui import page_process
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.live import LivePages
 from tests.support.command import started
@@ -113,7 +113,7 @@ def test_the_elections_page_shows_the_leader_and_who_voted_for_it(kraft_quorum: 
 def test_a_hanging_ui_process_is_killed_at_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_process, "END_S_MAX", 0.1)
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"], stdin=subprocess.PIPE) as process:
-        beside.end(process)
+        page_process.end(process)
         assert process.returncode == -signal.SIGKILL
 
 
@@ -134,7 +134,7 @@ def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token
 
 
 def test_a_view_built_during_an_update_keeps_the_older_version_number(tmp_path, monkeypatch):
-    pages = LivePages(beside.Shown("controller 1", tmp_path), iter(()), lambda look: None)
+    pages = LivePages(page_process.Shown("controller 1", tmp_path), iter(()), lambda look: None)
     show = ClusterPage.show
 
     def show_while_news_arrive(page, query):

@@ -88,7 +88,7 @@ async def serve(options: argparse.Namespace) -> None:
             if options.ui is None:
                 nursery.start_soon(run, emit)
             else:
-                from pykraft.ui.beside import Shown, run_with_pages
+                from pykraft.ui.page_process import Shown, run_with_pages
 
                 nursery.start_soon(
                     run_with_pages, Shown("replay", directory / "served"), options.ui, journal, run, emit

@@ -27,7 +27,7 @@ from pykraft.journal.request import Request
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.ui.clients_view import ClientsView
-from pykraft.ui.present import QueryRunner, query_runner
+from pykraft.ui.live_state import QueryRunner, query_runner
 from pykraft.ui.serve import UiEndpoint
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class Shown(NamedTuple):
     address: str | None = None
 
 
-def show_beside(
+def start_page_process(
     place: UiEndpoint, shown: Shown, journal: Iterable[Request], ask: QueryRunner, clients: Clients | None = None
 ) -> subprocess.Popen[bytes]:
     """Start the web UI in a child process, and hand it the listening sockets.
@@ -83,7 +83,7 @@ def _send(
     The clients' data goes first, since it has the topic names.
     """
     try:
-        for requests in dealt_with(journal):
+        for requests in completed_requests(journal):
             if clients is not None and (view := clients()) is not None:
                 pipe.send(view)
             pipe.send(requests)
@@ -93,7 +93,7 @@ def _send(
             log.warning("the UI process exited with code %d; the controller keeps running", process.returncode)
 
 
-def dealt_with(journal: Iterable[Request]) -> Iterator[list[Request]]:
+def completed_requests(journal: Iterable[Request]) -> Iterator[list[Request]]:
     """Poll the journal on each iteration, and yield a list of the newly completed or abandoned requests."""
     first, sent = 0, set[int]()
     while True:
@@ -166,7 +166,7 @@ async def run_with_pages(
         nonlocal ask, process
         ask = query_runner(node)
         if process is None:
-            process = show_beside(place, shown, journal, lambda look: ask(look), clients)
+            process = start_page_process(place, shown, journal, lambda look: ask(look), clients)
 
     try:
         await run(report, on_start)
