@@ -26,6 +26,16 @@ RENAMED = {
         "pykraft.migration_tools.orchestrator.failover:brokers_not_following"
     ),
     "pykraft.conformance.endpoint.connection_cases:CASES": "pykraft.conformance.endpoint.fixed_cases:CASES",
+    "pykraft.server.refusals:Refusals": "pykraft.server.join_failures:JoinFailureReporter",
+    "pykraft.controller.heartbeats:Wish": "pykraft.controller.heartbeats:RequestedState",
+    "pykraft.controller.heartbeats:HEARTBEAT_MOVES": "pykraft.controller.heartbeats:HEARTBEAT_TRANSITIONS",
+    "pykraft.controller.heartbeats:EXPIRY_MOVES": "pykraft.controller.heartbeats:EXPIRY_TRANSITIONS",
+    "pykraft.conformance.endpoint.generator.episodes:Step": (
+        "pykraft.conformance.endpoint.generator.episodes:SentRequest"
+    ),
+    "pykraft.conformance.endpoint.trees:Difference": "pykraft.conformance.endpoint.trees:FieldDifference",
+    "pykraft.ui.beside": "pykraft.ui.page_process",
+    "pykraft.ui.beside:dealt_with": "pykraft.ui.page_process:completed_requests",
 }
 """Today's name for each former one, as `MODULE` or `MODULE:NAME`."""
 
