@@ -133,7 +133,7 @@ def fence(handle: Handle, arguments: Fencing) -> None:
 
 @SET_UP.add("POST /unfence", example={"broker": 2})
 def unfence(handle: Handle, arguments: OneBroker) -> None:
-    """Undo `/fence` with `hold`, so that the next heartbeat of the `broker` unfences it."""
+    """End the `hold` of an earlier `/fence`, so that the next heartbeat of the `broker` unfences it."""
     handle.unfence(arguments.broker)
 
 
