@@ -34,7 +34,7 @@ def read(data):
         ({"flags": CONTROL_ATTRIBUTE, "key": b"\0\1\0\2"}, Irregularity.CONTROL_KEY),
     ],
 )
-def test_an_irregular_batch_is_read_and_noted(fields, kind):
+def test_an_irregular_batch_is_decoded_and_its_irregularity_is_recorded(fields, kind):
     assert read(batch(VALUES) + batch(VALUES, offset=2, **fields)) == ([VALUES, VALUES], {kind})
 
 
@@ -43,7 +43,7 @@ def test_a_last_batch_that_is_cut_off_is_left_for_the_next_fetch():
 
 
 @pytest.mark.parametrize("data", [batch(VALUES)[:-1] + b"\1", batch([b""]), batch(VALUES)[:-3], batch(VALUES, flags=7)])
-def test_a_batch_that_kafka_cannot_read_is_corrupt(data):
+def test_a_batch_that_kafka_cannot_read_raises_corrupt_batch_error(data):
     with pytest.raises(CorruptBatchError):
         read(data)
 

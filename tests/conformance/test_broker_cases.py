@@ -59,7 +59,7 @@ async def test_a_broker_without_produce_skips_the_cases_that_need_it(tmp_path, m
     assert [each.title for each in causes(results)] == ["Produce is missing"]
 
 
-async def test_a_cases_rules_ignore_requests_for_the_topic_of_an_earlier_case(
+async def test_fault_rules_of_a_case_ignore_requests_for_the_topic_of_an_earlier_case(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     async with Broker.started(Settings(SimulatedProcess(nursery, str(RELEASE)), tmp_path, RELEASE)) as target:
@@ -83,14 +83,14 @@ async def test_a_zookeeper_mode_broker_can_be_killed_before_the_kraft_controller
 
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
-def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
+def test_each_broker_case_fails_with_its_mutant(tmp_path: Path, group: Group[Any]) -> None:
     assert_mutants_are_found(tmp_path, group)
 
 
 @pytest.mark.nightly
 @pytest.mark.expiry
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
-def test_every_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(tmp_path, group):
+def test_each_broker_case_fails_with_its_mutant_under_the_default_timeouts(tmp_path, group):
     """Any failure symptom is accepted, since it depends on whether the suite or the broker times out first."""
     defaults = RESPONSE_TIMEOUT_S, QUIET_PERIOD_S
     problems = at_once((partial(mutant_problems, tmp_path, case, defaults) for case in group), width=2)

@@ -58,11 +58,11 @@ async def test_equivalent_znode_spellings_are_read_as_equal(usual, other):
         user("a%40b", producer_byte_rate=str(2**63 - 1)) | user("a@b"),
     ],
 )
-async def test_a_quota_that_a_broker_would_misread_is_read_as_different(other):
+async def test_a_quota_znode_that_a_broker_would_misread_does_not_equal_the_correct_one(other):
     assert await read(user("a%40b", producer_byte_rate=str(2**63 - 1))) != await read(other)
 
 
-def test_each_form_of_a_notification_names_its_subject():
+def test_the_changed_entity_is_parsed_from_config_and_acl_change_notifications():
     assert announced_entity({"version": 1, "entity_type": "clients", "entity_name": "a:1"}) == "clients/a%3A1"
     assert announced_entity({"version": 2, "entity_path": "users/<default>", "note": ""}) == "users/<default>"
     assert announced_resource("Topic:a:b") == announced_resource("TOPIC:a:b") == "LITERAL TOPIC:a:b"

@@ -50,7 +50,7 @@ def test_the_command_exits_0_for_a_pass_1_for_a_failure_and_2_for_an_error(
 
 
 @pytest.mark.integration
-def test_a_client_listener_is_refused_before_any_case(controller, capsys):
+def test_the_controller_suite_refuses_a_broker_address_before_running_any_case(controller, capsys):
     with pykraft.testing.cluster(brokers=1) as cluster:
         broker = cluster.bootstrap_servers
         for addresses in broker, f"{controller.address},{broker}":
@@ -129,7 +129,9 @@ def test_the_matrix_command_renders_reports_as_a_table_html_or_json(
 
 
 @pytest.mark.integration
-def test_a_broker_is_started_as_a_process(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_broker_suite_starts_the_given_command_and_runs_its_cases_against_that_process(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     program = str(Path(__file__).with_name("broker_process.py"))
     command = "--", sys.executable, program, "{properties}"
     cases = "--case", "B-REG-01", "--case", "B-SHD-03", "--case", "B-FET-01"
@@ -253,7 +255,7 @@ def test_replaying_a_truncated_recording_shows_no_difference(controller, tmp_pat
 
 @pytest.mark.parametrize("flag", ["--bootstrap-controller", "--bootstrap", "--bootstrap-server"])
 @pytest.mark.parametrize("prefix", ["CONTROLLER://", "1@"])
-def test_an_address_with_a_prefix_is_refused_with_advice(flag, prefix, capsys):
+def test_an_address_prefixed_with_a_listener_name_or_node_id_is_refused_with_advice(flag, prefix, capsys):
     with pytest.raises(SystemExit, match="2"):
         main.parse(["conformance", "controller", flag, f"{prefix}127.0.0.1:9093"])
     assert f"leave out {prefix}" in capsys.readouterr().err

@@ -85,7 +85,7 @@ def test_the_report_mentions_a_set_up_error_in_the_background_run(controller):
     assert "UNKNOWN_SERVER_ERROR" in result.reason
 
 
-def test_the_report_names_a_session_that_could_not_be_checked(controller):
+def test_the_result_says_if_session_expiry_could_not_be_checked(controller):
     asked_for_fencing = set()
 
     def keep_fenced(request, response):

@@ -47,7 +47,7 @@ async def test_a_known_failure_that_now_passes_fails_the_run(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("case_id", ["C-ELE-09", "C-MIG-40"])
-def test_a_listed_case_that_passes_since_its_rule_was_relaxed_is_a_warning(case_id: str) -> None:
+def test_a_known_failure_that_passes_because_its_rule_was_relaxed_gets_the_verdict_warn(case_id: str) -> None:
     cases = {case.id: case for group in all_groups() for case in group}
     passed = result(cases[case_id], Verdict.PASS)
     KnownFailures({case_id: ""}, is_strict=True).apply(passed)
@@ -83,7 +83,7 @@ async def test_rewrite_known_updates_the_list_and_keeps_the_users_notes(tmp_path
     assert path.read_text() == f"{known.HEADER} 1\nC-MUP-02  # my own words\nC-MUP-07\n", "what did not run stays"
 
 
-async def test_the_bundled_list_applies_only_to_kafka_and_tolerates_passes(
+async def test_bundled_known_failures_apply_only_to_kafka_and_may_pass_without_failing_the_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(known, "KNOWN", tmp_path)
@@ -109,7 +109,7 @@ def test_rewriting_known_failures_keeps_a_case_that_ended_with_a_suite_error(tmp
 
 
 @pytest.mark.parametrize("header", ["", "# format 2: a comment of the user's\n", f"{known.HEADER} 1\r\n", "\ufeff"])
-def test_a_file_without_a_version_has_version_1(tmp_path, header):
+def test_a_known_failures_file_loads_with_or_without_a_version_header(tmp_path, header):
     path = tmp_path / "known.txt"
     path.write_text(f"{header}C-MUP-02  # why\n", "utf-8")
     assert KnownFailures.of_file(path).listed == {"C-MUP-02": "why"}

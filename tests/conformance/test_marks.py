@@ -16,7 +16,7 @@ def test_a_differing_field_is_highlighted_in_the_last_message_with_the_reported_
     assert marks(messages, [row]) == {(1, "topics", 1, "errorCode"): row}
 
 
-def test_rows_for_the_same_field_are_matched_to_messages_in_order():
+def test_repeated_comparisons_of_one_field_are_matched_to_the_messages_in_order():
     rows = [compared("errorCode", *each) for each in [(0, 0, "a"), (37, 0, "b"), (38, 38, "c")]]
     assert marks([response(0), response(0), response(0), response(38)], rows) == {
         (2, "topics", 0, "errorCode"): rows[1]

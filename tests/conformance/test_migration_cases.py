@@ -206,7 +206,7 @@ def test_a_stale_offset_in_the_migration_znode_after_an_election_fails_its_case(
     assert "kraft_metadata_offset" in "\n".join(details(offset, ""))
 
 
-def test_a_claim_may_add_more_than_one_to_the_controller_epoch():
+def test_the_takeover_case_passes_if_the_zookeeper_controller_epoch_rises_by_more_than_one():
     zookeeper = FakeZooKeeper()
     with only_steps(["C-MIG-06"]), migrating(zookeeper, RELEASE) as c:
         for _ in range(6):
@@ -237,7 +237,7 @@ def test_each_migration_case_passes_when_run_alone_against_a_correct_controller(
 
 
 @pytest.mark.parametrize("error", [None, "UNKNOWN_SERVER_ERROR"])
-def test_the_acls_of_the_cluster_are_deleted_at_the_end_or_the_user_is_warned(error, caplog):
+def test_the_suite_deletes_its_cluster_acls_at_the_end_and_warns_if_that_fails(error, caplog):
     zookeeper = FakeZooKeeper()
     chosen = [each for each in steps.STEPS if each.case.id in ("C-MIG-01", "C-MIG-06", "C-MIG-21", "C-MIG-45")]
     with patch.object(steps, "STEPS", chosen), migrating(zookeeper, RELEASE) as c:
@@ -252,7 +252,7 @@ def test_the_acls_of_the_cluster_are_deleted_at_the_end_or_the_user_is_warned(er
 
 
 @pytest.mark.parametrize(("after", "is_warned"), [("C-MIG-01", True), ("C-MIG-21", False)])
-def test_an_interrupted_run_deletes_the_acl_for_every_user_or_warns(after, is_warned, caplog):
+def test_an_interrupted_run_deletes_its_wildcard_acl_or_warns_about_it(after, is_warned, caplog):
     async def interrupt(_):
         raise KeyboardInterrupt
 
@@ -328,7 +328,7 @@ def test_migration_cases_that_need_an_election_are_skipped_without_the_disruptiv
     assert {each.name: each.works for each in abilities(results)}["migrate from ZooKeeper"] is None
 
 
-def test_a_zookeeper_that_holds_a_cluster_is_left_alone():
+def test_a_migration_case_is_skipped_if_zookeeper_already_holds_a_cluster():
     zookeeper = small_zookeeper()
     with pykraft.testing.controller(release=str(RELEASE), zookeeper=zookeeper) as c:
         (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-56"], RESPONSE_TIMEOUT_S)
@@ -337,7 +337,7 @@ def test_a_zookeeper_that_holds_a_cluster_is_left_alone():
     assert sorted(trio.run(get_children, zookeeper.connect(), "/brokers/topics")) == sorted(TOPICS)
 
 
-def test_a_controller_without_dual_writes_cannot_migrate():
+def test_a_controller_without_dual_writes_is_reported_as_unable_to_migrate():
     results = with_mutant(defect("never_writes"), ["C-MIG-35", "C-MIG-40", "C-MIG-45"], *QUICK)
     assert {each.verdict for each in results} == {Verdict.FAIL}
     assert {each.name: each.works for each in abilities(results)} == {

@@ -133,7 +133,7 @@ def test_a_broker_that_breaks_part_of_a_rule_fails_that_rules_case(tmp_path, mut
     assert_mutants_are_found(tmp_path, altered)
 
 
-def test_a_broker_that_applies_its_whole_log_at_a_restart_fails(tmp_path, monkeypatch):
+def test_a_broker_that_applies_uncommitted_metadata_after_a_restart_fails_the_fetch_case(tmp_path, monkeypatch):
     async def applies_all(fetcher, run=MetadataFetcher.run):
         log = fetcher._broker.metadata_log
         if log.end_offset > log.high_watermark:
@@ -147,7 +147,9 @@ def test_a_broker_that_applies_its_whole_log_at_a_restart_fails(tmp_path, monkey
     assert [row.field for row in result.rows] == ["BrokerHeartbeatRequest.currentMetadataOffset"]
 
 
-def test_a_broker_that_registers_as_another_incarnation_at_the_next_leader_fails(tmp_path, monkeypatch):
+def test_a_broker_that_changes_its_incarnation_id_for_a_new_controller_fails_the_registration_case(
+    tmp_path, monkeypatch
+):
     async def register(lifecycle, connection, register=BrokerLifecycle._register):
         if first_controllers.setdefault(lifecycle, lifecycle._broker.controller) != lifecycle._broker.controller:
             lifecycle._identity.incarnation = bytes(range(16))
@@ -173,7 +175,7 @@ def test_an_injected_response_delay_does_not_count_towards_the_brokers_timeout(t
     assert result.verdict == "pass"
 
 
-def test_the_transient_errors_of_a_registration_are_those_that_kafka_returns(tmp_path, caplog):
+def test_the_registration_retry_case_does_not_inject_coordinator_load_in_progress(tmp_path, caplog):
     (result,) = trio.run(run_cases, tmp_path, "B-REG-07").results
     assert result.verdict == "pass"
     assert "COORDINATOR_LOAD_IN_PROGRESS" not in caplog.text

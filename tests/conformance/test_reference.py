@@ -25,7 +25,7 @@ def report_file(directory, kind, name="mine"):
 
 
 @pytest.mark.parametrize("kind", ["controllers", "brokers", "zk-brokers"])
-def test_against_selects_kafkas_results_for_the_same_kind_of_target(tmp_path, capsys, kind):
+def test_the_against_flag_selects_kafkas_results_for_the_same_kind_of_target(tmp_path, capsys, kind):
     path, failed = report_file(tmp_path, kind)
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--json"]) == 0
     rows = {row["id"]: row["verdicts"] for row in map(json.loads, capsys.readouterr().out.splitlines())}
@@ -35,7 +35,7 @@ def test_against_selects_kafkas_results_for_the_same_kind_of_target(tmp_path, ca
 
 
 @pytest.mark.integration
-def test_the_page_separates_the_reports_failures_from_kafkas(tmp_path):
+def test_the_html_matrix_shows_the_targets_failures_separately_from_kafkas_failures(tmp_path):
     report = reference.load_reference("controllers", "kafka-3.9.1")
     for each in report.cases:
         each.verdict = Verdict.FAIL if each.id == "C-HB-03" else Verdict.PASS
@@ -49,7 +49,7 @@ def test_the_page_separates_the_reports_failures_from_kafkas(tmp_path):
     assert page.index('class="legend"') < page.index("<table")
 
 
-def test_against_all_adds_each_release_with_results_once(tmp_path, capsys):
+def test_matrix_against_all_adds_one_column_for_each_kafka_release_with_results(tmp_path, capsys):
     path, _ = report_file(tmp_path, "zk-brokers")
     assert main.main(["conformance", "matrix", path, "--against", "kafka-3.9.1", "--against", "all"]) == 0
     assert capsys.readouterr().out.startswith("| | mine | kafka-3.4.1 | kafka-3.7.2 | kafka-3.9.1 |\n")
@@ -78,7 +78,7 @@ def test_the_differing_field_is_highlighted_for_a_stored_result_without_comparis
     )
 
 
-def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_bytes():
+def test_a_bundled_report_loads_with_case_titles_and_serializes_back_to_the_same_bytes():
     report = reference.load_reference("brokers", "kafka-3.9.1")
     assert all(each.title and each.source for each in report.cases)
     stored = reference.path_of("brokers", "kafka-3.9.1").read_bytes()

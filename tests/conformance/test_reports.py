@@ -89,7 +89,7 @@ async def test_the_report_notes_the_first_failure_of_a_case_that_was_retried(
     assert capsys.readouterr().out.count(f"Note: C-TMP-01 ran again because {why}") == noted
 
 
-async def test_an_error_that_repeats_is_not_noted_as_discarded(tmp_path):
+async def test_a_case_that_raises_on_every_attempt_is_an_error_without_a_retry_note(tmp_path):
     group, path = Group[Nothing]("C-TMP", "of a test"), tmp_path / "report.json"
 
     @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
@@ -101,7 +101,9 @@ async def test_an_error_that_repeats_is_not_noted_as_discarded(tmp_path):
     assert (load(path).cases[0].verdict, load(path).notes) == ("error", [])
 
 
-async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_json_mode_prints_only_the_report_to_stdout_and_the_summary_to_stderr(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = await report_to(tmp_path, json=True)
     printed = capsys.readouterr()
     assert printed.out == path.read_text()
@@ -116,7 +118,7 @@ async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFix
     assert [(each.to, each.hex) for each in failed.wire] == [("target", "0000000178"), ("suite", "")]
 
 
-async def test_junit_xml_has_the_right_element_for_each_verdict(tmp_path: Path) -> None:
+async def test_junit_xml_marks_failed_and_skipped_cases_and_puts_warnings_in_system_out(tmp_path: Path) -> None:
     path = tmp_path / "junit.xml"
     await report_to(tmp_path, junit_xml=path)
     root = ET.parse(path).getroot()
@@ -185,7 +187,7 @@ async def test_a_gzipped_report_loads_and_other_json_is_refused(tmp_path: Path) 
         load(path)
 
 
-async def test_a_damaged_report_is_named(tmp_path: Path) -> None:
+async def test_loading_a_damaged_gzip_report_raises_an_error_with_the_file_name(tmp_path: Path) -> None:
     data = bytearray(gzip.compress((await report_to(tmp_path)).read_bytes()))
     data[20:40] = bytes(20)
     path = tmp_path / "damaged.json.gz"
@@ -207,14 +209,14 @@ async def test_a_report_has_a_format_version(tmp_path, name, pack):
 
 
 @pytest.mark.parametrize("case_id", ["pages/C-MUP-01", "../../x", "..", "C-MUP-01\\n", "Index", "x" * 300])
-async def test_a_case_id_that_is_no_file_name_is_refused(tmp_path, case_id):
+async def test_a_report_is_refused_if_a_case_id_is_not_a_safe_file_name(tmp_path, case_id):
     path = await report_to(tmp_path)
     path.write_text(path.read_text().replace("C-MUP-01", case_id))
     with pytest.raises(UserFileError, match=r"cases\[0\].id"):
         load(path)
 
 
-async def test_the_matrix_has_the_current_titles_by_id(tmp_path):
+async def test_the_matrix_replaces_outdated_case_titles_with_the_current_ones(tmp_path):
     report = load(await report_to(tmp_path))
     report.groups = {"C-MUP": "an old group title"}
     report.cases[1].title = "an old title"

@@ -43,7 +43,7 @@ def test_page_generation_fails_for_a_case_group_missing_from_conformance_topics_
 
 
 @pytest.mark.integration
-def test_the_command_of_a_rule_selects_its_case_and_does_not_skip_it():
+def test_the_command_documented_for_each_rule_selects_its_case_with_all_required_flags():
     parser, groups = make_parser(["conformance"]), all_groups()
     load_all(parser)
     for case in CASES:

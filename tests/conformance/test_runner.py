@@ -46,7 +46,9 @@ async def test_skipped_cases_say_why() -> None:
         (Selection(skip=["C-MUP-0[1-6]"]), ["07"]),
     ],
 )
-async def test_run_and_skip_take_ids_groups_and_patterns(selection: Selection, chosen: list[str]) -> None:
+async def test_cases_can_be_selected_and_skipped_by_id_group_or_glob_pattern(
+    selection: Selection, chosen: list[str]
+) -> None:
     selection.require([GROUP])
     assert list(await verdicts(selection)) == chosen
 

@@ -80,7 +80,7 @@ def assert_clean(results):
 
 
 @pytest.mark.parametrize("api", APIS if NIGHTLY else ["Envelope", "DescribeQuorum", "DeleteTopics"])
-def test_a_hidden_api_only_skips_the_cases_that_need_it(api):
+def test_cases_that_need_an_unadvertised_api_are_skipped_and_do_not_fail(api):
     with controller(without(api)) as c:
         results = results_of(c, users_of(api))
         assert api == "ApiVersions" or not c.requests(api)
@@ -96,7 +96,7 @@ OLDER = [(api_name(key), version) for key, (low, high) in RELEASE.apis.items() f
 
 
 @pytest.mark.parametrize(("api", "version"), OLDER if NIGHTLY else [("ApiVersions", 0), ("Fetch", 12)])
-def test_an_older_version_only_skips_the_cases_that_need_a_newer_one(api, version):
+def test_cases_that_need_a_newer_api_version_are_skipped_and_do_not_fail(api, version):
     key = api_key(api)
     # Only an older metadata.version accepts a registration without LogDirs.
     options = {"inter_broker_protocol_version": "3.6"} if key == ApiKey.BROKER_REGISTRATION and version < 2 else {}
@@ -106,7 +106,7 @@ def test_an_older_version_only_skips_the_cases_that_need_a_newer_one(api, versio
     assert all(name.startswith(f"{api} v") for each in results for name in each.missing)
 
 
-def test_a_controller_with_only_api_versions_and_fetch_gets_log_cases_and_a_list_of_missing_apis(tmp_path, capsys):
+def test_a_fetch_only_controller_is_reported_as_serving_the_log_and_lacking_the_other_apis(tmp_path, capsys):
     path = tmp_path / "report.json"
     with controller({key: RELEASE.apis[key] for key in (ApiKey.API_VERSIONS, ApiKey.FETCH)}) as c:
         assert main.main(["conformance", "controller", "--bootstrap-controller", c.address, "--report", str(path)]) == 1
@@ -190,7 +190,7 @@ def test_cases_that_fail_on_the_same_registration_fault_are_grouped_under_one_ca
     assert (results[-1].verdict is Verdict.SKIP) == ("drop" in fault)
 
 
-def test_the_leader_is_found_by_fetch_among_followers():
+def test_the_suite_finds_the_quorum_leader_through_fetch_if_describe_quorum_is_missing():
     with pykraft.testing.quorum(release=str(RELEASE), seed=1) as q, ExitStack() as exits:
         nodes = sorted(q.controllers.values(), key=lambda each: each is q.leader)
         for node in nodes:

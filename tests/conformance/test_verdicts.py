@@ -48,7 +48,7 @@ def test_a_failure_has_one_comparison_row_for_each_request_with_an_unexpected_er
     ]
 
 
-def test_values_fit_into_json_and_have_no_secrets():
+def test_reported_values_are_json_serializable_and_omit_secrets():
     value = {("user", 1): {b"\0" * 16}, "scram": ScramCredentialUpsertion("u", 1, 4096, b"s" * 16, b"p"), "data": b"x"}
     assert msgspec.json.decode(msgspec.json.encode(plain(value))) == {
         "[user, 1]": ["AAAAAAAAAAAAAAAAAAAAAA"],
@@ -146,7 +146,7 @@ def test_failures_with_the_same_wrong_error_code_are_grouped_but_missing_validat
         ({"verdict": Verdict.SKIP, "reason": "--disruptive"}, Verdict.PASS, None, "needs --disruptive"),
     ],
 )
-def test_an_ability_is_claimed_only_if_its_main_case_passes_and_lists_other_failures(proof, detail, works, reason):
+def test_a_capability_is_reported_as_working_or_not_according_to_its_main_case(proof, detail, works, reason):
     [found] = abilities([result(CASES["C-REG-01"], **proof), result(CASES["C-REG-10"], detail)])
     assert (found.name, found.works, found.reason) == ("register a broker", works, reason)
 
@@ -161,7 +161,7 @@ def test_an_ability_is_claimed_only_if_its_main_case_passes_and_lists_other_fail
         ("shrink and expand an ISR", {"Z-STP-06": Verdict.PASS}, True),
     ],
 )
-def test_an_ability_from_release_0_2_0_is_reported_as_working_if_all_its_successors_work(name, verdicts, works):
+def test_a_capability_that_was_split_after_0_2_0_is_reported_as_working_if_all_its_parts_work(name, verdicts, works):
     found = abilities([result(CASES[id_], verdict) for id_, verdict in verdicts.items()])
     assert {each.name: each.works for each in found}[name] is works
 
@@ -181,7 +181,7 @@ def test_cases_that_fail_at_the_same_step_share_a_cause_even_if_different_fields
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]
 
 
-def test_abilities_depend_only_on_must_cases():
+def test_reported_capabilities_depend_only_on_must_level_cases():
     assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 

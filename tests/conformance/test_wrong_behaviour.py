@@ -100,7 +100,7 @@ def is_election(record):
     ],
     ids=lambda value: value if isinstance(value, str) and " the " in value else "",
 )
-def test_the_cases_that_miss_one_kind_of_record_share_a_cause(capsys, is_lost, cause, cases):
+def test_cases_that_fail_on_the_same_missing_record_type_are_grouped_under_one_cause(capsys, is_lost, cause, cases):
     with controller() as c:
         c.on("Fetch", change=without_records(is_lost), times=None)
         _, report, _ = run(c, capsys, cases)

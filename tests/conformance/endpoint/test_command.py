@@ -67,7 +67,7 @@ def test_a_target_that_dies_during_the_run_is_reported_as_unreachable(tmp_path, 
     assert (code, [each.title for each in report.causes]) == (1, [UNREACHABLE])
 
 
-def test_a_controller_as_target_is_refused_with_the_right_command(capsys):
+def test_a_controller_address_is_refused_with_advice_to_run_the_controller_suite(capsys):
     with controller() as target:
         assert main(["conformance", "endpoint", "--bootstrap-server", str(target.address)]) == 2
     assert "pykraft conformance controller" in capsys.readouterr().err
@@ -82,7 +82,7 @@ def test_a_difference_between_kafka_releases_does_not_fail_a_strict_run(tmp_path
     assert any(each.level == "KAFKA" and "3.9" in each.reason for each in report.cases)
 
 
-def test_a_secured_target_with_other_settings_passes(tmp_path):
+def test_a_sasl_ssl_broker_with_non_default_configs_passes(tmp_path):
     with cluster(1, security="sasl_ssl", message_max_bytes=3000, log_message_timestamp_type="LogAppendTime") as target:
         (config := tmp_path / "client.properties").write_text(properties_text(target.client_settings("java")))
         arguments = "--strict", "--case", "E-REC", "--command-config", config

@@ -53,7 +53,7 @@ def fetched(*sizes, value=b"v"):
     ("actual", "fields"),
     [(fetched(1, 2), []), (fetched(1), []), (fetched(), ["offset"]), (fetched(3, value=b"w"), ["value"])],
 )
-def test_fetch_may_return_other_batches_or_fewer_records_but_not_none(actual, fields):
+def test_a_fetch_response_may_rebatch_or_shorten_the_records_but_must_not_be_empty(actual, fields):
     view = View(message(K.FETCH, topics=[{"topic": "t", "partitions": [{}]}]), 12, "", 0, {})
     assert [each.field.rpartition(".")[2] for each in view.differences(fetched(3), actual)] == fields
 

@@ -146,7 +146,9 @@ OF_ONE_CLIENT = {
 
 
 @pytest.mark.parametrize("name", OF_ONE_CLIENT)
-def test_a_fault_that_stops_one_client_fails_and_names_that_client(run_with, monkeypatch, capsys, name):
+def test_a_fault_that_breaks_one_client_library_fails_the_run_and_the_report_names_the_library(
+    run_with, monkeypatch, capsys, name
+):
     fault, ability, client = OF_ONE_CLIENT[name]
     monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(fault, *SHORT, "--case", "E-REC", "--skip", "E-TXN")
@@ -270,7 +272,7 @@ def test_the_leader_address_case_is_skipped_without_node_endpoints(run_with):
     assert (code, [case.verdict for case in report.cases]) == (0, ["pass", "skip"])
 
 
-def test_connection_failures_that_affect_more_clients_come_first(run_with):
+def test_connection_failures_that_affect_more_clients_are_listed_first(run_with):
     def before(call):
         is_newer = call.key == K.API_VERSIONS and call.version > 4
         is_old = call.key == K.SASL_HANDSHAKE and call.version == 0

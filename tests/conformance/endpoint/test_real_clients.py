@@ -64,13 +64,13 @@ def test_a_generated_fault_can_change_a_response_field_that_was_left_at_its_defa
         ("request", Use("OffsetCommit", "9", "topics.partitions.committed_offset", "-")),
     ],
 )
-def test_a_target_that_stops_librdkafka_fails(tmp_path, how, use):
+def test_a_proxy_fault_that_breaks_librdkafka_fails_the_suite(tmp_path, how, use):
     found = verdict(Draw("librdkafka", how, use), tmp_path, real_clients.command_of("librdkafka", tmp_path))
     assert (found.code, found.is_claimed) == (1, False), found
 
 
 @pytest.mark.integration
-def test_a_target_that_renames_topics_cannot_be_tested(tmp_path):
+def test_the_suite_exits_2_if_metadata_responses_have_wrong_topic_names(tmp_path):
     draw = Draw("librdkafka", "response", Use("Metadata", "13", "topics.name", "-"))
     found = verdict(draw, tmp_path, real_clients.command_of("librdkafka", tmp_path))
     assert (found.code, found.is_claimed) == (2, False), found
@@ -80,7 +80,7 @@ def test_a_target_that_renames_topics_cannot_be_tested(tmp_path):
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @needs_go
-def test_generated_targets_that_stop_a_client_fail(tmp_path):
+def test_the_suite_fails_at_least_95_percent_of_random_proxy_faults_that_break_a_real_client(tmp_path):
     broken = [found for found in verdicts(tmp_path, seeds(120, nightly=120)) if found.step]
     failed = [found for found in broken if found.code]
     assert len(broken) >= 40

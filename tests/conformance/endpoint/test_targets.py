@@ -104,7 +104,7 @@ def test_a_full_run_passes_only_if_the_cases_denied_by_acls_are_explicitly_skipp
     assert code == expected
 
 
-def test_a_target_that_lists_and_rejects_list_offsets_0_is_reported(tmp_path):
+def test_a_target_that_advertises_but_rejects_list_offsets_v0_is_reported(tmp_path):
     with cluster(1) as target:
         target.on("ListOffsets", version=0, error="UNSUPPORTED_VERSION", times=None)
         _, report = run(tmp_path, target.bootstrap_servers, *QUICK, *RECORDS)
@@ -113,7 +113,7 @@ def test_a_target_that_lists_and_rejects_list_offsets_0_is_reported(tmp_path):
     assert ("ListOffsets" in cause.title, old_versions) == (True, [])
 
 
-def test_a_wrong_offset_in_list_offsets_0_fails(tmp_path):
+def test_a_wrong_offset_in_a_list_offsets_v0_response_fails_the_run(tmp_path):
     def shift(_request, response):
         for partition in (partition for topic in response.topics for partition in topic.partitions):
             partition.old_style_offsets = [offset + 1 for offset in partition.old_style_offsets]

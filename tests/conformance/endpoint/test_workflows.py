@@ -173,7 +173,7 @@ def test_the_member_recovery_case_passes_on_releases_where_a_fenced_member_canno
 
 
 @pytest.mark.integration
-def test_a_coordinator_that_accepts_a_protocol_of_only_one_member_fails(run_fixed):
+def test_a_coordinator_that_accepts_a_join_with_an_inconsistent_group_protocol_fails_the_case(run_fixed):
     with mutated(error(K.JOIN_GROUP, E.INCONSISTENT_GROUP_PROTOCOL, E.NONE)) as address:
         case = run_fixed(address, "E-GRP-00001")
     assert (case.verdict, case.got) == ("fail", "NONE")
