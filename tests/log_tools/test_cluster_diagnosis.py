@@ -67,7 +67,7 @@ def controller(key, level=21, incarnation=OLD):
     return RegisterControllerRecord(key, incarnation, features=features)
 
 
-def test_routine_operations_give_no_finding_and_list_the_checks(diagnosed, capsys):
+def test_routine_operations_give_no_finding_and_the_output_lists_what_was_checked(diagnosed, capsys):
     assert diagnosed(KAFKAS / "routine", 0) == {}
     assert main(["log", "diagnose", str(KAFKAS / "routine")]) == 0
     printed = capsys.readouterr().out
@@ -120,7 +120,7 @@ def test_capping_min_isr_at_the_replica_count_depends_on_the_leaders_release(lev
     assert ("under-min-isr" in diagnosed(log.path, code)) == bool(code)
 
 
-def test_stops_of_a_broker_that_leads_nothing_are_not_called_crashes(diagnosed):
+def test_stops_of_a_broker_that_leads_no_partition_are_not_reported_as_crashes(diagnosed):
     found = diagnosed(KAFKAS / "clean-stops", 0)
     assert (found["past-fencing"]["offset"], found["repeated-stops"]["offset"]) == (22, 31)
     assert "stopped or lost its session" in diagnosed(KAFKAS / "clean-stops", 1, "--until", 43)["fenced-broker"]["text"]
@@ -247,7 +247,7 @@ def test_no_upgrade_is_advised_before_every_voter_has_registered(log, diagnosed)
 
 
 @pytest.mark.integration
-def test_a_live_quorum_is_diagnosed_with_a_lost_voter_and_then_no_leader(capsys, monkeypatch):
+def test_diagnosing_a_live_quorum_reports_a_killed_voter_and_then_the_loss_of_the_leader(capsys, monkeypatch):
     with quorum(3, **STEADY_QUORUM) as q:
         words = "diagnose", "--bootstrap-controller", ",".join(each.address for each in q.controllers.values())
         leader = q.leader
@@ -293,7 +293,7 @@ def test_a_risk_alone_gives_exit_code_0(kind, log, diagnosed, monkeypatch):
     assert ([*diagnosed(log.path, 0)], KINDS[kind].level) == ([kind], RISK)
 
 
-def test_two_voters_an_unregistered_voter_and_an_empty_cluster_are_risks(tmp_path, diagnosed):
+def test_risks_are_reported_for_a_two_voter_quorum_an_unregistered_voter_and_an_empty_cluster(tmp_path, diagnosed):
     log = Log(tmp_path, brokers=())
     log.elect(100, voters=[100, 101])
     log.add(FeatureLevelRecord("metadata.version", 21), controller(100))
@@ -343,7 +343,7 @@ def test_many_stuck_reassignments_are_printed_as_one_problem_that_names_the_fenc
 
 
 @pytest.mark.parametrize(("kind", "fields"), [("under-replicated", {}), ("offline-partition", {"leader": -1})])
-def test_the_partitions_of_many_fenced_brokers_are_one_problem(kind, fields, tmp_path):
+def test_unhealthy_partitions_of_several_fenced_brokers_are_summarized_as_one_problem(kind, fields, tmp_path):
     log, fenced = Log(tmp_path, range(1, 7)), range(2, 7)
     log.add(*topic("a", *([1, key] for key in fenced)), *(broker(key, fenced=1) for key in fenced))
     log.add(*(change("a", n, isr=[key if fields else 1], **fields) for n, key in enumerate(fenced)))

@@ -38,7 +38,9 @@ def test_several_fenced_brokers_are_reported_on_one_line(capsys):
 
 
 @pytest.mark.parametrize(("incarnations", "kinds"), [("aaa", []), ("abc", ["failed-starts"])])
-def test_starts_are_counted_by_incarnation(incarnations, kinds, tmp_path):
+def test_repeated_registrations_count_as_failed_starts_only_with_different_incarnation_ids(
+    incarnations, kinds, tmp_path
+):
     log = Log(tmp_path)
     for epoch, each in enumerate(incarnations):
         log.add(register(4, fenced=True, epoch=epoch, incarnation_id=each.encode() * 16))
@@ -74,7 +76,7 @@ def test_a_longer_no_op_interval_in_a_new_epoch_is_not_an_outage(tmp_path):
 
 
 @pytest.mark.parametrize(("brokers", "has_hint"), [((1,), True), ((1, 2, 3), False)])
-def test_too_few_brokers_for_the_offsets_topic_are_only_a_hint(brokers, has_hint, tmp_path, capsys):
+def test_too_few_brokers_for_the_offsets_topic_give_a_hint_but_no_finding(brokers, has_hint, tmp_path, capsys):
     Log(tmp_path, brokers).add(*topic("a", [1]))
     assert (main(["log", "diagnose", str(tmp_path)]), found(tmp_path)) == (0, [])
     assert ("offsets.topic.replication.factor" in capsys.readouterr().out) == has_hint

@@ -53,7 +53,7 @@ def test_under_replicated_partitions_with_the_same_cause_are_printed_as_one_prob
     assert f"Assumed {MIN_ISR}=1" in printed
 
 
-def test_min_isr_comes_from_topic_leader_cluster_or_assumption(log):
+def test_min_isr_precedence_is_topic_then_leader_then_cluster_default_then_the_assumed_value(log):
     shrunk = log.add(change("a", 0, isr=[1]))
     [finding] = pykraft.open_log(log.path).diagnose(topic="a", min_insync_replicas=2)
     assert (finding.kind, finding.assumed) == ("under-min-isr", f"{MIN_ISR}=2")
@@ -96,7 +96,7 @@ def test_a_broker_fenced_three_times_in_quick_succession_is_reported_as_flapping
     assert found(log) == [("flapping-broker", 8)] * flaps
 
 
-def test_restarts_are_not_flapping(log):
+def test_controlled_restarts_are_not_reported_as_flapping(log):
     for epoch in range(3):
         log.add(broker(1, epoch, in_controlled_shutdown=1))
         stopped = log.add(broker(1, epoch, fenced=1))

@@ -101,7 +101,7 @@ def test_bulk_decoding_prints_the_same_for_damaged_records(tmp_path: Path) -> No
         assert dump_text(path, "3.9") == one_by_one(path, "3.9")
 
 
-def test_the_dumps_json_equals_that_of_to_json() -> None:
+def test_the_dumped_payload_of_each_record_matches_the_codecs_json_conversion() -> None:
     seen = set()
     for release in RELEASES:
         for batch in iter_batches(recorded(release)[0].read_bytes()):

@@ -9,7 +9,7 @@ from pykraft.testing import replay
 from tests.log_tools.logs import NOON_MS, Log, topic
 
 
-def test_the_time_of_a_change_that_is_older_than_the_first_batch_includes_that_change(tmp_path):
+def test_a_lookup_by_time_finds_a_change_whose_timestamp_precedes_the_first_batch(tmp_path):
     written = Log(tmp_path, brokers=[1])
     written.time_ms = NOON_MS - 1005
     written.add(*topic("early", [1]))

@@ -280,5 +280,5 @@ def test_a_payload_after_omitted_lines_does_not_inherit_the_preceding_offset(mar
 
 
 @pytest.mark.parametrize("stump", ['{"o', "| offs"])
-def test_a_line_that_was_cut_at_its_beginning_is_counted(stump, run):
+def test_a_line_truncated_after_a_few_characters_is_reported_as_a_record_without_an_offset(stump, run):
     assert "1 record(s) without an offset" in run([*grep("TOPIC_RECORD"), stump])[2]

@@ -64,7 +64,7 @@ def test_the_error_for_a_missing_partition_says_that_the_dump_is_an_excerpt(grep
         list(grep("TOPIC_RECORD").history(topic="orders", partition=1))
 
 
-def test_only_the_records_of_the_text_are_counted_and_exported(grep, tmp_path):
+def test_stats_and_export_cover_only_the_records_left_in_a_filtered_dump(grep, tmp_path):
     log, count = grep("PARTITION_CHANGE").reader, sum("PARTITION_CHANGE" in line for line in lines())
     types = {share.name: share.records for share in stats(log, Window()) if share.by == "type"}
     assert types == {"PARTITION_CHANGE_RECORD": count}
@@ -104,7 +104,7 @@ def without_no_ops(name, tmp_path):
     return open_log(tmp_path / name).reader
 
 
-def test_dumps_without_no_op_records_are_compared_and_that_assumption_is_named(tmp_path, capsys):
+def test_compare_assumes_that_gaps_in_dumps_are_no_op_records_and_says_so(tmp_path, capsys):
     names = ["behind", "successor"]
     whole = compare([open_log(DATA / "incident" / name).reader for name in names], names)
     found = compare([without_no_ops(name, tmp_path) for name in names], names)

@@ -83,7 +83,7 @@ def test_follow_moves_to_the_next_segment_after_the_current_one_is_deleted(log, 
 
 
 @pytest.mark.parametrize("replacements", [0, 2, 3], ids=["shorter", "same size", "longer"])
-def test_a_truncation_is_reported_and_its_replacement_follows(replacements, log, segment):
+def test_follow_reports_a_truncation_and_then_yields_the_new_records(replacements, log, segment):
     sizes = []
 
     def append():

@@ -171,7 +171,7 @@ def test_unsafe_archives_are_refused(log, tmp_path, run, monkeypatch, members, r
     assert not [*(tmp_path / "tmp").iterdir()]
 
 
-def test_no_part_of_a_cut_archive_is_taken_for_the_log(log, tmp_path, run):
+def test_a_truncated_archive_is_refused_instead_of_being_read_partially(log, tmp_path, run):
     parts = encoded()
     whole = tar(tmp_path / "a.tar", (SEGMENT, parts[0]), (segment_name(1), b"".join(parts[1:]))).read_bytes()
     packed = gzip.compress(whole)
@@ -181,7 +181,9 @@ def test_no_part_of_a_cut_archive_is_taken_for_the_log(log, tmp_path, run):
 
 
 @pytest.mark.parametrize("command", ["image", "dump", "verify"])
-def test_macos_metadata_and_zstandard_files_are_refused_by_name(log, tmp_path, run, command):
+def test_macos_metadata_and_zstandard_files_are_refused_with_an_error_that_names_the_format(
+    log, tmp_path, run, command
+):
     assert "macOS" in run(command, log / f"._{SEGMENT}", code=2)[1]
     (tmp_path / "a.zst").write_bytes(b"\x28\xb5\x2f\xfd" + bytes(99))
     assert "Zstandard format; unpack it" in run(command, tmp_path / "a.zst", code=2)[1]
@@ -240,7 +242,7 @@ def test_diff_finds_no_difference_between_a_snapshot_and_the_log_at_its_offset(l
 
 
 @pytest.mark.parametrize("name", [SEGMENT, segment_name(4)])
-def test_a_log_without_its_beginning_needs_salvage(log, run, name):
+def test_a_log_without_its_first_records_can_be_read_only_with_the_salvage_flag(log, run, name):
     for path in (log / SNAPSHOT, log / SEGMENT):
         path.unlink()
     (log / name).write_bytes(b"".join(encoded()[3:]))

@@ -46,11 +46,11 @@ def log(tmp_path):
         ("--until 2024-05-01T14:00:01+02:00", [0, 1, 2, 3]),
     ],
 )
-def test_each_selected_change_has_the_offset_of_its_record(words, offsets, log, capsys):
+def test_history_filters_select_changes_by_topic_partition_broker_config_offset_and_time(words, offsets, log, capsys):
     assert [each["offset"] for each in objects(capsys, "history", log.path, *words.split())] == offsets
 
 
-def test_a_new_topic_is_one_change_although_kafka_clears_its_eligible_leader_replicas_first():
+def test_a_topic_creation_is_listed_as_one_change_even_if_it_includes_a_clear_elr_record():
     found = list(pykraft.open_log(DATA / "shapes/one-combined").history(topic="orders", until=20))
     assert [(each.offset, each.text) for each in found] == [
         (14, "Topic orders created, 1 partition"),
@@ -58,7 +58,7 @@ def test_a_new_topic_is_one_change_although_kafka_clears_its_eligible_leader_rep
     ]
 
 
-def test_clearing_a_topics_elr_amid_another_topics_creation_stays_in_its_own_history(tmp_path):
+def test_a_topics_history_includes_its_clear_elr_record_from_a_batch_that_creates_another_topic(tmp_path):
     log = Log(tmp_path)
     log.add(*topic("a", [1, 2]))
     log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2]))
@@ -129,7 +129,7 @@ def test_history_read_from_a_snapshot_equals_history_read_from_the_segments(rele
     assert [*log.history()] == whole != []
 
 
-def test_a_snapshot_alone_says_that_it_has_no_history(caplog):
+def test_the_history_of_a_snapshot_without_segments_is_empty_and_logs_the_reason(caplog):
     assert [*pykraft.open_log(recorded("3.9.1")[-1]).history()] == []
     assert "only a snapshot of earlier changes" in caplog.text
 
@@ -148,7 +148,7 @@ def test_terminal_output_is_coloured_and_escapes_control_characters_in_names(no_
     assert rb"Topic a\x1b[2J\nb created" in shown
 
 
-def test_the_history_of_a_broker_has_the_defaults_of_all_brokers(tmp_path):
+def test_a_brokers_history_includes_changes_of_cluster_wide_default_configs(tmp_path):
     log = Log(tmp_path / "defaults")
     log.add(config(4, "", "num.io.threads", "3"), config(4, "2", "num.io.threads", "4"))
     assert [found.new for found in pykraft.open_log(log.path).history(broker=1) if found.kind == "config"] == ["3"]

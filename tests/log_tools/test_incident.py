@@ -48,7 +48,7 @@ def test_an_offline_partition_is_traced_to_its_fenced_last_in_sync_replica(findi
     assert {(each["broker"], during(each)) for each in findings("fenced-broker")} == {(14, "kill 14"), (15, "kill 15")}
 
 
-def test_the_history_of_orders_7_ends_in_the_state_that_kafka_describes(capsys):
+def test_the_history_of_a_partition_ends_in_the_state_that_kafka_reported(capsys):
     found = [each for each in objects(capsys, "history", LOG, "--topic=orders", "--partition=7") if "partition" in each]
     assert [during(each) for each in found][-3:] == ["kill 14", "kill 16", "kill 15"]
     state = {}
@@ -118,7 +118,7 @@ def test_follow_continues_after_a_truncation_without_repeating_changes(tmp_path)
     assert [each["text"] for each in process.events].count(last["text"]) == 1
 
 
-def test_recover_continues_the_most_advanced_surviving_copy(tmp_path, capsys):
+def test_recover_builds_the_new_log_from_the_most_advanced_surviving_copy(tmp_path, capsys):
     options = "--to", tmp_path / "new", "--node-id", 3000, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"
     [found] = objects(capsys, "recover", INCIDENT / "behind", LOG, *options)
     assert (found["source"], found["old_voters"]) == (str(LOG), [3000, 3001, 3002])

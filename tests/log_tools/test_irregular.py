@@ -33,7 +33,9 @@ def output(capsys, command, log):
 
 @pytest.mark.parametrize("fields", [{"offset_delta": 0}, {"attributes": 1}, {"rest": b"unused"}])
 @pytest.mark.parametrize("command", ["history", "diagnose", "image", "verify"])
-def test_irregular_records_give_the_same_result_with_one_warning(tmp_path, capsys, caplog, command, fields):
+def test_irregular_records_cause_one_warning_and_do_not_change_a_commands_result(
+    tmp_path, capsys, caplog, command, fields
+):
     def result(log):
         code, rows = output(capsys, command, log)
         return code, [row if command == "image" else (row["kind"], row["offset"]) for row in rows]

@@ -65,7 +65,7 @@ def make_dynamic(directory):
         file.write(encode_control_batch(records, base_offset=image.offset + 1, leader_epoch=4, timestamp_ms=2**41))
 
 
-def test_the_most_advanced_copy_is_continued_in_a_higher_epoch(tmp_path, capsys):
+def test_the_recovered_log_extends_the_most_advanced_copy_with_a_higher_epoch(tmp_path, capsys):
     write_quorum_state(tmp_path / "behind" / METADATA_DIRECTORY, QuorumStateData(leader_epoch=5000))
     whole = segment(tmp_path / "successor").read_bytes()
     segment(tmp_path / "successor").write_bytes(whole + (439).to_bytes(8) + whole[8:30])
@@ -112,7 +112,7 @@ def test_a_dynamic_quorum_recovered_from_a_snapshot_works_with_a_single_controll
 
 @pytest.mark.integration
 @pytest.mark.parametrize("has_run_alone", [False, True])
-def test_static_directories_from_one_input_form_a_quorum(has_run_alone, tmp_path, capsys):
+def test_three_controllers_recovered_from_the_same_log_form_a_static_quorum(has_run_alone, tmp_path, capsys):
     ports = {node_id: free_port() for node_id in (3000, 3001, 3002)}
     voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in ports.items())
     for node_id in [3000] if has_run_alone else ports:

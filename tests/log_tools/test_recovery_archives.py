@@ -81,7 +81,7 @@ def test_recover_reads_every_data_directory_in_an_archive(same, tmp_path):
     assert same("--lost-broker=1")["repaired_partitions"][0]["leader"] == 1
 
 
-def test_the_steps_name_the_path_inside_the_archive(same, tmp_path):
+def test_the_recovery_plan_refers_to_replicas_by_their_paths_inside_the_archive(same, tmp_path):
     current, future = replica(tmp_path / "b1/one", 3), replica(tmp_path / "b1/one", 8, FUTURE)
     write_replica(tmp_path / "b1/one", "other-0", topic_id("other"), messages(1, 0), [])
     (tmp_path / "b1/one/other-0/partition.metadata").unlink()
@@ -156,7 +156,7 @@ def test_a_directory_without_its_own_zip_entry_is_found(recover, tmp_path):
 
 
 @pytest.mark.parametrize(("link", "code"), [("b1/two/a-0", 2), ("b1/kafka-3", 0)])
-def test_a_link_in_place_of_a_replica_is_refused(link, code, recover, tmp_path):
+def test_an_archive_is_refused_if_a_replica_directory_is_a_symlink(link, code, recover, tmp_path):
     (tmp_path / link).symlink_to(replica(tmp_path / "elsewhere", 8))
     ended, found, _ = recover(shutil.make_archive("b1", "tar", "b1"), "--lost-broker=1")
     assert (ended, "is a link" in found["error"]) == (code, code == 2)

@@ -112,7 +112,7 @@ def clean_and_tear_the_end(directory):
         (clean_and_tear_the_end, NEWEST),
     ],
 )
-def test_the_newest_replica_leads_unless_its_gap_comes_from_damage(change, leader, policy, tmp_path):
+def test_the_newest_replica_is_elected_unless_its_offset_gap_was_caused_by_damage(change, leader, policy, tmp_path):
     change(write_nodes(tmp_path, policy, cleaner_offset=20))
     assert recover(tmp_path)[0] == leader
 
@@ -121,7 +121,7 @@ def test_the_newest_replica_leads_unless_its_gap_comes_from_damage(change, leade
     ("batches_left", "indexed", "flushed_before", "leader"),
     [(0, 7, 20, WHOLE), (1, 7, 20, WHOLE), (7, 7, 20, WHOLE), (1, 0.5, 20, NEWEST), (1, 7, 0, NEWEST)],
 )
-def test_an_index_that_points_beyond_a_flushed_segment_is_damage(
+def test_a_replica_is_not_elected_if_an_index_points_beyond_the_end_of_a_flushed_segment(
     batches_left, indexed, flushed_before, leader, tmp_path
 ):
     directory = write_nodes(tmp_path, "compact", cleaner_offset=flushed_before)

@@ -209,7 +209,7 @@ def test_recovery_refuses_a_future_replica_with_the_old_id_of_a_recreated_topic(
     assert "Move the directories of the deleted topic" in refusal(capsys, "c", "b1", "b1-second", "--lost-broker=2")
 
 
-def test_a_future_copy_does_not_bring_deleted_messages_back(log, tmp_path, capsys):
+def test_recovering_from_a_future_replica_does_not_undo_a_record_deletion(log, tmp_path, capsys):
     write_offsets(replica(tmp_path, 1, 0, 5).parent / "log-start-offset-checkpoint", {("a", 0): 3})
     future_replica(tmp_path, 6)
     found, _, _ = recovered(capsys, "c", "b1", "b1-second", "--lost-broker=2")
@@ -248,7 +248,7 @@ def test_an_empty_future_replica_is_discarded_if_the_current_replica_is_not_amon
     assert (found["surplus_replicas"], len(found["unchecked_partitions"])) == ([str(future)], 1)
 
 
-def test_a_future_copy_of_a_deleted_topic_is_not_renamed(log, tmp_path, capsys):
+def test_a_future_replica_of_a_deleted_topic_is_listed_as_surplus_and_not_promoted(log, tmp_path, capsys):
     log.add(RemoveTopicRecord(topic_id("a")))
     future = future_replica(tmp_path, 6)
     found, _, _ = recovered(capsys, "c", "b1-second", "--lost-broker=1")
@@ -263,7 +263,7 @@ def test_the_recovered_log_assigns_a_replica_to_the_directory_where_it_was_found
     assert (state.isr, state.directories) == ((1, 2), (b"3" * 16, DIRECTORIES[1]))
 
 
-def test_reading_shows_progress_and_takes_constant_memory(tmp_path):
+def test_reading_replicas_reports_progress_and_uses_bounded_memory(tmp_path):
     directory, shown = replica(tmp_path, 1, 0, 0), []
     batches = [encode_batch([bytes(7 << 20)], base_offset=each, leader_epoch=0, timestamp_ms=0) for each in range(3)]
     write_segment(directory, 0, batches)
@@ -312,7 +312,7 @@ def test_recovery_from_metadata_logs_alone_says_that_no_message_was_checked(log,
     assert pykraft.open_log("new").image().partition(topic_id("a"), 0).isr == (2,)
 
 
-def test_later_topics_and_moved_replicas_are_restored_and_deleted_topics_are_not(log, tmp_path, capsys):
+def test_recovery_restores_topics_and_replicas_found_only_on_disk_but_not_deleted_topics(log, tmp_path, capsys):
     log.add(*topic("gone", [1]), RemoveTopicRecord(topic_id("gone")))
     replica(tmp_path, 1, 0, 5, "late"), replica(tmp_path, 1, 0, 5, "gone")
     replica(tmp_path, 1, 0, 2), replica(tmp_path, 3, 0, 5)
@@ -347,7 +347,7 @@ def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, t
 
 @pytest.mark.parametrize("new_epoch", [1, 2])
 @pytest.mark.parametrize(("idle", "has_snapshot"), [(0, False), (30, False), (30, True)])
-def test_a_directory_that_was_formatted_again_is_refused(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
+def test_recovery_refuses_a_reformatted_metadata_directory(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
     """Covers a reformatted log that ends before the old log's snapshot, ends after it, or is only a later snapshot."""
     log.idle(5)
     log.compact()
@@ -382,7 +382,7 @@ def test_recovery_accepts_a_lagging_log_copy_and_uses_the_most_advanced_one(is_c
     assert recovered(capsys, "behind", "c")[0]["source"] == "c"
 
 
-def test_topics_of_a_diverged_copy_are_named(log, tmp_path, capsys):
+def test_recovery_lists_the_topics_that_exist_only_in_a_diverged_log_copy(log, tmp_path, capsys):
     shutil.copytree(tmp_path / "c", tmp_path / "later")
     offset = log.offset
     log.add(*topic("uncommitted", [1]))
@@ -420,7 +420,7 @@ def test_an_empty_follower_with_an_empty_epoch_checkpoint_stays_in_the_isr(log, 
 
 
 @pytest.mark.parametrize("is_clean", [False, True])
-def test_a_replica_without_an_epoch_checkpoint_is_ranked_by_its_batches_above_a_torn_replica(
+def test_an_intact_replica_without_an_epoch_checkpoint_is_elected_over_a_truncated_replica(
     is_clean, log, tmp_path, capsys
 ):
     batches = messages(5, 0) + messages(10, 1)[5:]
@@ -432,7 +432,7 @@ def test_a_replica_without_an_epoch_checkpoint_is_ranked_by_its_batches_above_a_
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (2,)
 
 
-def test_a_refusal_says_why_an_emptied_directory_does_not_count(log, tmp_path, capsys):
+def test_recovery_refuses_an_emptied_log_directory_whose_checkpoint_still_lists_partitions(log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5)
     write_offsets(node(tmp_path / "b2", 2) / "recovery-point-offset-checkpoint", {("a", 0): 0})
     assert "b2/recovery-point-offset-checkpoint lists partitions" in refusal(capsys, "c", "b1", "b2")

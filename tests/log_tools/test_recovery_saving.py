@@ -98,7 +98,7 @@ def files():
 
 
 @pytest.mark.parametrize(("policy", "segments"), [("delete", TAIL), ("compact", TAIL), ("compact", WHOLE | {10: []})])
-def test_a_missing_segment_is_not_taken_for_deleted_records(policy, segments, log):
+def test_a_missing_segment_is_not_mistaken_for_an_intended_record_deletion(policy, segments, log):
     log.add(config(2, "a", "cleanup.policy", policy))
     replica(1, segments)
     whole = replica(2, WHOLE)
@@ -260,7 +260,7 @@ def test_recovery_suggests_the_config_flag_if_a_brokers_size_retention_could_exp
 @pytest.mark.parametrize(
     "directories", ["log.dirs=b2\nmetadata.log.dir=${env:DIR}", "log.dirs=${env:DIR}\nmetadata.log.dir=second"]
 )
-def test_log_dirs_from_a_config_provider_leave_a_surveys_settings_unconfirmed(directories, caplog):
+def test_log_survey_warns_that_settings_are_unconfirmed_if_log_dirs_use_a_config_provider(directories, caplog):
     Path("server.properties").write_text(f"node.id=2\nconfig.providers=env\n{directories}")
     warn_once.cache_clear()
     output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
@@ -357,7 +357,9 @@ def test_the_newest_replica_is_elected_if_compaction_could_explain_its_offset_ga
         ("bootstrap.servers=broker:9092", "ignored"),
     ],
 )
-def test_expired_records_are_saved_unless_the_brokers_own_file_sets_retention(properties, outcome, caplog):
+def test_expired_records_are_backed_up_unless_the_brokers_properties_file_confirms_the_retention(
+    properties, outcome, caplog
+):
     Path("foreign").mkdir()
     write_meta_properties(Path("foreign"), MetaProperties("A" * 22, 2))
     replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
@@ -393,7 +395,7 @@ def test_retention_settings_in_a_survey_from_release_0_5_0_are_not_trusted():
         ("b", 30, False),
     ],
 )
-def test_the_steps_avoid_dropped_transaction_markers_where_a_broker_has_that_bug(name, level, is_affected, log):
+def test_recovery_steps_include_the_kafka_20734_workaround_only_for_affected_clusters(name, level, is_affected, log):
     log.add(*topic(name, [1]), register(3, features=[BrokerFeature("metadata.version", 7, level)]))
     text = steps(recover()[0])
     assert ["KAFKA-20734" in text, "find-hanging" in text, "in any order" not in text] == [is_affected] * 3
@@ -401,7 +403,7 @@ def test_the_steps_avoid_dropped_transaction_markers_where_a_broker_has_that_bug
 
 @pytest.mark.skipif(not shutil.which("busybox"), reason="needs busybox")
 @pytest.mark.parametrize("base_offset", [20, 89, 2**40])
-def test_the_commands_need_only_busybox(base_offset, monkeypatch):
+def test_recovery_commands_work_with_only_busybox_on_the_path(base_offset, monkeypatch):
     replica(1, TAIL)
     replica(1, {base_offset: [1] * 30}, STRAY, epochs=[(1, 20)])
     checkpoint(1, "replication", base_offset + 30)
@@ -431,7 +433,7 @@ def test_an_offset_gap_from_compaction_is_accepted_but_a_lost_segment_file_count
     assert (electable, saved(found)) == ({2} if is_file_lost else {1, 2}, expected)
 
 
-def test_an_eligible_leader_wins_over_a_diverged_replica(log):
+def test_an_elr_member_is_elected_over_a_longer_diverged_replica(log):
     log.add(change("a", 0, leader=2), change("a", 0, leader=-1, isr=[], eligible_leader_replicas=[1]))
     replica(1, {0: [0, 0, 0]})
     replica(2, {0: [0, 1, 1, 1]}, epochs=[(0, 0), (1, 1)])
@@ -482,7 +484,9 @@ def test_isr_members_win_ties_and_recovery_is_not_diagnosed_as_an_unclean_electi
 
 
 @pytest.mark.parametrize(("starts", "is_loss"), [(1, False), (2, True)])
-def test_with_elr_only_a_crash_after_the_recovery_is_diagnosed_as_a_loss(starts, is_loss, log):
+def test_a_last_known_elr_election_is_diagnosed_as_unclean_except_at_the_first_start_after_recovery(
+    starts, is_loss, log
+):
     replica(1, WHOLE)
     recover()
     image = pykraft.open_log("new").image()
@@ -503,7 +507,7 @@ def test_after_all_replicas_are_lost_the_leader_can_use_a_new_log_directory(log)
 
 
 @pytest.mark.parametrize("name", ["-rf", "long" * 62])
-def test_the_commands_work_with_any_topic_name_and_can_be_pasted_twice(name, log):
+def test_recovery_commands_handle_unusual_topic_names_and_are_idempotent(name, log):
     log.add(*topic(name, [1]))
     replica(1, TAIL, name=name)
     replica(1, WHOLE, STRAY, name=name)
@@ -583,7 +587,7 @@ def test_recovery_refuses_identical_replicas_in_two_log_directories_of_one_broke
 
 
 @pytest.mark.parametrize("place", ["new", "tmp/new"])
-def test_the_commands_stop_if_the_recovered_directory_is_in_a_log_directory(place):
+def test_recovery_commands_stop_if_the_recovery_output_is_inside_a_brokers_log_directory(place):
     replica(1, TAIL)
     replica(2, WHOLE)
     found, _ = recover()
@@ -654,7 +658,7 @@ def test_a_replica_marked_for_deletion_is_logged_and_is_recovered_once_renamed_t
 
 
 @pytest.mark.parametrize("name", ["a\nEND\ntouch escaped", "tab\t"])
-def test_an_unprintable_path_stays_on_its_line_and_stops_the_commands(name):
+def test_control_characters_in_a_path_are_not_printed_and_make_the_recovery_commands_fail(name):
     replica(1, TAIL)
     replica(2, WHOLE)
     output_of("survey", DISKS[2].rename(name), "--to=two")
@@ -664,7 +668,7 @@ def test_an_unprintable_path_stays_on_its_line_and_stops_the_commands(name):
         assert in_shell("\n".join(host["commands"])).returncode == 1
 
 
-def test_a_broker_in_zookeeper_mode_saves_its_replica_and_gets_no_metadata_log(log):
+def test_recovery_backs_up_a_zookeeper_mode_brokers_replica_and_installs_no_metadata_log_there(log):
     log.add(ZkMigrationStateRecord(ZkMigrationState.MIGRATION), register(2, epoch=20, is_migrating_zk_broker=True))
     (DISKS[2] / "meta.properties").write_text("version=0\nbroker.id=2\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n")
     replica(1, WHOLE)

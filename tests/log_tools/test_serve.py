@@ -77,13 +77,13 @@ async def test_fetch_returns_the_recorded_bytes() -> None:
         assert (await fetched(client, 155)).records == b""
 
 
-async def test_until_limits_the_records_and_the_high_watermark() -> None:
+async def test_the_until_option_limits_the_served_records_and_the_high_watermark() -> None:
     async with served(CONTROLLER_LOG, until=67) as client:
         found = await fetched(client, 0, last=0)
         assert (found.high_watermark, list(iter_batches(found.records))[-1].header.next_offset) == (68, 68)
 
 
-async def test_pace_releases_records_at_a_multiple_of_their_recorded_speed(
+async def test_the_pace_option_serves_records_at_a_multiple_of_their_recorded_speed(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with served(CONTROLLER_LOG, pace=2.0) as client:

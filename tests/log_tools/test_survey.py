@@ -46,7 +46,7 @@ def members(path):
         return {name: archive.read(name) for name in archive.namelist()}
 
 
-def test_a_survey_changes_nothing_and_has_no_message_or_password(brokers):
+def test_log_survey_modifies_no_input_and_its_output_has_no_record_values_or_passwords(brokers):
     def state():
         return {path: (path.stat().st_mtime_ns, path.stat().st_size) for path in Path("b1").rglob("*")}
 
@@ -113,7 +113,7 @@ def test_a_survey_that_was_cut_short_is_refused(brokers):
         (b"MkU3", b"AAAA", "the cluster ids differ"),
     ],
 )
-def test_a_survey_that_cannot_be_used_is_refused(old, new, message, brokers):
+def test_recover_refuses_a_survey_file_that_is_malformed_too_new_or_from_another_cluster(old, new, message, brokers):
     output_of("survey", "b1", "--to=one")
     with zipfile.ZipFile("changed", "w") as archive:
         for name, content in members("one").items():
@@ -134,7 +134,7 @@ def test_a_survey_that_cannot_be_used_is_refused(old, new, message, brokers):
         ("b2 --to=file", "leader-epoch-checkpoint"),
     ],
 )
-def test_a_refused_survey_writes_nothing(words, message, brokers):
+def test_log_survey_with_invalid_input_exits_2_and_writes_nothing(words, message, brokers):
     Path("b2/a-0/leader-epoch-checkpoint").write_text("?")
     before = sorted(Path().rglob("*"))
     code, _, error = log_command("survey", *words.split())

@@ -106,7 +106,7 @@ def test_a_quoted_indented_or_wrapped_dump_reads_like_the_binary_log(paste, read
     assert not caplog.records
 
 
-def test_utf_16_and_payload_only_dumps_keep_their_history(read):
+def test_utf_16_and_payload_only_dumps_give_the_same_changes_as_the_binary_log(read):
     segment, _ = recorded("3.9.1")
     binary, text = open_log(segment), lines_of(segment)
     assert answers(read(text, "utf-16")) == answers(binary)
