@@ -65,7 +65,7 @@ def reencode(found: Batch) -> bytes:
     return encode_batch(found.values, **place)
 
 
-def test_a_leader_change_batch_is_what_kafka_wrote() -> None:
+def test_a_leader_change_batch_from_kafka_decodes_and_re_encodes_to_the_same_bytes() -> None:
     found = decode_batch(LEADER_CHANGE)
     assert found.header.is_control
     assert found.control_types == [ControlRecordType.LEADER_CHANGE]
@@ -74,7 +74,7 @@ def test_a_leader_change_batch_is_what_kafka_wrote() -> None:
     assert reencode(found) == LEADER_CHANGE
 
 
-def test_a_data_batch_is_what_kafka_wrote() -> None:
+def test_a_data_batch_from_kafka_decodes_and_re_encodes_to_the_same_bytes() -> None:
     found = decode_batch(BOOTSTRAP)
     assert not found.header.is_control
     assert found.control_types == []
@@ -85,7 +85,7 @@ def test_a_data_batch_is_what_kafka_wrote() -> None:
 
 
 @pytest.mark.parametrize("path", [CONTROLLER_LOG, CONTROLLER_DATA / "bootstrap.checkpoint"])
-def test_every_batch_of_a_real_file_comes_back_byte_for_byte(path: Path) -> None:
+def test_every_batch_of_a_file_written_by_kafka_round_trips_byte_for_byte(path: Path) -> None:
     data = path.read_bytes()
     assert b"".join(map(reencode, iter_batches(data))) == data
 
@@ -145,7 +145,7 @@ def described_batch(
 @pytest.mark.reaches("several records")
 @pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps)
-def test_data_batches_round_trip_and_are_built_as_described(
+def test_data_batches_round_trip_and_match_the_declarative_layout(
     values: list[bytes], base_offset: int, epoch: int, timestamp_ms: int
 ) -> None:
     data = encode_batch(values, base_offset=base_offset, leader_epoch=epoch, timestamp_ms=timestamp_ms)
@@ -161,7 +161,7 @@ def test_data_batches_round_trip_and_are_built_as_described(
 @pytest.mark.reaches("several records")
 @pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps, st.sampled_from(ControlRecordType))
-def test_control_batches_round_trip_and_are_built_as_described(
+def test_control_batches_round_trip_and_match_the_declarative_layout(
     values: list[bytes], base_offset: int, epoch: int, timestamp_ms: int, control_type: ControlRecordType
 ) -> None:
     records = [(control_type, value) for value in values]
@@ -352,7 +352,7 @@ def encode_many(values: list[bytes], *, atomic: bool = False) -> list[bytes]:
 
 
 @pytest.mark.parametrize("left", [1, 60, 61, len(BOOTSTRAP) - 1])
-def test_a_batch_that_is_cut_off_is_left_out(left: int) -> None:
+def test_whole_batches_drops_a_truncated_last_batch(left: int) -> None:
     assert whole_batches(LEADER_CHANGE + BOOTSTRAP[:left]) == LEADER_CHANGE
     assert whole_batches(LEADER_CHANGE + BOOTSTRAP) == LEADER_CHANGE + BOOTSTRAP
     for damaged in (BOOTSTRAP[:left], LEADER_CHANGE + bytes(len(BOOTSTRAP))):
@@ -378,7 +378,7 @@ def test_atomic_records_that_exceed_one_batch_are_rejected() -> None:
         encode_many([b"x" * 3_000_000] * 3, atomic=True)
 
 
-def test_the_first_bad_batch_is_found_by_its_position():
+def test_first_bad_batch_returns_the_byte_position_of_a_corrupt_batch():
     good = batch(0, [b"abc"]) + batch(1, [b"defg"])
     last = batch(2, [b"h"])
     short = last[:8] + struct.pack(">i", 9) + last[12:17] + bytes(4)  # The CRC of no bytes is 0.
@@ -396,7 +396,7 @@ def test_a_batch_header_with_a_size_outside_the_valid_range_is_rejected(size, is
 
 
 @pytest.mark.parametrize("fields", [{"magic": 3}, {"record_count": 0, "last_offset_delta": -1}, {"record_count": 2}])
-def test_a_header_of_a_later_format_or_without_a_record_for_each_offset_is_refused(fields):
+def test_a_batch_header_with_an_unknown_magic_or_an_invalid_record_count_is_rejected(fields):
     with pytest.raises(CorruptBatchError):
         check_header(read_header(batch(0))._replace(**fields))
 
@@ -418,7 +418,7 @@ def test_batch_splitting_assumes_the_maximum_overhead_per_record(monkeypatch, si
     assert [each.header.record_count for each in batches] == counts
 
 
-def test_a_batch_that_is_cut_off_is_refused_wherever_it_begins():
+def test_decoding_a_truncated_batch_raises_an_error_with_its_buffer_position():
     first, second = batch(0, [b"abc"]), batch(1, [b"defg"])
     for cut in (0, 60, 61, len(second) - 1):
         with pytest.raises(CorruptBatchError) as caught:
@@ -467,13 +467,13 @@ def test_decoding_and_trimming_batches_works_at_any_buffer_position(first_size):
         assert {whole_batches(first + second + first[:left]) for left in range(len(first))} == {first + second}
 
 
-def test_a_batch_of_one_record_with_a_header_is_refused_also_at_offset_0():
+def test_a_single_record_batch_at_offset_0_is_rejected_if_the_record_has_headers():
     for count in (1, 2, 3):
         with pytest.raises(CorruptBatchError):
             decode_batch(with_crc(bytearray(batch(0, [b"abc"])[:-1] + bytes([count]))))
 
 
-def test_each_batch_of_many_values_continues_the_offsets_of_the_one_before(monkeypatch):
+def test_records_split_into_several_batches_get_consecutive_offsets(monkeypatch):
     monkeypatch.setattr(log_batch, "BATCH_RECORDS_MAX", 3)
     assert [read_header(each).base_offset for each in encode_many([b"v"] * 10)] == [5, 8, 11, 14]
 
@@ -491,7 +491,7 @@ def test_batch_attribute_constants_match_the_declarative_layout():
 
 
 @pytest.mark.parametrize("data", [None, b"", b"v", b"value"])
-def test_the_layout_describes_a_key_and_a_value_that_are_missing_empty_or_present(data):
+def test_the_declarative_layout_parses_null_empty_and_non_empty_keys_and_values(data):
     body = layout.record.parse(any_record(0, data, data)).body
     assert (body.key, body.value) == (data, data)
 

@@ -92,7 +92,7 @@ def test_a_file_cut_anywhere_keeps_all_whole_batches(path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_damage_under_an_open_log_is_never_served(path: Path) -> None:
+def test_reading_a_batch_that_was_corrupted_after_the_log_was_opened_raises(path: Path) -> None:
     """Reading a corrupted batch raises an error with its position, and earlier batches stay readable."""
     with MetadataLog.open(path.parents[1]) as log:
         for position in places(len(CONTENT)):
@@ -140,7 +140,7 @@ def test_a_damaged_checkpoint_is_neither_loaded_nor_served(checkpoint: Path) -> 
     assert read_checkpoint(checkpoint) == [NO_OP] * 5
 
 
-def test_a_damaged_epoch_file_is_named(path: Path) -> None:
+def test_a_damaged_leader_epoch_checkpoint_raises_an_error_with_the_file_name(path: Path) -> None:
     epochs = path.with_name("leader-epoch-checkpoint")
     for text in ("", "0\n", "1\n0\n", "0\n2\n1 0\n", "0\n1\nx 0\n", "\ufffd"):
         epochs.write_text(text)

@@ -53,7 +53,7 @@ def log(tmp_path):
         (clean, Path, "stat"),
     ],
 )
-def test_the_log_stays_usable_after_a_disk_error_with_snapshots(log, action, owner, function):
+def test_the_log_stays_usable_after_a_disk_error_in_a_snapshot_operation(log, action, owner, function):
     before = set(log.directory.iterdir())
     with failing(owner, function), pytest.raises(LogWriteError, match="the disk is broken") as failed:
         action(log)

@@ -34,7 +34,7 @@ def test_a_new_log_directory_is_fsynced_before_its_rename_and_never_replaces_an_
         pass
 
 
-def test_a_torn_tail_is_cut_but_never_an_intact_batch_behind_damage(tmp_path, monkeypatch):
+def test_a_torn_batch_is_truncated_unless_an_intact_batch_follows_it(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda fd: None)
     with MetadataLog.open(tmp_path) as log:
         assert log.recovery[:4] == (1, 0, 0, None)

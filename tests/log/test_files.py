@@ -247,7 +247,7 @@ def test_malformed_meta_properties_are_rejected(tmp_path: Path, text: str, reaso
         read_meta_properties(tmp_path)
 
 
-def test_a_directory_of_another_cluster_or_node_is_refused_naming_both(tmp_path: Path) -> None:
+def test_a_directory_of_another_cluster_or_node_is_refused_with_both_ids_in_the_error(tmp_path: Path) -> None:
     ours = MetaProperties("abc", 3)
     ours.check(tmp_path, cluster_id="abc", node_id=3)
     ours.check(tmp_path, cluster_id=None, node_id=3)
@@ -263,7 +263,7 @@ def test_a_directory_of_another_cluster_or_node_is_refused_naming_both(tmp_path:
 
 
 @pytest.mark.parametrize(("start_offset", "entries"), [(4, [(1, 5), (2, 9)]), (6, [(1, 6), (2, 9)]), (9, [(2, 9)])])
-def test_a_new_log_start_never_moves_an_epoch_back(start_offset, entries) -> None:
+def test_truncating_the_epoch_cache_from_the_start_never_lowers_an_epochs_start_offset(start_offset, entries) -> None:
     """Source: LeaderEpochFileCache.truncateFromStart."""
     epochs = EpochCache()
     epochs.assign(1, 5)
@@ -273,7 +273,7 @@ def test_a_new_log_start_never_moves_an_epoch_back(start_offset, entries) -> Non
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_forked_child_gets_a_directory_that_its_parent_has_released(tmp_path: Path) -> None:
+def test_a_forked_child_can_lock_a_directory_after_its_parent_releases_the_lock(tmp_path: Path) -> None:
     lock = files.DirectoryLock(tmp_path)
     reader, writer = os.pipe()
     if not (child := os.fork()):

@@ -37,7 +37,7 @@ def decoded(body, count=1):
     return values, found
 
 
-def test_an_irregularity_has_its_value_and_the_offset_of_its_record():
+def test_each_irregularity_is_reported_with_the_offending_value_and_the_record_offset():
     padded = sized(b"\3\0\6\1\2c\0??")
     body = record(0, b"a", delta_ms=-(2**63)) + record(1, b"b", delta_ms=300) + record(0, b"z") + padded
     assert decoded(body, 4) == (

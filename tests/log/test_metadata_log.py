@@ -66,7 +66,7 @@ def test_a_real_controllers_directory_is_taken_over_and_not_changed(tmp_path: Pa
     assert {entry: entry.read_bytes() for entry in (data / "__cluster_metadata-0").iterdir()} == before
 
 
-def test_what_is_appended_is_read_back_also_after_opening_again(tmp_path: Path) -> None:
+def test_appended_batches_can_be_read_after_reopening_the_log(tmp_path: Path) -> None:
     first, second, third = batch(0, [b"a", b"b"]), batch(2, [b"c"]), batch(3, [b"d"], epoch=3)
     with MetadataLog.open(tmp_path) as log:
         assert log.append([first, second]) == 3
@@ -139,7 +139,7 @@ def test_an_append_that_does_not_continue_the_log_is_rejected(log: MetadataLog, 
     fill(log, 1, epoch=2)
 
 
-def test_segments_roll_when_full_and_are_found_again(tmp_path: Path) -> None:
+def test_segments_roll_when_full_and_are_loaded_when_the_log_is_reopened(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path, SMALL) as log:
         for _ in range(5):
             fill(log, 5, MIB)
@@ -174,7 +174,7 @@ def test_segments_roll_by_age(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("field", "value"), [("segment_bytes", BATCH_BYTES_MAX - 1), ("segment_ms", 0)])
-def test_a_segment_size_that_cannot_work_is_refused(field: str, value: int) -> None:
+def test_a_too_small_segment_bytes_or_segment_ms_is_rejected(field: str, value: int) -> None:
     with pytest.raises(ValueError, match=r"metadata\.log\.segment"):
         LogConfig(**{field: value})
 
@@ -262,7 +262,9 @@ def raises(code: int) -> Callable[..., None]:
     return fail
 
 
-def test_a_full_disk_loses_nothing_and_is_survived(tmp_path: Path, file_size_limit: Callable[[int], None]) -> None:
+def test_an_append_to_a_full_disk_fails_and_leaves_the_log_intact_and_usable(
+    tmp_path: Path, file_size_limit: Callable[[int], None]
+) -> None:
     with MetadataLog.open(tmp_path, SMALL) as log:
         fill(log, 3)
         size, kept = log.size, log.read(0, 1 << 20)
@@ -351,7 +353,7 @@ def test_an_append_fails_cleanly_if_its_new_epoch_cannot_be_checkpointed(
         assert log.epochs == [(1, 0), (2, 2)]
 
 
-def test_a_directory_that_cannot_be_written_is_a_typed_error(tmp_path: Path) -> None:
+def test_opening_a_log_in_a_path_that_is_not_a_directory_raises_unusable_directory_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(UnusableDirectoryError, match=r"file cannot be used: .*; give this node a directory"):
         MetadataLog.open(tmp_path / "file")
@@ -371,7 +373,7 @@ def test_progress_is_reported_while_opening_and_replaying(tmp_path: Path) -> Non
         assert heard == [(size // 3, size * 2 // 3), (size * 2 // 3, size * 2 // 3)]
 
 
-def test_a_segment_fills_to_its_exact_size_and_the_defaults_are_1_gib_and_a_week(log):
+def test_a_segment_fills_to_exactly_segment_bytes_and_by_default_rolls_at_1_gib_or_one_week(log):
     half = bytes(BATCH_BYTES_MAX // 2 - (len(batch(0, [MIB * 2])) - 2 * len(MIB)))
     log.append([batch(0, [half]), batch(1, [half]), batch(2)])
     assert [(each.base_offset, each.size) for each in log._segments] == [(0, BATCH_BYTES_MAX), (2, len(batch(2)))]
@@ -409,7 +411,7 @@ def test_a_new_epoch_is_checkpointed_before_its_batch_is_written(log):
 
 
 @pytest.mark.parametrize("text", ["1\n0\n", "-1\n0\n", "0\n2\n1 0", "0\n-1\n", "0"])
-def test_an_epoch_file_of_another_version_or_length_is_refused(tmp_path, text):
+def test_a_leader_epoch_checkpoint_with_a_wrong_version_or_entry_count_is_rejected(tmp_path, text):
     (tmp_path / "leader-epoch-checkpoint").write_text(text)
     with pytest.raises(LogStateError):
         read_epochs(tmp_path)
@@ -424,7 +426,7 @@ def test_a_failed_truncation_makes_the_log_unusable(log, monkeypatch):
         assert not caught.value.usable
 
 
-def test_the_file_of_epochs_is_written_once_for_each_new_epoch(log):
+def test_the_leader_epoch_checkpoint_is_written_once_for_each_new_epoch(log):
     perform, steps = log.disk, []
     log.disk = lambda operation, action: steps.append(operation.step.name) or perform(operation, action)
     log.append([batch(0), batch(1), batch(2, epoch=3), batch(3, epoch=3)])
@@ -449,7 +451,7 @@ def test_a_segment_rolled_during_an_append_is_filled_up_to_segment_bytes(tmp_pat
     assert steps == sorted(bases[1:] * 2), "one write and one fsync for each new segment"
 
 
-def test_a_large_epoch_gets_one_entry_and_an_unreadable_epoch_checkpoint_is_replaced(log, monkeypatch):
+def test_appends_in_one_epoch_replace_an_unreadable_epoch_checkpoint_with_a_single_entry(log, monkeypatch):
     def refuse(path):
         raise LogStateError(path, "is too large")
 
@@ -460,7 +462,7 @@ def test_a_large_epoch_gets_one_entry_and_an_unreadable_epoch_checkpoint_is_repl
     assert log.end_offset_for_epoch(int("500")) == (3, 500)
 
 
-def test_a_reader_fails_at_the_next_segment_of_a_closed_log(log: MetadataLog) -> None:
+def test_a_batch_iterator_raises_at_the_next_segment_if_the_log_has_been_closed(log: MetadataLog) -> None:
     for _ in range(2):
         fill(log, 1, bytes(SMALL.segment_bytes // 2))
     batches = log.iter_batches()

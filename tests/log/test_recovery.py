@@ -73,7 +73,7 @@ def test_a_last_batch_whose_end_never_reached_the_disk_is_a_torn_tail(tmp_path: 
     assert_torn(tmp_path, whole[: 512 * last_sector].ljust(len(whole), b"\0"))
 
 
-def test_zeros_behind_the_last_batch_are_a_torn_tail(tmp_path: Path) -> None:
+def test_zeros_after_the_last_batch_are_truncated_as_a_torn_tail(tmp_path: Path) -> None:
     assert_torn(tmp_path, KEPT + bytes(10_000))
     (tmp_path / "__cluster_metadata-0/00000000000000000000.log").unlink()
     assert_torn(tmp_path, KEPT + LAST[:70] + bytes(20_000_000))
@@ -114,7 +114,9 @@ def test_a_bad_crc_followed_by_garbage_is_never_truncated(tmp_path: Path) -> Non
 @pytest.mark.integration
 @given(at=st.integers(0, len(KEPT + LAST) - 1), bit=st.integers(0, 7))
 @settings(max_examples=400, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_a_flipped_bit_is_never_overlooked(tmp_path: Path, at: int, bit: int) -> None:
+def test_any_flipped_bit_outside_the_leader_epoch_field_raises_corrupt_log_error(
+    tmp_path: Path, at: int, bit: int
+) -> None:
     content = bytearray(KEPT + LAST)
     content[at] ^= 1 << bit
     path = write(tmp_path, bytes(content))
@@ -166,7 +168,7 @@ def test_an_invalid_partial_header_is_corruption_and_not_a_torn_tail(tmp_path: P
     assert reason in assert_corrupt(tmp_path, KEPT + tail, len(KEPT), 3)
 
 
-def test_damage_in_a_segment_before_the_last_is_never_cut(tmp_path: Path) -> None:
+def test_an_incomplete_batch_in_an_older_segment_is_corruption_and_is_not_truncated(tmp_path: Path) -> None:
     write(tmp_path, KEPT, base=0)
     write(tmp_path, LAST, base=3)
     with MetadataLog.open(tmp_path) as log:
@@ -286,7 +288,7 @@ def test_truncate_damaged_leaves_an_empty_log_if_the_first_batch_is_corrupt(tmp_
         assert (log.end_offset, path.read_bytes(), path.with_suffix(".log.damaged").read_bytes()) == (0, b"", content)
 
 
-def test_only_a_file_with_twenty_digits_is_a_segment(tmp_path):
+def test_only_log_files_with_a_twenty_digit_name_are_loaded_as_segments(tmp_path):
     path = write(tmp_path, KEPT)
     for name in ("3" * 19 + ".log", "3" * 21 + ".log", "x" * 20 + ".log", "3" * 20 + ".timeindex"):
         path.with_name(name).write_bytes(b"other")
@@ -309,7 +311,7 @@ def test_truncate_damaged_moves_everything_from_the_damage_on_into_damaged_files
     assert len(aside) == 3 - damaged
 
 
-def test_the_report_counts_segments_batches_and_the_bytes_that_are_left(tmp_path):
+def test_the_recovery_report_counts_the_segments_batches_and_bytes_left_after_truncation(tmp_path):
     with MetadataLog.open(tmp_path) as log:
         assert (log.recovery[:4], log.appended_bytes, log.timestamp_ms_before(0)) == ((1, 0, 0, None), 0, 0)
     no_ops = b"".join(map(batch, range(3, 303)))

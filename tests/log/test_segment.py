@@ -21,7 +21,7 @@ def append(opened, offsets, value_bytes):
 
 @pytest.mark.parametrize("kept", [0, 1, 7])
 @pytest.mark.parametrize("entries_max", [4, 8192])
-def test_batches_of_another_size_are_found_after_a_truncation(tmp_path, monkeypatch, kept, entries_max):
+def test_reads_find_each_batch_after_truncating_and_appending_smaller_batches(tmp_path, monkeypatch, kept, entries_max):
     monkeypatch.setattr(segment, "INDEX_ENTRIES_MAX", entries_max)
     with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
         batches = append(opened, range(20), 3000)[:kept]

@@ -52,7 +52,7 @@ def test_consecutive_small_batches_are_joined_into_one_that_keeps_their_position
     ],
     ids=lambda _: "",
 )
-def test_joining_stops_at_a_different_batch_and_needs_at_least_three(other):
+def test_joining_batches_stops_at_an_incompatible_batch_and_requires_at_least_three_batches(other):
     batches = series([change()] * 3)
     assert joined.join(b"".join(batches) + other, 0).record_count == 3
     assert joined.join(b"".join(batches) + other, len(batches[0])) is None

@@ -46,7 +46,7 @@ def snapshot(log: MetadataLog, offset: int, epoch: int) -> CheckpointWriter:
     return writer
 
 
-def test_a_snapshot_is_written_under_its_name_with_header_and_footer(tmp_path: Path) -> None:
+def test_a_finished_snapshot_has_a_header_a_footer_and_its_offset_and_epoch_as_file_name(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0, at_ms=TIMESTAMP_MS), batch(1, at_ms=TIMESTAMP_MS + 1)])
         writer = log.begin_snapshot(OffsetAndEpoch(2, 1), TIMESTAMP_MS + 5)
@@ -227,7 +227,7 @@ def test_retention_deletes_old_snapshots_and_the_segments_before_them(tmp_path: 
         assert (log.start_offset, log.end_offset, log.snapshots) == (7, 21, [(10, 1), (20, 2)])
 
 
-def test_the_log_and_its_snapshots_are_kept_within_the_retention(tmp_path: Path) -> None:
+def test_size_retention_deletes_old_data_but_keeps_the_last_snapshot_and_segment(tmp_path: Path) -> None:
     with three_segments(tmp_path) as log:
         assert log.clean(retention_bytes=14 * MIB, retention_ms=-1, now_ms=0) == [(5, 1), (10, 1)]
         # The last snapshot stays, and the last segment.
@@ -259,7 +259,7 @@ def test_damage_that_appears_while_the_log_is_open_is_not_served(tmp_path: Path)
         assert log.read(2, 1) == batch(2)
 
 
-def test_only_a_whole_snapshot_of_the_leader_replaces_the_log_and_the_older_snapshots(tmp_path):
+def test_a_snapshot_from_the_leader_replaces_the_log_and_older_snapshots_only_once_complete(tmp_path):
     data, fetched = write_checkpoint(directory_of(tmp_path / "leader"), 50, 3).read_bytes(), OffsetAndEpoch(50, 3)
     with MetadataLog.open(tmp_path / "follower") as log:
         log.append([batch(0)])
@@ -293,7 +293,7 @@ def test_a_snapshot_from_the_leader_replaces_an_older_or_newer_local_snapshot(tm
             assert [each.name for each in log.directory.glob("*.checkpoint")] == [f"{2:020d}-{1:010d}.checkpoint"]
 
 
-def test_control_batches_are_found_only_in_the_part_of_the_log_that_is_kept(tmp_path):
+def test_control_batch_offsets_are_cleared_when_the_log_restarts_at_a_later_snapshot(tmp_path):
     with MetadataLog.open(tmp_path) as log:
         log.append([encode_control_batch([(2, b"v")], base_offset=at, leader_epoch=1, timestamp_ms=0) for at in (0, 1)])
     with MetadataLog.open(tmp_path) as log:
@@ -318,7 +318,7 @@ def test_an_empty_log_is_reset_only_if_it_does_not_start_at_its_snapshots_offset
         assert (log.end_offset, log.recovery.started_over_at is not None) == (offset, starts_over)
 
 
-def test_of_several_damaged_snapshots_without_a_log_the_latest_is_named(tmp_path):
+def test_if_all_snapshots_are_corrupt_and_the_log_is_empty_the_error_names_the_latest_snapshot(tmp_path):
     paths = [write_checkpoint(directory_of(tmp_path), offset, 1) for offset in (5, 7, 9)]
     for path in paths:
         path.write_bytes(b"")
