@@ -47,7 +47,7 @@ def test_the_verdict_agrees_with_the_applications_own_log(tmp_path, monkeypatch,
 
 
 @pytest.mark.parametrize(("failing", "possible"), [([], set()), ([0], set()), ([0, 1], {"stalled"})])
-def test_a_stall_is_possible_if_an_offset_lookup_failed_on_a_partition_whose_last_record_is_unread(
+def test_a_stall_finding_is_tolerated_if_aiokafkas_offset_lookup_failed_on_an_unread_partition(
     tmp_path, failing, possible
 ):
     error = "Failed fetch offsets from 3: [Error 6] NotLeaderForPartitionError: TopicPartition(topic='orders', "

@@ -89,7 +89,7 @@ def test_aiokafka_456_a_client_never_returns_to_the_bootstrap_address(tmp_path, 
 
 
 @releases("2.4.0", "2.8.0", "stalled")
-def test_librdkafka_4796_a_producer_keeps_its_leader_when_brokers_state_no_epoch(tmp_path, release, expected):
+def test_librdkafka_4796_a_producer_keeps_a_stale_leader_if_brokers_report_no_leader_epoch(tmp_path, release, expected):
     found = findings(
         tmp_path,
         python_application("confluent"),
@@ -104,7 +104,7 @@ def test_librdkafka_4796_a_producer_keeps_its_leader_when_brokers_state_no_epoch
 
 
 @releases("1.41.2", "1.41.3", "crashed")
-def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, expected):
+def test_sarama_2664_sends_fail_if_one_broker_returns_empty_metadata(tmp_path, release, expected):
     source, go = shutil.copytree(HERE / "go", tmp_path / "go"), program("go")
     for words in ("mod init application", f"get github.com/IBM/sarama@v{release}", "build -mod=mod"):
         subprocess.run([go, *words.split()], cwd=source, check=True)
@@ -114,7 +114,7 @@ def test_sarama_2664_one_broker_without_metadata_fails_sends(tmp_path, release, 
 
 
 @releases("2.6.0", "2.6.1", "stalled")
-def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp_path, release, expected):
+def test_librdkafka_4616_a_consumer_stalls_after_requesting_the_end_offset_from_a_follower(tmp_path, release, expected):
     """The application triggers the bug by seeking to the end.
 
     The bug report triggers it through retention. That does not work here: Kafka's OFFSET_OUT_OF_RANGE response has no
@@ -134,7 +134,7 @@ def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp
 
 
 @pytest.mark.parametrize(("release", "expected"), [("0.12.0", True), ("0.13.0", False)])
-def test_aiokafka_1134_a_producer_keeps_asking_a_dead_transaction_coordinator(tmp_path, release, expected):
+def test_aiokafka_1134_a_producer_keeps_retrying_a_dead_transaction_coordinator(tmp_path, release, expected):
     [run] = verdict_of(
         tmp_path,
         python_application("aiokafka+confluent"),

@@ -129,7 +129,7 @@ def test_generated_input_records_can_have_a_key_headers_and_a_binary_value(c, tm
         ({"input": None, "input_key": "{id}"}, "needs an input topic"),
     ],
 )
-def test_an_input_that_cannot_be_written_is_refused(shared, options, message):
+def test_invalid_options_for_generated_input_raise_fault_error(shared, options, message):
     with pytest.raises(FaultError, match=message), shared.chaos(**{"input": "orders", **options}):
         pass
 
@@ -153,7 +153,7 @@ def test_a_restart_fault_waits_for_a_slow_starting_instance_that_uses_no_consume
     assert (code, report["no_verdict"]) == (0, None)
 
 
-def test_instances_restart_in_turn_and_one_is_paused_beyond_its_session(tmp_path):
+def test_pausing_one_instance_and_restarting_both_in_turn_gives_no_finding_for_a_correct_service(tmp_path):
     report = service(tmp_path, "none", 3, Step(0, f.PauseApplication()), instances=2, restarts=2)
     assert report.findings == []
     assert [(row.description[:10], row.took_effect) for row in report.faults] == [

@@ -33,7 +33,7 @@ def spring_command(directory, servers):
 
 
 @pytest.mark.parametrize("command", [streams_command, spring_command])
-def test_two_instances_have_no_finding_with_three_restarts(tmp_path, command):
+def test_exactly_once_streams_and_spring_applications_survive_three_restarts_without_findings(tmp_path, command):
     service = ("--topic", "counts:3", "--input", "orders", "--output-topic", "counts", "--exactly-once", "--strict")
     options = ("--seed", 1, "--instances", 2, "--restarts", 3, "--start-timeout", PATIENCE_S, "--html", "run.html")
     [run] = verdict_of(tmp_path, command(tmp_path, "{bootstrap_servers}"), *service, *options)["runs"]

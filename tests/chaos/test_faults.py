@@ -99,18 +99,18 @@ def test_create_topic_does_not_wait_for_a_broker_whose_metadata_fetch_is_held(c)
     assert [metadata(c.broker(n), "v").topics[0].error_code for n in (1, 3)] == [0, 3]
 
 
-def test_idle_connections_are_closed(c):
+def test_the_close_idle_connections_fault_resets_an_idle_connection(c):
     c.inject("close_idle_connections", broker="all", idle_s=0.05)
     with connect(c.broker(1)) as connection, pytest.raises(ConnectionResetError):
         connection.receive()
 
 
-def test_the_setting_for_idle_connections_is_obeyed():
+def test_connections_max_idle_ms_sets_the_listeners_idle_timeout():
     broker = SimulatedBroker(1, "cluster", ("127.0.0.1", 0))
     assert broker.serve_clients({"connections.max.idle.ms": "200"}).listener.idle_s_max == 0.2
 
 
-def test_separated_brokers_do_not_replicate_and_still_serve_clients(c):
+def test_a_network_partition_between_brokers_stops_replication_but_not_client_requests(c):
     with c.inject("separate_brokers", broker=1, other=3):
         assert produce(c.broker(1), b"a", timeout_ms=200) == "REQUEST_TIMED_OUT"
         assert metadata(c.broker(3)).brokers
@@ -128,7 +128,7 @@ def test_a_moved_coordinator_reports_load_in_progress_until_the_fault_ends(c):
     assert commit(c.broker(new), 0) == "NONE"
 
 
-def test_records_are_deleted_and_a_topic_is_created_again(c):
+def test_the_delete_records_and_recreate_topic_faults_remove_existing_records(c):
     produce(c.broker(1), b"a")
     produce(c.broker(1), b"b")
     c.inject("delete_records", before=1)
@@ -138,7 +138,7 @@ def test_records_are_deleted_and_a_topic_is_created_again(c):
     assert (state(c).replicas, fetch(c.broker(1))) == ((1, 2, 3), [])
 
 
-def test_a_broker_is_added_leads_and_is_removed(c):
+def test_faults_can_add_a_broker_make_it_leader_and_remove_it_again(c):
     produce(c.broker(1), b"a")
     with pytest.raises(FaultError, match="add a broker first"):
         c.inject("remove_broker", broker=1)
@@ -150,7 +150,7 @@ def test_a_broker_is_added_leads_and_is_removed(c):
 
 
 @pytest.mark.parametrize("options", [{"bootstrap_port": 0}])
-def test_the_bootstrap_address_stays_while_all_brokers_move(c):
+def test_the_bootstrap_address_keeps_working_after_all_brokers_restart_on_new_ports(c):
     address, ports = c.bootstrap_servers, {each.port for each in metadata(c.bootstrap_servers).brokers}
     c.inject("restart", broker="all", port=0)
     moved = {each.port for each in metadata(address).brokers}
@@ -178,7 +178,7 @@ def test_a_rolling_upgrade_keeps_the_records(c):
         ("power_off", {"only_if_replicated": True}, [b"flushed", b"a", b"b"]),
     ],
 )
-def test_a_broker_loses_what_it_has_not_flushed(c, fault, given, left):
+def test_power_off_loses_unflushed_records_but_kill_does_not(c, fault, given, left):
     c.create_topic("one", assignments=[[2]])
     produce(c.broker(2), b"flushed", topic="one")
     c.inject("restart", broker=2)

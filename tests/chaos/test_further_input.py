@@ -220,7 +220,7 @@ def test_one_failed_commit_of_a_rarely_committing_service_is_not_reported_as_a_s
     assert (run.report.findings, run.report.no_verdict) == ([], None)
 
 
-def test_the_report_counts_the_tokens_of_each_output_topic_and_names_an_empty_one(run):
+def test_the_report_counts_the_inputs_found_in_each_output_topic_and_notes_an_empty_topic(run):
     def handle(number):
         run.send(TOKENS.text(number))
         run.commit_through(number)
@@ -312,7 +312,7 @@ def test_extra_input_decides_whether_a_producer_whose_last_write_failed_has_stal
     assert run.stalled(handle) == expected
 
 
-def test_a_producer_that_also_fails_on_further_input_has_stalled(run):
+def test_a_producer_whose_writes_still_fail_during_extra_input_is_reported_as_stalled(run):
     def handle(number):
         if number in (LAST, LAST + 5):
             run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")

@@ -27,7 +27,7 @@ NAME, ID = ("t", 0), b"id"
 ABORT, COMMIT = ControlRecordType.ABORT, ControlRecordType.COMMIT
 
 
-def test_ranges_agree_with_a_set():
+def test_the_ranges_class_behaves_like_a_set_of_integers():
     random = Random(0)
     for _ in range(200):
         ranges, model = Ranges(), set()
@@ -116,7 +116,7 @@ def h(request):
 
 
 @pytest.mark.parametrize("was_followed", [False, True])
-def test_truncated_records_are_lost(h, was_followed):
+def test_acknowledged_records_that_are_truncated_are_reported_as_lost(h, was_followed):
     h.send("a", acks=1)
     h.send("bc", acks=1)
     if was_followed:
@@ -126,7 +126,7 @@ def test_truncated_records_are_lost(h, was_followed):
     assert h.found() == [("lost", 1), ("lost", 2)]
 
 
-def test_a_rejected_record_without_acks_is_lost(h):
+def test_an_acks_0_record_that_is_not_stored_is_reported_as_lost(h):
     h.send("a", acks=0)
     h.send("b", acks=0, stores=False)
     assert h.found() == [("lost", -1)]
@@ -177,7 +177,7 @@ def test_records_removed_by_compaction_are_not_reported_as_lost(h, was_followed,
 
 
 @pytest.mark.parametrize(("end", "found"), [(COMMIT, [("lost", 1)]), (ABORT, []), (None, [])])
-def test_only_a_committed_transaction_can_lose_a_record(h, end, found):
+def test_a_truncated_transactional_record_is_reported_as_lost_only_if_the_transaction_commits(h, end, found):
     h.producer_id = 7
     h.send("a")
     h.send("b")
@@ -200,7 +200,7 @@ def test_a_record_resent_after_an_aborted_transaction_is_not_reported_as_duplica
     assert h.found() == found
 
 
-def test_consumers_have_to_read_only_committed_records_that_still_exist():
+def test_offsets_that_consumers_must_read_exclude_compacted_aborted_and_uncommitted_records():
     h = History()
     h.send("abc")
     h.keep_first_record(0)
@@ -241,7 +241,7 @@ def test_an_abandoned_produce_request_that_is_stored_after_its_retry_is_reported
     assert [*h.producers.stalled(0, ["t"])] == []
 
 
-def test_an_idempotent_retry_and_an_equal_record_are_no_duplicates(h):
+def test_deduplicated_retries_and_new_records_with_equal_values_are_not_reported_as_duplicates(h):
     h.send("a", "no response", stores=True, idempotent=True)
     h.send("a", at=0, idempotent=True)
     h.send("a", idempotent=True)

@@ -4,7 +4,7 @@ from pykraft.ui.clients_page import exported_clients
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView
 
 
-def test_the_page_highlights_each_fault_behind_a_finding_and_draws_identical_marks_once():
+def test_the_html_report_highlights_faults_that_caused_findings_and_draws_identical_findings_once():
     faults = [Bar(f"fault {number}", ("broker 1",), 10 * number, 10 * number + 1, number, "") for number in (1, 2, 3)]
     lost = [FindingView("lost", "a record", None, 10 * number, number) for number in (1, 2) for _ in range(1000)]
     page = exported_clients(ClientsView(0, 40, "lost", (), lost[:1], faults, {}, (), (), 0, {}, occurrences=lost))

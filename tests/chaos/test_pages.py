@@ -12,13 +12,13 @@ from pykraft.ui.record_text import data_text
 from tests.chaos.wire import commit, coordinator, produce, until
 
 
-def test_keys_and_values_are_text_if_they_can_be():
+def test_keys_and_values_are_shown_as_text_if_possible_and_otherwise_as_hex():
     found = [data_text(each) for each in (None, b"", "grün".encode(), b"\0\xff", "ü".encode() * 100)]
     assert found == ["null", '""', "grün", "0x00ff", "ü" * 60 + "…"]
 
 
 @pytest.mark.integration
-def test_the_pages_have_lag_messages_faults_and_records():
+def test_the_web_pages_show_consumer_lag_latest_records_active_faults_and_produced_values():
     with cluster(brokers=1, broker_session_timeout_ms=600_000) as c:
         c.create_topic("t")
         produce(c.broker(1), b"first", b"second", b"third")

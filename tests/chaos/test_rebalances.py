@@ -28,7 +28,7 @@ def lead(broker, member_id, subscription):
 
 
 @pytest.mark.parametrize(("stated", "layout"), [(1, 0), (3, 3)], ids=["kafka-go", "java"])
-def test_the_new_member_has_a_subscription_that_the_leader_can_read(stated, layout):
+def test_the_member_added_by_the_rebalance_fault_copies_an_existing_members_subscription(stated, layout):
     subscription = stated.to_bytes(2) + ConsumerProtocolSubscription(["t"], b"").encode(layout)
     with cluster(brokers=1, **PATIENT) as c:
         c.create_topic("t", 2, 1)

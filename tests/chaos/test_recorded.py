@@ -53,7 +53,7 @@ def test_a_schedule_from_a_log_has_the_faults_of_the_recorded_incident():
     assert kills[15].at_s + 3 < kills[16].end_s < steps[-3].at_s
 
 
-def test_the_command_writes_a_schedule_that_loads(tmp_path, capfd):
+def test_log_schedule_prints_a_loadable_schedule_and_rejects_invalid_ranges(tmp_path, capfd):
     assert main(["log", "schedule", str(INCIDENT), "--from", "08:10:31", "--until", "-1m"]) == 0
     (tmp_path / "night.toml").write_text(capfd.readouterr().out)
     assert load_schedule(tmp_path / "night.toml").steps == steps_of(INCIDENT, 149, 237)

@@ -11,7 +11,7 @@ from pykraft.common.address import HostPort
 from tests.support.command import started
 
 
-def test_the_help_has_every_fault(capsys):
+def test_the_help_of_faults_inject_lists_every_fault(capsys):
     with pytest.raises(SystemExit):
         main(["faults", "inject", "--help"])
     text = capsys.readouterr().out

@@ -108,7 +108,7 @@ def test_leaving_a_chaos_run_before_its_schedule_ends_gives_a_warning(c):
 
 
 @pytest.mark.filterwarnings("ignore:the block ended")
-def test_a_batch_with_an_unknown_codec_is_left_out(c):
+def test_a_batch_with_an_unknown_compression_codec_is_not_counted_in_the_report(c):
     request = produce_request_of([b"a"])
     data = request.topic_data[0].partition_data[0]
     data.records = data.records[:22] + b"\x07" + data.records[23:]  # No codec has this number.
@@ -224,7 +224,7 @@ def serve(c, monkeypatch, tmp_path):
     return serve
 
 
-def test_tokens_are_found_in_keys_values_and_headers(c, serve):
+def test_input_record_ids_are_found_in_output_keys_values_and_headers(c, serve):
     def process(values):
         first, second, *others = (json.loads(each)["order"] for each in values)
         c.produce("out", key=first, value=None)
@@ -276,14 +276,14 @@ def test_an_output_without_any_input_record_ids_gives_no_verdict(serve, monkeypa
 
 
 @pytest.mark.parametrize(("again", "result"), [(0, "passed"), (1, "not_checked")])
-def test_a_repeated_record_in_single_line_output_does_not_pass(serve, again, result):
+def test_the_repeat_check_is_inconclusive_if_a_record_appears_twice_on_one_output_line(serve, again, result):
     stored = []
     report = serve(lambda values: stored.extend(values + values[:again]), output=stored.__repr__, exactly_once=True)
     assert {each.kind: each.result for each in report.checks}["repeated"] == result
     assert bool(report.no_verdict) == bool(again)
 
 
-def test_an_output_that_the_test_wrote_and_compacted_is_not_missing(c, serve):
+def test_compacted_output_records_give_no_verdict_instead_of_being_reported_as_missing(c, serve):
     def process(values):
         for each in values:
             c.produce("out", each, key="latest")
@@ -323,7 +323,7 @@ def test_extra_input_distinguishes_a_hung_service_from_one_that_is_waiting_for_i
     assert run.report.figures.inputs < len(c.records("t"))
 
 
-def test_a_service_that_reads_another_topic_has_no_verdict(c, serve, monkeypatch):
+def test_a_run_has_no_verdict_if_the_service_never_fetches_the_input_topic(c, serve, monkeypatch):
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", 0)
     c.create_topic("other", assignments=[[1]])
     c.produce("other", "a")
@@ -350,7 +350,7 @@ def chaos(directory, code, *options):
     return subprocess.run([*command, *options, "--", *application], cwd=directory, capture_output=True, text=True)
 
 
-def test_the_command_reports_a_crash_in_all_forms(tmp_path):
+def test_an_application_crash_appears_in_the_json_junit_and_html_reports(tmp_path):
     code = "produce(a, b'<b>order</b>'); print('no line end', end=''); sys.exit(3)"
     result = chaos(tmp_path, code, "--json", "--junit", "junit.xml", "--html", "run.html")
     assert result.returncode == 1, result.stderr
@@ -425,7 +425,7 @@ def test_the_verdict_is_printed_even_if_the_html_page_cannot_be_written(tmp_path
 
 
 @pytest.mark.filterwarnings("ignore:the block ended")
-def test_a_schedule_limits_an_error_to_a_partition(c, tmp_path):
+def test_a_scheduled_produce_error_affects_only_the_given_partition(c, tmp_path):
     c.create_topic("invoices", assignments=[[1], [1]])
     rule = 'api = "Produce"\ntopic = "invoices"\npartition = 0\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 3'
     (tmp_path / "one.toml").write_text(f'duration_s = 600\n[[step]]\nat_s = 0\nfault = "on"\n{rule}')

@@ -24,7 +24,7 @@ def load(tmp_path):
     return load
 
 
-def test_a_schedule_is_the_same_after_it_is_saved(load):
+def test_a_schedule_round_trips_through_toml(load):
     odd = f.CreateTopic(topic='a"\\\x7f\N{SNOWMAN}\n', assignments=[[1, 2]], configs={"retention.ms": 5, "x": True})
     schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in range(5)]
     schedules.append(schedules[0].with_restarts(3))
@@ -99,7 +99,7 @@ def test_an_invalid_schedule_file_is_rejected_with_the_reason(load, text, messag
         load(text)
 
 
-def test_a_later_format_is_refused(load):
+def test_a_schedule_file_with_a_newer_format_version_is_refused(load):
     with pytest.raises(FormatVersionError):
         load("format = 2\nnews = 1")
 

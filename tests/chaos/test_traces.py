@@ -139,7 +139,7 @@ def test_a_failed_heartbeat_record_is_reported_as_abandoned_even_if_input_is_red
 
 
 @pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
-def test_a_failed_send_before_a_restart_passes_the_abandoned_check_only_if_it_came_from_an_input(s, value, passes):
+def test_a_failed_write_before_a_restart_may_be_abandoned_unless_it_carries_an_input_record_id(s, value, passes):
     s.send("alive")
     s.now_s += 0.5
     s.send(value, SILENCE)
@@ -150,7 +150,7 @@ def test_a_failed_send_before_a_restart_passes_the_abandoned_check_only_if_it_ca
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
-def test_complete_output_does_not_pass_the_abandoned_check_if_the_service_also_sends_heartbeats(s, has_heartbeats):
+def test_complete_output_rules_out_abandoned_writes_unless_the_service_also_sends_heartbeat_records(s, has_heartbeats):
     if has_heartbeats:
         s.send("alive")
     s.write(*all_but(7))
@@ -169,7 +169,7 @@ def test_output_missing_after_a_failed_write_gets_the_advice_to_retry(s):
 @pytest.mark.parametrize(
     ("occasion", "killed_after_s"), [(Occasion.RESTART, None), (Occasion.RESTART, 10), (Occasion.REBALANCE, None)]
 )
-def test_a_commit_without_output_gets_the_advice_to_commit_last_and_blames_no_fault(
+def test_committed_input_without_output_gets_advice_to_commit_after_processing_and_blames_no_fault(
     s, absent, occasion, killed_after_s
 ):
     s.write(*all_but(*absent))
@@ -205,7 +205,7 @@ def test_the_reports_first_line_has_the_number_of_missing_records(s):
     assert "3 records" in str(s.report()).splitlines()[0]
 
 
-def test_a_stored_result_is_not_missing_if_the_run_ends_before_it_reaches_the_output(s):
+def test_an_output_record_that_is_stored_but_not_yet_read_back_is_not_reported_as_missing(s):
     s.write(*all_but(3))
     assert [found.offsets for found in s.report(unread=[7]).findings] == [[(3, 3)]]
 
@@ -221,7 +221,7 @@ def test_a_crash_during_a_fault_gets_restart_loop_advice_even_if_crashes_are_all
 @pytest.mark.parametrize(
     ("ended_before_s", "number"), [([-1], 1), ([2], 1), ([30], None), ([2, -1], 2), ([2, 3], None), ([-1, -1], None)]
 )
-def test_a_crash_names_the_only_fault_in_effect(s, ended_before_s, number):
+def test_a_crash_is_blamed_on_a_fault_if_it_is_the_only_active_or_recent_one(s, ended_before_s, number):
     s.write(*range(COUNT))
     for own_number, before_s in enumerate(ended_before_s, 1):
         s.faults.append(replace(injected(f.Isolate(broker=1)), number=own_number, ended_ms=(1060 - before_s) * 1000))
@@ -229,7 +229,7 @@ def test_a_crash_names_the_only_fault_in_effect(s, ended_before_s, number):
     assert (found.fault_number, bool(found.fault), bool(found.context)) == (number, bool(number), True)
 
 
-def test_a_crash_is_not_blamed_on_the_nearest_fault(s):
+def test_a_crash_during_several_faults_lists_them_as_context_and_blames_none(s):
     s.write(*range(COUNT))
     for fault in f.PauseApplication(), f.Isolate(broker=1), f.Rebalance():
         s.now_s += 1
@@ -249,7 +249,7 @@ def test_missing_output_for_uncommitted_input_gets_the_advice_to_search_the_log(
     assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.SEARCH_LOG)
 
 
-def test_a_missing_token_is_traced_to_the_topic_that_has_it(s):
+def test_output_written_to_an_undeclared_topic_gets_advice_to_add_that_topic(s):
     s.write(*all_but(3, 4))
     s.write(3, to=1)
     s.ledger.writes[KEY._replace(partition=1)].topic = "rejected"

@@ -43,7 +43,7 @@ def coordinator_of(c, transactional_id):
     return send(c.broker(1), FindCoordinatorRequestData(transactional_id, 1), 3).node_id
 
 
-def test_the_next_coordinator_writes_the_markers_of_one_that_is_killed_in_a_commit(c):
+def test_the_new_coordinator_writes_the_transaction_markers_if_the_old_one_is_killed_mid_commit(c):
     producer = started(c, "shop")
     victim = c.broker(coordinator_of(c, "shop"))
     others = [each for each in c.brokers if each != victim.broker_id]
