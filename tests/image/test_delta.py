@@ -41,7 +41,7 @@ def test_the_parts_of_a_split_delta_merge_back_into_the_original(partitions_max:
 
 
 @pytest.mark.parametrize("existed", [True, False])
-def test_a_merged_delta_has_the_deletion_of_a_topic_that_existed_before_it(existed: bool) -> None:
+def test_a_merged_delta_keeps_a_topic_deletion_only_if_the_topic_existed_before_the_first_delta(existed: bool) -> None:
     merged = MetadataDelta(topics={GONE: TopicDelta("gone", existed=existed, partitions={4: None})})
     deletion = change().topics[GONE]
     merged.merge(MetadataDelta(topics={GONE: deletion}))

@@ -126,7 +126,7 @@ def test_a_change_of_only_isr_and_leader_takes_the_fast_path(fields, expected):
     ],
     ids=["no replicas", "cut short"],
 )
-def test_a_damaged_change_fails_after_the_changes_before_it(damaged, error):
+def test_fast_forward_applies_the_earlier_changes_before_raising_at_an_invalid_one(damaged, error):
     image, shrink = replayed(topic(A)), PartitionChangeRecord(0, A, isr=[1])
     with pytest.raises(error):
         fast_forward.FastForward(image).apply([encode_record(shrink, 0), damaged], [3, 4], 1)

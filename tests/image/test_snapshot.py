@@ -213,7 +213,7 @@ def test_a_snapshot_lacks_the_partition_changes_after_its_offset() -> None:
     assert {number: (state.leader, state.isr) for number, state in written.items()} == {0: (2, (2,)), 1: (2, (2,))}
 
 
-def test_a_delta_added_to_a_cursor_is_not_changed_by_later_ones() -> None:
+def test_a_snapshot_cursor_does_not_modify_the_deltas_that_are_added_to_it() -> None:
     image = image_of(
         [
             level(MetadataVersion.IBP_3_9_IV0),
@@ -244,7 +244,7 @@ VERSIONS_BY_LEVEL = {
 
 
 @pytest.mark.parametrize("version", VERSIONS_BY_LEVEL)
-def test_records_have_the_versions_of_the_metadata_version(version: MetadataVersion) -> None:
+def test_the_metadata_version_determines_the_record_versions_in_a_snapshot(version: MetadataVersion) -> None:
     records = list(
         snapshot_records(
             image_of(
@@ -305,7 +305,7 @@ def test_a_snapshot_has_a_topic_that_is_changed_and_deleted_after_its_offset() -
     assert snapshot_contents(through_bytes(cursor.take(image, 100))) == expected
 
 
-def test_a_closed_cursor_frees_its_image_without_a_collection():
+def test_a_closed_snapshot_cursor_frees_its_image_without_a_garbage_collection():
     image = image_of([level(MetadataVersion.IBP_3_9_IV0), broker(1), broker(2)])
     cursor, alive = SnapshotCursor(image), weakref.ref(image)
     assert cursor.take(image, 1)
