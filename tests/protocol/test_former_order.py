@@ -71,7 +71,7 @@ def test_positional_arguments_in_the_former_field_order_are_accepted(name):
 
 
 @pytest.mark.parametrize("name", FORMER_CALLS)
-def test_the_current_order_works_with_any_number_of_arguments(name):
+def test_any_number_of_positional_arguments_in_the_current_field_order_is_accepted(name):
     cls = class_named(name)
     whole = cls(**FORMER_CALLS[name])
     for count in range(len(cls.__struct_fields__) + 1):
@@ -79,7 +79,7 @@ def test_the_current_order_works_with_any_number_of_arguments(name):
         assert cls(*fields.values()) == cls(**fields)
 
 
-def test_the_former_order_can_be_followed_by_keywords():
+def test_positional_arguments_in_the_former_field_order_can_be_combined_with_keyword_arguments():
     message = StreamsGroupHeartbeatResponseData(0, 0, None, "m", 1, 2, 3, 4, None, ["a"], standby_tasks=["s"])
     assert (message.status, message.active_tasks, message.standby_tasks) == (None, ["a"], ["s"])
     with pytest.raises(TypeError, match="partitions"):

@@ -62,7 +62,7 @@ def test_a_message_converts_to_the_expected_json_and_back(
     assert jsonconv.from_json(type(message), expected, version).encode(version) == message.encode(version)
 
 
-def test_records_print_empty_unless_asked_for() -> None:
+def test_to_json_writes_record_bytes_as_an_empty_string_unless_records_is_true() -> None:
     def records_of(told: dict[str, Any]) -> object:
         return told["responses"][0]["partitions"][0]["records"]
 

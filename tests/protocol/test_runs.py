@@ -215,7 +215,7 @@ def test_an_element_of_the_wrong_type_is_named_in_the_error() -> None:
 
 
 @pytest.mark.integration
-def test_truncation_inside_a_run_is_a_decode_error() -> None:
+def test_truncation_inside_a_bulk_decoded_array_raises_decode_error() -> None:
     raw = metadata([partition(number) for number in range(300)]).encode(METADATA)
     MetadataResponseData.decode(raw, METADATA)
     for length in range(len(raw) - 90, len(raw), 4):
@@ -404,7 +404,7 @@ def test_concurrent_threads_can_compile_new_shapes_safely() -> None:
 
 
 @pytest.mark.integration
-def test_disabling_runs_removes_them_from_the_generated_code() -> None:
+def test_disabling_bulk_array_handling_removes_it_from_the_generated_code() -> None:
     for runs in (True, False):
         with mock.patch.object(compiler, "RUNS", runs):
             texts = [
