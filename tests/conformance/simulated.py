@@ -149,12 +149,12 @@ class _GivesUp:
         self._api, self._after = mutant["gives_up"], mutant["after"]
         self._waiting = 0
         self._has_failed = False
-        self._unanswered = 0
+        self._suppressed = 0
 
     @property
     def changes(self) -> int:
         """The number of requests suppressed, plus one if the broker has given up or is stuck on a response."""
-        return self._unanswered + (self._has_failed or (self._waiting > 0 and not self._after))
+        return self._suppressed + (self._has_failed or (self._waiting > 0 and not self._after))
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
         request = Request(message, 0)
@@ -162,7 +162,7 @@ class _GivesUp:
             return await deliver(message)
         if self._has_failed or (self._waiting and not self._after):
             self._has_failed = True
-            self._unanswered += 1
+            self._suppressed += 1
             raise NoResponseError(closes=False)
         self._waiting += 1
         try:

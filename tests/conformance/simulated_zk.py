@@ -113,7 +113,7 @@ class ZkModeApis:
         self._topic_ids |= {name: topic_id for name, (topic_id, _) in self._topics.items()}
 
     async def _create_topics(self, request: CreateTopicsRequestData, version: int) -> CreateTopicsResponseData:
-        answer = CreateTopicsResponseData()
+        response = CreateTopicsResponseData()
         for topic in request.topics:
             topic_id, own = random_uuid(self._random), [self.broker_id]
             known = UpdateMetadataPartitionState(leader=self.broker_id, replicas=own, isr=own)
@@ -122,20 +122,20 @@ class ZkModeApis:
             for index in range(topic.num_partitions):
                 state = LeaderAndIsrPartitionState(partition_index=index, leader=self.broker_id, replicas=own, isr=own)
                 self._lead_or_follow(topic.name, topic_id, state)
-            answer.topics.append(CreatableTopicResult(name=topic.name, topic_id=topic_id))
-        return answer
+            response.topics.append(CreatableTopicResult(name=topic.name, topic_id=topic_id))
+        return response
 
     async def _metadata(self, request: MetadataRequestData, version: int) -> MetadataResponseData:
         live = [
             MetadataResponseBroker(node.id, node.endpoints[0].host, node.endpoints[0].port, node.rack)
             for node in self._live
         ]
-        answer = MetadataResponseData(
+        response = MetadataResponseData(
             brokers=live or [MetadataResponseBroker(self.broker_id, "127.0.0.1", self._broker.port)]
         )
         for name in self._topics if request.topics is None else [each.name or "" for each in request.topics]:
             if name not in self._topics:
-                answer.topics.append(MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name))
+                response.topics.append(MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name))
                 continue
             topic_id, partitions = self._topics[name]
             found = [
@@ -144,8 +144,8 @@ class ZkModeApis:
                 )
                 for number, each in partitions.items()
             ]
-            answer.topics.append(MetadataResponseTopic(ErrorCode.NONE, name, topic_id, partitions=found))
-        return answer
+            response.topics.append(MetadataResponseTopic(ErrorCode.NONE, name, topic_id, partitions=found))
+        return response
 
     # -- what the controller commands ----------------------------------------------------------------------------
 
@@ -181,9 +181,9 @@ class ZkModeApis:
             del self._topics[topic.topic_name]
 
     async def _leader_and_isr(self, request: LeaderAndIsrRequestData, version: int) -> LeaderAndIsrResponseData:
-        answer = LeaderAndIsrResponseData(self._refusal(request))
-        if answer.error_code:
-            return answer
+        response = LeaderAndIsrResponseData(self._refusal(request))
+        if response.error_code:
+            return response
         if request.type == RequestType.FULL:
             named = {
                 TopicPartition(topic.topic_id, each.partition_index)
@@ -204,8 +204,8 @@ class ZkModeApis:
                 )
                 for each in topic.partition_states
             ]
-            answer.topics.append(LeaderAndIsrTopicError(topic.topic_id, errors))
-        return answer
+            response.topics.append(LeaderAndIsrTopicError(topic.topic_id, errors))
+        return response
 
     def _lead_or_follow(self, topic: str, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
         """Apply a partition's LeaderAndIsr state, and return the partition's error code."""
@@ -219,14 +219,14 @@ class ZkModeApis:
         return ErrorCode.NONE
 
     async def _stop_replica(self, request: StopReplicaRequestData, version: int) -> StopReplicaResponseData:
-        answer = StopReplicaResponseData(self._refusal(request))
-        if not answer.error_code:
-            answer.partition_errors = [
+        response = StopReplicaResponseData(self._refusal(request))
+        if not response.error_code:
+            response.partition_errors = [
                 StopReplicaPartitionError(topic.topic_name, each.partition_index, self._stop(topic.topic_name, each))
                 for topic in request.topic_states
                 for each in topic.partition_states
             ]
-        return answer
+        return response
 
     def _stop(self, topic: str, state: StopReplicaPartitionState) -> ErrorCode:
         key = self._log_of(topic, state.partition_index)

@@ -86,12 +86,12 @@ def test_the_report_mentions_a_set_up_error_in_the_background_run(controller):
 
 
 def test_the_result_says_if_session_expiry_could_not_be_checked(controller):
-    asked_for_fencing = set()
+    requested_fencing = set()
 
     def keep_fenced(request, response):
         if request.message.want_fence:
-            asked_for_fencing.add(request.message.broker_epoch)
-        response.is_fenced |= request.message.broker_epoch in asked_for_fencing
+            requested_fencing.add(request.message.broker_epoch)
+        response.is_fenced |= request.message.broker_epoch in requested_fencing
 
     controller.on("BrokerHeartbeat", times=None, change=keep_fenced)
     result = run_after(

@@ -55,12 +55,12 @@ def _without_producer(batch):
 def _skip_begun_batch(request, response):
     offsets = {(t.topic or t.topic_id, p.partition): p.fetch_offset for t in request.topics for p in t.partitions}
     for topic in response.responses:
-        for each in topic.partitions:
+        for partition in topic.partitions:
             offset = offsets.get(
-                (topic.topic, each.partition_index), offsets.get((topic.topic_id, each.partition_index))
+                (topic.topic, partition.partition_index), offsets.get((topic.topic_id, partition.partition_index))
             )
-            batches = split_batches(bytes(each.records or b""))
-            each.records = b"".join(batch for batch in batches if read_header(batch).base_offset >= (offset or 0))
+            batches = split_batches(bytes(partition.records or b""))
+            partition.records = b"".join(batch for batch in batches if read_header(batch).base_offset >= (offset or 0))
 
 
 MUTANTS = {
