@@ -19,8 +19,8 @@ def record(theme, release, files):
     with theme.sides.pykraft_side(release, theme.settings(release)) as pykraft:
         served = pykraft.versions
     with (
-        TemporaryDirectory() as folder,
-        theme.sides.kafka_side(Path(folder), release, theme.settings(release)) as kafka,
+        TemporaryDirectory() as directory,
+        theme.sides.kafka_side(Path(directory), release, theme.settings(release)) as kafka,
     ):
         theme.prepare(kafka)
         for seed, file in files.items():

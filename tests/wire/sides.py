@@ -229,10 +229,10 @@ def kafka_cluster(directory, brokers, release, settings):
     with Lab(directory, release) as lab:
         voters = f"{CONTROLLER_ID}@{HOST}:{port}"
         lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)
-        for each in range(1, brokers + 1):
-            (data := directory / f"broker-{each}/data").mkdir(parents=True)
-            write_meta_properties(data, MetaProperties(CLUSTER_ID, each))
-            nodes.append(lab.kraft_broker(each, CLUSTER_ID, voters, extra=extra, wait=False))
+        for broker_id in range(1, brokers + 1):
+            (data := directory / f"broker-{broker_id}/data").mkdir(parents=True)
+            write_meta_properties(data, MetaProperties(CLUSTER_ID, broker_id))
+            nodes.append(lab.kraft_broker(broker_id, CLUSTER_ID, voters, extra=extra, wait=False))
         for node in nodes:
             node.process.wait_log(STARTED, 2 * DEADLINE_S)
         yield nodes, SimulatedBroker(brokers + 1, CLUSTER_ID, (HOST, port), release=release, heartbeat_interval_s=2)

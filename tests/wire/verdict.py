@@ -20,14 +20,16 @@ class Verdict:
             self.compared += 1
             self.failing += replay.side.state is not None
             self.keys.add(key := ApiKey(step.request.API_KEY))
-            for each in differences:
-                if each.is_false_pass or not listed(each, self.release):
-                    self.problems.append(f"seed {seed}, step {position}: {each}")
+            for difference in differences:
+                if difference.is_false_pass or not listed(difference, self.release):
+                    self.problems.append(f"seed {seed}, step {position}: {difference}")
                 else:
                     self.listed += 1
             if (known := kafkas_errors(key)) is not None:
-                unknown = set(error_names(step.response)) - {each.name for each in known}
-                self.problems += [f"faults/kafkas_errors.py lacks {each} for {key.name}" for each in unknown]
+                unknown = set(error_names(step.response)) - {difference.name for difference in known}
+                self.problems += [
+                    f"faults/kafkas_errors.py lacks {difference} for {key.name}" for difference in unknown
+                ]
 
     def __str__(self):
         found = f"{self.listed} listed differences, {len(self.problems)} problems"
