@@ -119,8 +119,8 @@ def write_sample(release: str) -> None:
     kept.mkdir(exist_ok=True)
     for old in kept.iterdir():
         old.unlink()
-    with tempfile.TemporaryDirectory() as folder:
-        written = record(Path(folder), release) / METADATA_DIRECTORY
+    with tempfile.TemporaryDirectory() as directory:
+        written = record(Path(directory), release) / METADATA_DIRECTORY
         names = [SEGMENT, max(path.name for path in written.glob("*.checkpoint"))]
         for name in names:
             (kept / name).write_bytes((written / name).read_bytes())
@@ -252,20 +252,20 @@ def _register(connection: Connection, release: str, cluster_id: str, broker: int
     )
     deadline = time.monotonic() + ACTIVE_TIMEOUT_S
     while True:
-        answer = _ask(connection, release, request)
-        assert isinstance(answer, BrokerRegistrationResponseData)
-        if answer.error_code != ErrorCode.NOT_CONTROLLER:
+        response = _ask(connection, release, request)
+        assert isinstance(response, BrokerRegistrationResponseData)
+        if response.error_code != ErrorCode.NOT_CONTROLLER:
             break
         assert time.monotonic() < deadline, "the controller does not become active"
         time.sleep(0.05)
-    assert answer.error_code == ErrorCode.NONE, answer
-    _ask(connection, release, _heartbeat(broker, answer.broker_epoch))
+    assert response.error_code == ErrorCode.NONE, response
+    _ask(connection, release, _heartbeat(broker, response.broker_epoch))
     if spec(ApiKey.BROKER_HEARTBEAT, release).max_version > 1:
-        cordoned = _heartbeat(broker, answer.broker_epoch)
+        cordoned = _heartbeat(broker, response.broker_epoch)
         # One that the broker does not have: it still gets replicas.
         cordoned.cordoned_log_dirs = [bytes(8) + b"cordoned"][:broker]
         _ask(connection, release, cordoned)
-    return answer.broker_epoch
+    return response.broker_epoch
 
 
 def _heartbeat(broker: int, epoch: int, *, want_shut_down: bool = False) -> BrokerHeartbeatRequestData:

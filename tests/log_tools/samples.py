@@ -34,8 +34,8 @@ def kafka_logs() -> list[Path]:
 
 def recorded(release: str) -> list[Path]:
     """A segment and a checkpoint that a controller of that release wrote."""
-    folder = DATA / "replay" / release
-    return [folder / SEGMENT, *sorted(folder.glob("*.checkpoint"))]
+    directory = DATA / "replay" / release
+    return [directory / SEGMENT, *sorted(directory.glob("*.checkpoint"))]
 
 
 def recorded_text(release: str) -> str:

@@ -188,8 +188,8 @@ def two_disks(lab):
     cluster = Cluster(lab, [100])
     cluster.start(100, "controller", cluster.static())
     for each in (1, 2):
-        folder = lab.folder / f"controller-{each}"
-        cluster.start(each, "broker", cluster.static() | {"log.dirs": f"{folder}/data,{folder}/second"})
+        directory = lab.folder / f"controller-{each}"
+        cluster.start(each, "broker", cluster.static() | {"log.dirs": f"{directory}/data,{directory}/second"})
     return cluster
 
 
@@ -206,12 +206,12 @@ SHAPES = {
 def record(shape):
     build, version = SHAPES[shape]
     jars.ensure(version)
-    folder = Path(tempfile.mkdtemp(prefix=f"{shape}-"))  # It stays after a failure, for the nodes' logs.
-    with Lab(folder, version) as lab:
+    directory = Path(tempfile.mkdtemp(prefix=f"{shape}-"))  # It stays after a failure, for the nodes' logs.
+    with Lab(directory, version) as lab:
         cluster = build(lab)
         cluster.tell_story()
         cluster.save(min(cluster.voters), DATA / "shapes" / shape)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
 
 
 if __name__ == "__main__":

@@ -100,24 +100,32 @@ def check_statements(whole, found):
     findings = found.findings(with_risks=True)
     assert found.timestamp_ms in (0, whole.times[found.offset])
     if found.checked:  # It has run every check, so it has to agree with the whole log.
-        told, true = (
-            {re.sub(r" \(if the missing[^)]*\)", "", each.text) for each in side if each.kind not in NEED_ALL_RECORDS}
+        reported, true = (
+            {
+                re.sub(r" \(if the missing[^)]*\)", "", finding.text)
+                for finding in side
+                if finding.kind not in NEED_ALL_RECORDS
+            }
             for side in (findings, whole.findings(found.offset))
         )
-        assert told == true
-        findings = [each for each in findings if each.kind == "past-quorum-outage"]
+        assert reported == true
+        findings = [finding for finding in findings if finding.kind == "past-quorum-outage"]
     else:
         assert (bool(found.lacks), found.is_conclusive) == (True, False)
-    for each in findings:
-        assert "unclean" not in each.repair
-        if each.timestamp_ms is None:
-            assert "at some time" in each.text
-            assert any(whole.holds(each, change.offset) for change in whole.history), each
+    for finding in findings:
+        assert "unclean" not in finding.repair
+        if finding.timestamp_ms is None:
+            assert "at some time" in finding.text
+            assert any(whole.holds(finding, change.offset) for change in whole.history), finding
             continue
-        assert each.timestamp_ms == whole.times[each.offset]
-        assert whole.holds(each, each.offset), each
-        if each.level == "problem" and not each.assumed and each.kind not in ("unclean-election", "flapping-broker"):
-            assert whole.holds(each, found.offset), each
+        assert finding.timestamp_ms == whole.times[finding.offset]
+        assert whole.holds(finding, finding.offset), finding
+        if (
+            finding.level == "problem"
+            and not finding.assumed
+            and finding.kind not in ("unclean-election", "flapping-broker")
+        ):
+            assert whole.holds(finding, found.offset), finding
 
 
 NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
@@ -126,14 +134,14 @@ NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
 
 def check_outages(whole, found, offsets):
     """Assert that the excerpt reports every outage whose records are among `offsets`, and return their number."""
-    told = {(each.kind, each.offset) for each in found.findings(with_risks=True)}
+    reported = {(each.kind, each.offset) for each in found.findings(with_risks=True)}
     needed = {"offline-partition": [0], "past-quorum-outage": [-1, 0, 1]}
     held = {
         (each.kind, each.offset)
         for each in whole.findings(found.offset)
         if each.kind in needed and all(each.offset + step in offsets for step in needed[each.kind])
     }
-    assert held <= told
+    assert held <= reported
     return len(held)
 
 

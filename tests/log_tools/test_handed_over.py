@@ -118,8 +118,8 @@ def test_a_log_is_found_in_a_parent_directory_or_an_archive(log, tmp_path, run, 
     path = tmp_path / "ticket"
     if form != "directory":
         path = shutil.move(shutil.make_archive(str(path), form, path), tmp_path / "attachment.log")
-    out, said = run("image", path)
-    assert (state(out), said) == ((12, ["a", "c"]), "")
+    out, err = run("image", path)
+    assert (state(out), err) == ((12, ["a", "c"]), "")
     assert "2 files" in run("verify", path)[1]
     assert run("dump", "--json", path) == run("dump", "--json", log)
     assert "TOPIC_RECORD" in run("explain", path, 2)[0]
@@ -198,9 +198,9 @@ def test_a_renamed_snapshot_is_recognised_by_its_content(log, tmp_path, run):
     content = (log / SNAPSHOT).read_bytes()
     for name, offset in ((f"{SNAPSHOT}.log", 8), (f"copy of {SNAPSHOT}", 8), ("snapshot.bin", -1), (SEGMENT, -1)):
         (tmp_path / name).write_bytes(content)
-        out, said = run("image", tmp_path / name)
+        out, err = run("image", tmp_path / name)
         assert state(out) == (offset, ["a"])
-        assert ("original name" in said) == (offset == -1)
+        assert ("original name" in err) == (offset == -1)
     for size in (len(content) - 5, len(content) - 75):  # inside the footer, and before it
         (tmp_path / "cut.log").write_bytes(content[:size])
         assert "is corrupt" in run("image", tmp_path / "cut.log", code=2)[1]
@@ -210,9 +210,9 @@ def test_a_renamed_snapshot_is_recognised_by_its_content(log, tmp_path, run):
 def test_in_a_directory_a_renamed_snapshot_is_used_and_a_renamed_segment_is_not(log, run):
     (log / SNAPSHOT).rename(log / f"{SNAPSHOT}.txt")
     (log / SEGMENT).rename(log / f"{SEGMENT}.txt")
-    out, said = run("image", log)
+    out, err = run("image", log)
     assert state(out) == (8, ["a"])
-    assert f"{SEGMENT}.txt is left out" in said
+    assert f"{SEGMENT}.txt is left out" in err
 
 
 @pytest.mark.parametrize(("batches", "epoch"), [(3, 1), (0, 1), (8, 2)], ids=["short", "empty", "diverged"])
@@ -221,17 +221,17 @@ def test_a_snapshot_ahead_of_the_segments_is_used_with_a_warning(log, run, batch
     (log / SNAPSHOT).unlink()
     snapshot(log, image, epoch)
     (log / SEGMENT).write_bytes(b"".join(encoded()[:batches]))
-    out, said = run("image", log)
+    out, err = run("image", log)
     assert state(out) == (8, ["a"])
-    assert "is ahead of the segments" in said
+    assert "is ahead of the segments" in err
     assert "is ahead of the segments" in run("verify", log, code=1)[0]
 
 
 def test_a_corrupt_snapshot_is_skipped_if_the_segments_cover_it(log, run):
     (log / SNAPSHOT).write_bytes((log / SNAPSHOT).read_bytes()[:-1])
-    out, said = run("image", log)
+    out, err = run("image", log)
     assert state(out) == (12, ["a", "c"])
-    assert f"{SNAPSHOT} is not used" in said
+    assert f"{SNAPSHOT} is not used" in err
     (log / SEGMENT).write_bytes(b"".join(encoded()[:3]))
     assert f"{SNAPSHOT} is corrupt" in run("image", log, code=2)[1]
 
@@ -247,10 +247,10 @@ def test_a_log_without_its_first_records_can_be_read_only_with_the_salvage_flag(
         path.unlink()
     (log / name).write_bytes(b"".join(encoded()[3:]))
     assert "--salvage" in run("image", log, code=2)[1]
-    out, said = run("image", "--salvage", log)
+    out, err = run("image", "--salvage", log)
     assert state(out) == (12, ["c"])
-    assert "begins at offset 4" in said
-    assert "skipped 1 record(s)" in said
+    assert "begins at offset 4" in err
+    assert "skipped 1 record(s)" in err
 
 
 def test_records_that_a_snapshot_covers_are_not_applied_again(log, run):
@@ -264,11 +264,11 @@ def test_records_that_a_snapshot_covers_are_not_applied_again(log, run):
 def test_vendor_record_types_need_skip_unknown(log, tmp_path, run):
     image = open_log(log).image(8)
     (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR, RemoveTopicRecord(A), VENDOR]])))
-    assert "offset 13" in (said := run("image", log, code=2)[1])
-    assert "--skip-unknown" in said
-    out, said = run("image", "--skip-unknown", log)
+    assert "offset 13" in (err := run("image", log, code=2)[1])
+    assert "--skip-unknown" in err
+    out, err = run("image", "--skip-unknown", log)
     assert state(out) == (15, ["c"])
-    assert "2 of type 501" in said
+    assert "2 of type 501" in err
     assert [each.offset for each in open_log(log, skip_unknown=True)][-2:] == [12, 14]
     assert "--skip-unknown" in run("edit", log, tmp_path / "copy", code=2)[1]
     run("edit", log, tmp_path / "copy", "--drop", 13, "--drop", 15)
@@ -282,9 +282,9 @@ def test_vendor_record_types_need_skip_unknown(log, tmp_path, run):
 def test_export_reads_a_snapshot_and_can_skip_vendor_records(log, tmp_path, run):
     assert json.loads(run("export", "--json", "--parquet", tmp_path / "1", log / SNAPSHOT)[0])["topic_record"] == 1
     (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR]])))
-    out, said = run("export", "--json", "--skip-unknown", "--parquet", tmp_path / "2", log)
+    out, err = run("export", "--json", "--skip-unknown", "--parquet", tmp_path / "2", log)
     assert json.loads(out)["no_op_record"] == 1
-    assert "1 of type 501" in said
+    assert "1 of type 501" in err
 
 
 def test_dump_warns_of_a_wrong_crc(log, run):
@@ -293,9 +293,9 @@ def test_dump_warns_of_a_wrong_crc(log, run):
 
 
 def test_bisect_prints_the_offset_time_and_type_of_the_record_that_it_finds(log, run):
-    out, said = run("bisect", log, "--", "grep", "-q", '"b":')
+    out, err = run("bisect", log, "--", "grep", "-q", '"b":')
     assert out == "7\n"
-    assert "2026-11-21T09:57:27.014Z, topic b: REMOVE_TOPIC_RECORD" in said
+    assert "2026-11-21T09:57:27.014Z, topic b: REMOVE_TOPIC_RECORD" in err
     found = json.loads(run("bisect", "--json", log, "--", "grep", "-qv", '"leader": -1')[0])
     assert (found["offset"], found["topic"], found["timestamp_ms"]) == (11, "a", TIMESTAMP_MS + 9)
     assert run("bisect", log, "--", "grep", "-q", '"never":', code=1)[0] == ""

@@ -30,8 +30,8 @@ TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 
 
 @pytest.mark.nightly
 def test_a_real_broker_serves_metadata_from_a_recorded_log(lab: Lab) -> None:
-    folder = lab.folder / "serve"
-    folder.mkdir(parents=True)
+    directory = lab.folder / "serve"
+    directory.mkdir(parents=True)
     command = [
         sys.executable,
         "-m",
@@ -44,16 +44,16 @@ def test_a_real_broker_serves_metadata_from_a_recorded_log(lab: Lab) -> None:
         "--map-host",
         "127.0.0.1:34817=127.0.0.1:19092",
     ]
-    server = EventProcess("serve", command, folder)
+    server = EventProcess("serve", command, directory)
     lab.own(server)
     server.start()
     ready = server.wait_event(lambda event: event["event"] == "ready", "said that it is ready", TIMEOUT_S)
     voters = f"{ready['node_id']}@{ready['listener']}"
     broker = lab.kraft_broker(100, str(ready["cluster_id"]), voters)
-    answer = _metadata(broker.port)
-    assert {topic.name: len(topic.partitions) for topic in answer.topics} == TOPICS
-    assert {(one.node_id, one.port) for one in answer.brokers} == {(0, 19092), (1, 45303), (7, 54419)}
-    partitions = [partition for topic in answer.topics for partition in topic.partitions]
+    response = _metadata(broker.port)
+    assert {topic.name: len(topic.partitions) for topic in response.topics} == TOPICS
+    assert {(one.node_id, one.port) for one in response.brokers} == {(0, 19092), (1, 45303), (7, 54419)}
+    partitions = [partition for topic in response.topics for partition in topic.partitions]
     assert {replica for partition in partitions for replica in partition.replica_nodes} == {0, 1, 7}
     broker.stop()
     server.stop()
@@ -65,14 +65,14 @@ def _metadata(port: int) -> MetadataResponseData:
     while True:
         try:
             with closing(Connection(port)) as connection:
-                answer: Message = connection.ask(MetadataRequestData(topics=None), 12, MetadataResponseData)
+                response: Message = connection.ask(MetadataRequestData(topics=None), 12, MetadataResponseData)
         except OSError:
-            answer = MetadataResponseData()
-        assert isinstance(answer, MetadataResponseData)
-        if {topic.name for topic in answer.topics} == set(TOPICS):
-            return answer
+            response = MetadataResponseData()
+        assert isinstance(response, MetadataResponseData)
+        if {topic.name for topic in response.topics} == set(TOPICS):
+            return response
         if time.monotonic() > deadline:
-            raise LabError(f"the broker knows only {[topic.name for topic in answer.topics]}")
+            raise LabError(f"the broker knows only {[topic.name for topic in response.topics]}")
         time.sleep(0.1)
 
 

@@ -70,8 +70,8 @@ def test_a_checkpoint_gives_the_same_image_as_the_log_at_its_offset(release: str
     by_log = image_to_json(StoredLog.at(segment).image(end.offset - 1))
     by_checkpoint = image_to_json(StoredLog.at(checkpoint).image())
     # Kafka's checkpoints do not say who got the last producer ids.
-    unsaid = {("producerIds", "brokerEpoch"), ("producerIds", "brokerId")}
-    assert {found.path for found in differences(by_log, by_checkpoint)} <= unsaid
+    not_in_snapshot = {("producerIds", "brokerEpoch"), ("producerIds", "brokerId")}
+    assert {found.path for found in differences(by_log, by_checkpoint)} <= not_in_snapshot
 
 
 def test_eligible_leader_replicas_are_kept_and_cleared() -> None:

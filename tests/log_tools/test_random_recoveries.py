@@ -73,10 +73,10 @@ class Run:
             self.c.broker(self.draw.choice(self.running())).shut_down(DEADLINE_S)
 
     def start_brokers(self):
-        for each in self.c.brokers.values():
-            if not each.running:
-                each.start()
-                each.wait_unfenced(DEADLINE_S)
+        for broker in self.c.brokers.values():
+            if not broker.running:
+                broker.start()
+                broker.wait_unfenced(DEADLINE_S)
 
     def move_leaders(self):
         topic, via = self.draw.choice(self.topics), self.running()[0]

@@ -89,13 +89,13 @@ async def test_the_pace_option_serves_records_at_a_multiple_of_their_recorded_sp
     async with served(CONTROLLER_LOG, pace=2.0) as client:
         await trio.sleep(100)  # The clock starts with the first Fetch.
         begun = trio.current_time()
-        offset, answers = 0, 0
+        offset, responses = 0, 0
         while offset < 155:
             found = await fetched(client, offset, last=min(offset, 1), wait_ms=60_000)
-            offset, answers = found.high_watermark, answers + 1
+            offset, responses = found.high_watermark, responses + 1
         times_ms = [each.timestamp_ms for each in StoredLog.at(CONTROLLER_LOG)]
         assert trio.current_time() - begun == pytest.approx((times_ms[-1] - times_ms[0]) / 1000 / 2, abs=0.01)
-        assert answers > 90
+        assert responses > 90
 
 
 async def test_invalid_fetches_and_metadata_changes_are_rejected() -> None:
@@ -125,9 +125,9 @@ async def test_a_broker_can_register_unfence_and_shut_down() -> None:
         request = BrokerRegistrationRequestData(broker_id=99, cluster_id="other")
         assert (await client.ask(request, 4)).error_code == ErrorCode.INCONSISTENT_CLUSTER_ID
 
-        async def beat(offset: int, **wishes: Any) -> tuple[bool, bool, bool]:
+        async def beat(offset: int, **flags: Any) -> tuple[bool, bool, bool]:
             beaten = await client.ask(
-                BrokerHeartbeatRequestData(broker_id=99, broker_epoch=155, current_metadata_offset=offset, **wishes), 1
+                BrokerHeartbeatRequestData(broker_id=99, broker_epoch=155, current_metadata_offset=offset, **flags), 1
             )
             return beaten.is_caught_up, beaten.is_fenced, beaten.should_shut_down
 

@@ -151,10 +151,10 @@ def test_an_excerpt_has_the_leaders_isrs_and_fencing_of_the_whole_log(path, read
                 assert (state.leader, state.isr) == (real.leader, real.isr)
                 assert set(state.replicas) <= set(real.replicas)
                 compared += 1
-        told = {each.offset: each for each in excerpt.history() if each.partition is not None}
+        reported = {each.offset: each for each in excerpt.history() if each.partition is not None}
         for offset, change in moves.items():
             if excerpt.start_offset <= offset <= image.offset and change.new.keys() & {"leader", "isr"}:
-                assert told[offset].new.get("leader", "same") in (
+                assert reported[offset].new.get("leader", "same") in (
                     change.new.get("leader", "same"),
                     *change.new.get("isr", ()),
                 )

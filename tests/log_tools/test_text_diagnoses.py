@@ -23,12 +23,18 @@ def test_findings_from_a_text_dump_are_consistent_with_those_from_the_binary_log
     release = segment.parent.name[:3] if segment.parent.name.startswith("4.") else "3.9"
     (tmp_path / "dump.txt").write_text(dump_text(segment, release))
     of_log, of_text = findings(segment), findings(tmp_path / "dump.txt")
-    held_back = {each.controller for each in of_log if each.kind in ("mixed-releases", "stale-controller")} - {None}
-    for each in of_text:
-        if each.kind == "mixed-releases" and each.controller is not None:  # The text does not say whether it votes.
-            assert each.controller in held_back
-            assert "voter" not in each.text
+    held_back = {finding.controller for finding in of_log if finding.kind in ("mixed-releases", "stale-controller")} - {
+        None
+    }
+    for finding in of_text:
+        if (
+            finding.kind == "mixed-releases" and finding.controller is not None
+        ):  # The text does not say whether it votes.
+            assert finding.controller in held_back
+            assert "voter" not in finding.text
         else:
-            assert each.text in [other.text for other in of_log]
-        assert {*TOOL_COMMAND.findall(each.repair)} <= {*TOOL_COMMAND.findall(" ".join(one.repair for one in of_log))}
-    assert held_back <= {each.controller for each in of_text}
+            assert finding.text in [other.text for other in of_log]
+        assert {*TOOL_COMMAND.findall(finding.repair)} <= {
+            *TOOL_COMMAND.findall(" ".join(one.repair for one in of_log))
+        }
+    assert held_back <= {finding.controller for finding in of_text}
