@@ -365,12 +365,12 @@ def test_progress_is_reported_while_opening_and_replaying(tmp_path: Path) -> Non
     with MetadataLog.open(tmp_path) as log:
         fill(log, 3)
         size = log.size
-    heard: list[tuple[int, int]] = []
-    with MetadataLog.open(tmp_path, progress=lambda done, total: heard.append((done, total))) as log:
-        assert heard == [(size // 3, size), (size * 2 // 3, size), (size, size)]
-        heard.clear()
-        list(log.iter_batches(1, progress=lambda done, total: heard.append((done, total))))
-        assert heard == [(size // 3, size * 2 // 3), (size * 2 // 3, size * 2 // 3)]
+    reported: list[tuple[int, int]] = []
+    with MetadataLog.open(tmp_path, progress=lambda done, total: reported.append((done, total))) as log:
+        assert reported == [(size // 3, size), (size * 2 // 3, size), (size, size)]
+        reported.clear()
+        list(log.iter_batches(1, progress=lambda done, total: reported.append((done, total))))
+        assert reported == [(size // 3, size * 2 // 3), (size * 2 // 3, size * 2 // 3)]
 
 
 def test_a_segment_fills_to_exactly_segment_bytes_and_by_default_rolls_at_1_gib_or_one_week(log):
@@ -385,18 +385,18 @@ def test_skipping_no_op_batches_still_reports_their_bytes_as_progress_and_yields
     with MetadataLog.open(tmp_path) as log:
         log.append([*map(batch, range(40)), control])
     with MetadataLog.open(tmp_path) as log:
-        heard = []
-        found = log.iter_batches(progress=lambda done, total: heard.append(done), skip_no_ops=True)
-        assert ([each.header.base_offset for each in found], heard) == ([0, 39, 40], [72, 40 * 72, log.size])
+        reported = []
+        found = log.iter_batches(progress=lambda done, total: reported.append(done), skip_no_ops=True)
+        assert ([each.header.base_offset for each in found], reported) == ([0, 39, 40], [72, 40 * 72, log.size])
         assert (log.control_offsets, log.recovery.batches, len(list(log.iter_batches()))) == ([40], 41, 41)
 
 
 def test_progress_while_opening_accumulates_across_segments(tmp_path):
     with MetadataLog.open(tmp_path, LogConfig(segment_ms=1)) as log:
         log.append([batch(each, at_ms=2 * each) for each in range(3)])
-    heard = []
-    with MetadataLog.open(tmp_path, progress=lambda done, total: heard.append(done)) as log:
-        assert (heard, log.recovery.segments) == ([72, 144, 216], 3)
+    reported = []
+    with MetadataLog.open(tmp_path, progress=lambda done, total: reported.append(done)) as log:
+        assert (reported, log.recovery.segments) == ([72, 144, 216], 3)
 
 
 def test_a_new_epoch_is_checkpointed_before_its_batch_is_written(log):
