@@ -52,11 +52,11 @@ class Committed:
         self._consumer.assign([TopicPartition(topic, each, 0) for each in range(partitions)])
 
     def read(self):
-        for each in self._consumer.consume(10_000, 0.05):
-            if each.error():
-                self.errors.append(each.error())
+        for record in self._consumer.consume(10_000, 0.05):
+            if record.error():
+                self.errors.append(record.error())
             else:
-                self.values[each.key()].append(each.value())
+                self.values[record.key()].append(record.value())
         return self.values
 
     def close(self):

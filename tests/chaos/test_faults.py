@@ -247,8 +247,8 @@ async def test_faults_are_awaitable():
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS holds no port")
 def test_no_other_socket_can_take_a_brokers_port_during_its_restart(monkeypatch):
     async def bind_after_a_stranger(port, *, host, original=trio.open_tcp_listeners):
-        with socket.socket() as stranger, suppress(OSError):
-            stranger.bind((host, port))
+        with socket.socket() as other_socket, suppress(OSError):
+            other_socket.bind((host, port))
             taken.append(port)
         return await original(port, host=host)
 
