@@ -55,9 +55,9 @@ def test_an_unknown_release_or_an_api_that_it_lacks_raises_unsupported_version()
         api.spec(ApiKey.CONTROLLED_SHUTDOWN, "4.0.2")
     with pytest.raises(UnsupportedVersionError, match="no API key 999"):
         api.spec(999)
-    for ask in (api.release_apis, api.record_versions):
+    for lookup in (api.release_apis, api.record_versions):
         with pytest.raises(UnsupportedVersionError, match=r"2\.8"):
-            ask("2.8")
+            lookup("2.8")
     assert api.record_versions("3.4.1")["RegisterBrokerRecord"] == (0, 2)
     assert api.record_versions("3.9.1")["RegisterBrokerRecord"] == (0, 3)
 
@@ -66,9 +66,9 @@ def test_message_classes_are_looked_up_by_key_and_unknown_keys_raise() -> None:
     assert api.request_class(1) is FetchRequestData
     assert api.response_class(ApiKey.FETCH) is FetchResponseData
     assert api.record_class(2) is TopicRecord
-    for ask in (api.request_class, api.response_class, api.record_class):
+    for lookup in (api.request_class, api.response_class, api.record_class):
         with pytest.raises(UnsupportedVersionError):
-            ask(6000)
+            lookup(6000)
     with pytest.raises(UnsupportedVersionError):
         api.message_class("NoSuchData")
 

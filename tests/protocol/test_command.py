@@ -52,17 +52,17 @@ def test_recorded_frames_decode_to_the_recorded_json(
         }
         for line in recorded
     ]
-    answers = ask(monkeypatch, capsys, "frame", *questions)
-    assert answers == [{"api": line["api"], "header": line["header"], "body": line["body"]} for line in recorded]
+    results = ask(monkeypatch, capsys, "frame", *questions)
+    assert results == [{"api": line["api"], "header": line["header"], "body": line["body"]} for line in recorded]
 
 
 def test_encode_and_decode_round_trip_and_report_trailing_bytes(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    told = {"name": "größe", "topicId": "AAAAAAAAAAAAAAAAAAAAAQ"}
-    [encoded] = ask(monkeypatch, capsys, "encode", {"name": "TopicRecord", "version": 0, "json": told})
+    as_json = {"name": "größe", "topicId": "AAAAAAAAAAAAAAAAAAAAAQ"}
+    [encoded] = ask(monkeypatch, capsys, "encode", {"name": "TopicRecord", "version": 0, "json": as_json})
     question = {"name": "TopicRecord", "version": 0, "hex": encoded["hex"] + "ffff"}
-    assert ask(monkeypatch, capsys, "decode", question) == [{"json": told, "rest": 2}]
+    assert ask(monkeypatch, capsys, "decode", question) == [{"json": as_json, "rest": 2}]
 
 
 def test_record_bytes_are_printed_only_with_the_records_flag(
@@ -70,12 +70,12 @@ def test_record_bytes_are_printed_only_with_the_records_flag(
 ) -> None:
     partition = {"index": 0, "records": "AQI="}
     topics = [{"name": "t", "partitionData": [partition]}]
-    told = {"transactionalId": None, "acks": -1, "timeoutMs": 1, "topicData": topics}
-    [encoded] = ask(monkeypatch, capsys, "encode", {"name": "ProduceRequestData", "version": 9, "json": told})
+    as_json = {"transactionalId": None, "acks": -1, "timeoutMs": 1, "topicData": topics}
+    [encoded] = ask(monkeypatch, capsys, "encode", {"name": "ProduceRequestData", "version": 9, "json": as_json})
     question = {"name": "ProduceRequestData", "version": 9, "hex": encoded["hex"]}
-    assert ask(monkeypatch, capsys, "decode", question, options=("--records",)) == [{"json": told, "rest": 0}]
+    assert ask(monkeypatch, capsys, "decode", question, options=("--records",)) == [{"json": as_json, "rest": 0}]
     partition["records"] = ""
-    assert ask(monkeypatch, capsys, "decode", question) == [{"json": told, "rest": 0}]
+    assert ask(monkeypatch, capsys, "decode", question) == [{"json": as_json, "rest": 0}]
 
 
 @pytest.mark.parametrize(
@@ -117,11 +117,11 @@ def test_record_bytes_are_printed_only_with_the_records_flag(
 def test_a_bad_line_gets_an_error_and_the_next_is_read(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], action: str, line: object, error: str
 ) -> None:
-    answers = ask(monkeypatch, capsys, action, line, b"", b"  ", line)
-    assert len(answers) == 2
-    assert answers[0] == answers[1]
-    assert list(answers[0]) == ["error"]
-    assert error in answers[0]["error"]
+    results = ask(monkeypatch, capsys, action, line, b"", b"  ", line)
+    assert len(results) == 2
+    assert results[0] == results[1]
+    assert list(results[0]) == ["error"]
+    assert error in results[0]["error"]
 
 
 def test_an_oversized_line_gets_an_error_and_the_next_is_read(
@@ -129,8 +129,8 @@ def test_an_oversized_line_gets_an_error_and_the_next_is_read(
 ) -> None:
     monkeypatch.setattr(protocol, "LINE_BYTES_MAX", 100)
     short = {"name": "NoOpRecord", "version": 0, "hex": "00"}
-    answers = ask(monkeypatch, capsys, "decode", b"x" * 1000, short, b"y" * 101, short)
-    assert answers == [{"error": "the line has more than 100 bytes"}, {"json": {}, "rest": 0}] * 2
+    results = ask(monkeypatch, capsys, "decode", b"x" * 1000, short, b"y" * 101, short)
+    assert results == [{"error": "the line has more than 100 bytes"}, {"json": {}, "rest": 0}] * 2
 
 
 @pytest.mark.parametrize("action", ["decode", "encode", "frame"])
@@ -141,8 +141,8 @@ def test_the_example_in_the_help_text_works(
         main(["protocol", action, "--help"])
     found = re.search(r"example: echo '(.*)' \| pykraft protocol " + action, capsys.readouterr().out)
     assert found is not None
-    [answer] = ask(monkeypatch, capsys, action, found[1].encode())
-    assert "error" not in answer
+    [result] = ask(monkeypatch, capsys, action, found[1].encode())
+    assert "error" not in result
 
 
 DEEP: Final = json.loads("[" * 900 + "]" * 900)
@@ -192,9 +192,9 @@ QUESTIONS: Final = st.fixed_dictionaries(
 )
 @settings(max_examples=100_000 if NIGHTLY else 300)
 def test_arbitrary_input_gets_a_json_result_without_a_traceback(action: str, line: bytes) -> None:
-    answer = protocol.answered(protocol._ANSWERS[action], line, True)
-    assert isinstance(json.loads(json.dumps(answer, allow_nan=False)), dict)
-    assert "Traceback" not in str(answer.get("error", ""))
+    result = protocol.answered(protocol._ANSWERS[action], line, True)
+    assert isinstance(json.loads(json.dumps(result, allow_nan=False)), dict)
+    assert "Traceback" not in str(result.get("error", ""))
 
 
 @pytest.mark.integration
@@ -212,7 +212,7 @@ def test_the_command_exits_quietly_when_stdout_is_closed() -> None:
         process.stdin.close()
     except BrokenPipeError:
         pass  # it ended before it had read all
-    said = process.stderr.read()
+    stderr = process.stderr.read()
     process.stderr.close()
     assert process.wait(30) == 0
-    assert said == b""
+    assert stderr == b""

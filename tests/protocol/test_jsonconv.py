@@ -63,8 +63,8 @@ def test_a_message_converts_to_the_expected_json_and_back(
 
 
 def test_to_json_writes_record_bytes_as_an_empty_string_unless_records_is_true() -> None:
-    def records_of(told: dict[str, Any]) -> object:
-        return told["responses"][0]["partitions"][0]["records"]
+    def records_of(as_json: dict[str, Any]) -> object:
+        return as_json["responses"][0]["partitions"][0]["records"]
 
     message = FetchResponseData(responses=[FetchableTopicResponse(partitions=[PartitionData(records=b"\x01\x02")])])
     assert records_of(jsonconv.to_json(message, 17)) == ""
@@ -165,13 +165,13 @@ def test_mutated_json_either_converts_to_a_message_or_raises_json_error(cls: typ
     junk: tuple[Any, ...] = (None, True, -1, 2**70, 1.5, "", "x" * 40000, "\ud800", [], [[]], {}, {"a": 1}, math.nan)
     for version in (cls.MIN_VERSION, cls.MAX_VERSION):
         for _ in range(8):
-            told = jsonconv.to_json(message_value(cls, version, rng), version)
-            places = spots(told)
+            as_json = jsonconv.to_json(message_value(cls, version, rng), version)
+            places = spots(as_json)
             if places:
                 container, key = rng.choice(places)
                 container[key] = rng.choice(junk)
             try:
-                value = jsonconv.from_json(cls, told, version)
+                value = jsonconv.from_json(cls, as_json, version)
             except JsonError:
                 continue
             with contextlib.suppress(EncodeError):  # a text that is too long or no Unicode

@@ -51,8 +51,8 @@ def test_every_version_round_trips_through_json(cls: type[Message]) -> None:
     for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
         for _ in range(2):
             value = message_value(cls, version, rng, unknown_tags=False)
-            told = jsonconv.to_json(value, version, records=True)
-            again = jsonconv.from_json(cls, told, version)
+            as_json = jsonconv.to_json(value, version, records=True)
+            again = jsonconv.from_json(cls, as_json, version)
             assert again.encode(version) == value.encode(version)
 
 
