@@ -72,7 +72,7 @@ def record(folder: Path, release: str) -> Path:
             for request in _requests(connection, release, cluster_id):
                 api = release_apis(release).get(ApiKey(request.API_KEY))
                 if api is not None and "controller" in api.listeners:
-                    _ask(connection, release, request)
+                    _send(connection, release, request)
             directory = node.folder / "data" / METADATA_DIRECTORY
             before = set(directory.glob("*.checkpoint"))
             deadline = time.monotonic() + CHECKPOINT_TIMEOUT_S
@@ -82,7 +82,7 @@ def record(folder: Path, release: str) -> Path:
                     break
                 assert time.monotonic() < deadline, f"{directory} has got no checkpoint of everything"
                 grows = ",".join([f"{number}:1"] * 100)
-                _ask(connection, release, _set_config("follower.replication.throttled.replicas", {"topic-2": grows}))
+                _send(connection, release, _set_config("follower.replication.throttled.replicas", {"topic-2": grows}))
                 time.sleep(0.05)
         node.stop()
     return node.folder / "data"
@@ -127,7 +127,7 @@ def write_sample(release: str) -> None:
     (kept / "dump.txt.xz").write_bytes(lzma.compress(kafkas_text(release, kept, names).encode()))
 
 
-def _ask(connection: Connection, release: str, request: Message) -> Message:
+def _send(connection: Connection, release: str, request: Message) -> Message:
     return connection.ask(request, spec(request.API_KEY, release).max_version, Message)
 
 
@@ -252,19 +252,19 @@ def _register(connection: Connection, release: str, cluster_id: str, broker: int
     )
     deadline = time.monotonic() + ACTIVE_TIMEOUT_S
     while True:
-        response = _ask(connection, release, request)
+        response = _send(connection, release, request)
         assert isinstance(response, BrokerRegistrationResponseData)
         if response.error_code != ErrorCode.NOT_CONTROLLER:
             break
         assert time.monotonic() < deadline, "the controller does not become active"
         time.sleep(0.05)
     assert response.error_code == ErrorCode.NONE, response
-    _ask(connection, release, _heartbeat(broker, response.broker_epoch))
+    _send(connection, release, _heartbeat(broker, response.broker_epoch))
     if spec(ApiKey.BROKER_HEARTBEAT, release).max_version > 1:
         cordoned = _heartbeat(broker, response.broker_epoch)
         # One that the broker does not have: it still gets replicas.
         cordoned.cordoned_log_dirs = [bytes(8) + b"cordoned"][:broker]
-        _ask(connection, release, cordoned)
+        _send(connection, release, cordoned)
     return response.broker_epoch
 
 
