@@ -78,7 +78,7 @@ def test_a_topic_recreated_over_a_stray_replica_is_reported_once(cluster):
 
 
 @pytest.mark.parametrize(("ending", "expected"), [(FENCE, STRAY), (register(1), {})])
-def test_the_queued_deletions_of_a_broker_are_lost_only_when_it_is_fenced(cluster, ending, expected):
+def test_unsent_replica_deletions_count_as_stray_after_a_fencing_but_not_a_reregistration(cluster, ending, expected):
     assert cluster.commit(DELETE) == {}
     cluster.undeleted = [("t", 0, topic_id(5))]
     cluster.commit(ending)

@@ -54,7 +54,7 @@ async def test_znode_validation_waits_until_every_broker_with_replicas_has_regis
         assert len(checks) == 1
 
 
-def test_the_driver_reads_again_instead_of_claiming_if_znodes_were_not_validated():
+def test_the_driver_rereads_broker_ids_instead_of_claiming_zookeeper_if_znodes_are_unvalidated():
     harness = DriverHarness()
     harness.reach(MigrationDriverState.WAIT_FOR_BROKERS)
     harness.register_brokers([0, 1])
@@ -64,7 +64,7 @@ def test_the_driver_reads_again_instead_of_claiming_if_znodes_were_not_validated
 
 
 @pytest.mark.integration
-def test_like_kafka_claims_zookeeper_with_credentials_that_the_metadata_version_has_no_record_for():
+def test_like_kafka_mode_claims_zookeeper_despite_scram_users_that_3_4_cannot_migrate():
     credential = "salt=c2FsdA==,stored_key=a2V5,server_key=a2V5,iterations=4096"
     user = json.dumps({"version": 1, "config": {"SCRAM-SHA-256": credential}})
     with testing.kafka_migration(simulated=True, like_kafka=True, release="3.4.1") as m:

@@ -352,7 +352,7 @@ async def test_nothing_can_be_written_without_a_claim(server: FakeZooKeeper, zoo
     assert "/x" not in server.tree.nodes
 
 
-async def test_a_write_after_another_election_changes_nothing(
+async def test_a_write_raises_fenced_error_after_another_controller_has_claimed_zookeeper(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -479,7 +479,7 @@ async def test_l5_a_no_auth_error_is_raised_instead_of_retried(
         await zookeeper.write(operation(Create("/x")), state, store=True)
 
 
-async def test_one_znode_beyond_the_limit_is_an_error_with_its_size(server: FakeZooKeeper) -> None:
+async def test_an_oversized_znode_raises_request_too_large_with_its_path_and_the_limit(server: FakeZooKeeper) -> None:
     zookeeper = MigrationZooKeeper(server.connect(request_bytes_max=4_000), lambda: 1)
     state = await claimed(zookeeper)
     with pytest.raises(
@@ -579,7 +579,9 @@ async def test_only_repairable_errors_are_retried_and_at_most_ten_times(server, 
         ("{", "cannot be read"),
     ],
 )
-async def test_a_fenced_write_names_the_kind_of_the_new_controller(server, zookeeper, holder, named):
+async def test_the_fenced_error_says_whether_a_zookeeper_broker_or_a_kraft_controller_took_over(
+    server, zookeeper, holder, named
+):
     state = await claimed(zookeeper)
     server.tree.multi(
         [SetData(paths.CONTROLLER_EPOCH, b"60", -1), SetData(paths.CONTROLLER, holder.encode(), -1)], 0, ()
@@ -626,7 +628,7 @@ async def test_a_rollback_is_detected_only_if_the_controller_znode_names_a_zooke
     assert isinstance(outcome, ClaimRefusal) is (kraft_epoch != 1)
 
 
-def test_an_own_claim_is_recognized_with_a_large_epoch_and_version():
+def test_a_controller_recognizes_its_own_claim_with_a_large_epoch_and_znode_version():
     state, (before, after) = LEADER.with_leader(KRAFT_ID, 500), (found("501", int("300")) for _ in range(2))
     assert isinstance(plan_claim(before, found(controller(KRAFT_ID, 500), 0), after, state, 1), AlreadyClaimed)
 

@@ -77,7 +77,7 @@ async def test_the_claim_record_is_stored_in_json_format_1(site):
     }
 
 
-async def test_another_log_with_the_same_epochs_and_offsets_is_refused_for_good(site):
+async def test_another_log_with_the_same_epochs_and_offsets_is_refused_permanently(site):
     assert await site.refused() == [False, True]
     assert (await site.guard(EARLIER_ATTEMPT)).take_refusal_to_store().logs == (NEXT,)
 
@@ -105,7 +105,7 @@ async def test_no_log_is_refused_after_the_operator_accepts_data_loss(site):
 
 
 @pytest.mark.parametrize("is_controller_deleted", [False, True])
-async def test_a_later_claim_without_a_record_voids_the_old_record_despite_equal_id_and_epoch(
+async def test_a_claim_record_is_ignored_after_kafka_claims_zookeeper_with_the_same_id_and_epoch(
     site, is_controller_deleted
 ):
     site.roll_back_by_hand()
@@ -151,7 +151,7 @@ def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
         (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
     ],
 )
-def test_a_log_with_deleted_segments_is_accepted_unless_its_remainder_predates_the_claim(first, may_have_had):
+def test_a_log_with_deleted_segments_is_accepted_only_if_it_starts_after_the_recorded_claim(first, may_have_had):
     assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
 
 

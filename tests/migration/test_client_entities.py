@@ -45,7 +45,7 @@ def test_a_scram_credential_round_trips_through_its_text_form() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "salt=a", "salt=YQ==,stored_key=YQ==,server_key=YQ==,iterations=many", "x" * 9])
-def test_a_broken_credential_is_named(text: str) -> None:
+def test_a_malformed_scram_credential_raises_an_error_with_its_znode_path(text: str) -> None:
     with pytest.raises(ZnodeError, match="znode /config/users/u has a SCRAM credential"):
         scram_credential("/config/users/u", text)
 

@@ -585,7 +585,7 @@ async def test_the_copy_reports_its_batch_count_and_each_skipped_topic(autojump_
     assert [event["batches"] for event in h.events if event["event"] == "migration_copied"] == [1]
 
 
-async def test_a_value_that_has_grown_too_long_since_the_check_aborts_the_copy(autojump_clock) -> None:
+async def test_a_config_value_too_long_for_a_record_aborts_the_copy_transaction(autojump_clock) -> None:
     config = json.dumps({"version": 1, "config": {"cleanup.policy": "x" * 40_000}})
     server = server_with({**topic_nodes("t"), paths.topic_config("t"): config})
     async with migrating_controller(server.connect(), lead=False) as h:

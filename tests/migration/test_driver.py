@@ -198,7 +198,7 @@ def test_topic_partition_and_config_changes_share_one_limit_on_pending_changes(m
     assert type(only(effects.Job, harness.done())).__name__ == job
 
 
-def test_a_driver_goes_on_after_hundreds_of_jobs_and_reports_the_duration_and_the_lag_of_each():
+def test_the_driver_reports_duration_and_lag_for_each_of_hundreds_of_zookeeper_writes():
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     for each in range(260):
@@ -239,7 +239,7 @@ def test_a_backlog_of_deltas_is_merged_into_one_zookeeper_write():
     assert [operation.type.name for operation in write.operations] == ["DELETE_TOPIC"]
 
 
-def test_a_loaded_image_with_the_awaited_brokers_ends_the_wait_at_once() -> None:
+def test_loading_an_image_with_the_missing_brokers_makes_the_driver_recheck_them_at_once() -> None:
     harness = DriverHarness()
     harness.reach(S.WAIT_FOR_BROKERS)
     only(effects.ReportWaiting, harness.done())

@@ -60,7 +60,7 @@ async def test_a_reconcile_repairs_both_user_znodes_and_notifies_only_for_the_es
     assert await sides.reconcile() == {}
 
 
-async def test_no_transaction_leaves_a_user_with_two_different_znodes():
+async def test_a_users_escaped_and_unescaped_znodes_agree_after_every_transaction():
     users = [f"{letter}@x" for letter in "abc"]
     held = {f"/config/users/{user}": OUTDATED if user == "b@x" else CURRENT for user in users}
     held |= {f"/config/users/{user}/clients/c": RATE for user in users[:2]}
@@ -89,7 +89,7 @@ async def synced_with(configs, *records):
     return sides
 
 
-async def test_the_first_quota_of_a_users_client_creates_no_empty_znode_of_that_user():
+async def test_a_user_znode_created_as_the_parent_of_a_client_quota_gets_the_users_credentials():
     sides = await synced_with({RAW: CURRENT}, scram("ann@x"))
     await sides.both(quota("producer_byte_rate", 5, {"user": "ann@x", "client-id": "c"}))
     assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT, f"{ESCAPED}/clients/c": RATE}
@@ -148,7 +148,7 @@ async def test_a_user_znode_with_an_undecodable_name_is_renamed_with_its_clients
         ),
     ],
 )
-async def test_a_diff_reports_what_a_starting_broker_would_notice_and_a_reconcile_repairs_it(held, is_reported):
+async def test_config_znodes_that_would_mislead_a_starting_broker_are_reported_and_repaired(held, is_reported):
     sides = sides_with(held, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
     assert bool(await planned(sides, DIFF)) is is_reported
     await sides.reconcile()
@@ -162,7 +162,7 @@ async def test_a_diff_reports_an_acl_znode_without_rules_only_if_a_broker_cannot
     assert bool(await planned(sides, DIFF)) is is_reported
 
 
-async def test_an_acl_below_another_spelling_of_its_resource_type_is_not_read():
+async def test_acl_znodes_under_a_resource_type_in_the_wrong_case_are_ignored():
     sides = sides_with({})
     await sides.follow(acl(1, "t"))
     make(sides.server, {"/kafka-acl/TOPIC/u": json.dumps(content(sides.server, "/kafka-acl/Topic/t"))})
@@ -181,7 +181,7 @@ async def test_an_unescaped_znode_is_updated_and_reported_except_in_like_kafka_m
     assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])
 
 
-async def test_every_sync_reports_each_unescaped_znode_and_only_the_first_logs_it(caplog):
+async def test_an_unescaped_znode_emits_an_event_on_every_sync_but_is_logged_only_once(caplog):
     emit, znodes = Mock(), [RAW, "/config/users/bob@x"]
     planner = ZkPlanner(EPOCH, differences=reporting_differences(Mock(like_kafka=False), emit))
     sides = sides_with(dict.fromkeys(znodes, CURRENT), scram("ann@x"), scram("bob@x"))
@@ -194,7 +194,7 @@ async def test_every_sync_reports_each_unescaped_znode_and_only_the_first_logs_i
 @pytest.mark.parametrize(
     ("removed", "is_deleted"), [("192.0.2.1", False), ("kafka.example", True), ("fe80::1%eth0", True), ("::1", True)]
 )
-async def test_removing_an_ip_quota_leaves_an_empty_znode_unless_that_would_harm_a_broker(removed, is_deleted):
+async def test_removing_an_ip_quota_deletes_the_znode_for_a_host_name_or_a_scoped_or_duplicate_ip(removed, is_deleted):
     sides = sides_with({})
     await sides.both(*(quota("connection_creation_rate", 5, {"ip": ip}) for ip in (removed, "0:0:0:0:0:0:0:1")))
     await sides.both(quota("connection_creation_rate", 0, {"ip": removed}, remove=True))
@@ -223,7 +223,7 @@ def test_two_znodes_of_one_entity_conflict_if_the_value_that_a_broker_reads_is_a
 
 
 @pytest.mark.parametrize("others", [{}, {ESCAPED: RATE}, {f"{RAW}/clients/c": {}}])
-async def test_the_rollback_diff_shows_an_unescaped_znode_beside_the_value_in_the_log(others):
+async def test_the_rollback_diff_shows_both_zookeepers_and_the_logs_value_for_an_unescaped_znode(others):
     sides = sides_with({RAW: {}, **others}, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
     lines = await both_values(sides.port, await planned(sides, DIFF))
     (line,) = [line for line in lines if line.startswith(f"{RAW}: ")]

@@ -136,7 +136,7 @@ def order_of_kinds(records: list[dict[str, Any]]) -> list[str]:
     return [name for name, _ in groupby(map(kind, records))]
 
 
-async def test_the_copied_partitions_are_those_of_kafkas_image(harness: Harness) -> None:
+async def test_the_copied_metadata_matches_the_image_from_kafkas_own_migration(harness: Harness) -> None:
     """Leaders, ISRs and epochs are compared, using a ZooKeeper dump and a log from the same moment."""
     kafkas = MetadataImage()
     for offset, (message, _) in log_records(0, IMAGE_AFTER_MIGRATION):

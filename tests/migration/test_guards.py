@@ -40,7 +40,7 @@ def test_each_operator_mistake_has_kafkas_outcome_in_like_kafka_mode(name):
 
 
 @pytest.mark.parametrize("name", MISTAKES)
-def test_each_operator_mistake_triggers_its_guard_once_by_default(name):
+def test_each_operator_mistake_triggers_its_safety_check_once_by_default(name):
     outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=False)
     assert ending(outcome) == MISTAKES[name].pykraft
     assert [problem for problem in told if problem in GUARDS] == list(GUARDS & {name})
@@ -143,7 +143,7 @@ async def test_dead_brokers_are_fenced_in_pre_migration_and_lose_leadership_unle
         assert (leader == 0, told) == ((True, []) if way.like_kafka else (False, ["silent-leader"]))
 
 
-def test_a_change_during_the_zookeeper_sync_is_reported_with_and_without_like_kafka(way, told):
+def test_a_change_during_the_zookeeper_sync_is_reported_as_a_kafka_problem(way, told):
     harness = driver_at("SYNC_KRAFT_TO_ZK", way)
     harness.create_topic("meanwhile")
     harness.done()
@@ -170,7 +170,7 @@ async def test_a_lost_response_to_an_applied_write_is_reported_with_and_without_
     assert told == (["interrupted-write"] if is_applied else [])
 
 
-async def test_a_topic_that_is_deleted_and_created_in_one_commit_is_reported(autojump_clock):
+async def test_recreating_a_topic_in_one_commit_reports_kafkas_merged_changes_problem(autojump_clock):
     async with migrating_controller(small_zookeeper().connect()) as c:
         await c.register_brokers(0, 1)
         await c.until_written()
@@ -204,7 +204,7 @@ def test_the_snapshot_determines_whether_kafka_would_replay_a_removal_incorrectl
 
 
 @pytest.mark.parametrize("key", ["like.kafka", "like_kafka", "pykraft.like.kafka"])
-def test_no_setting_turns_the_guards_off(key):
+def test_like_kafka_mode_cannot_be_enabled_through_controller_properties(key):
     assert not ControllerConfig.from_properties({"node.id": "1", key: "true"}).like_kafka
 
 

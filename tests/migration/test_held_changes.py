@@ -61,7 +61,7 @@ def test_broker_requests_stay_held_after_a_lost_zookeeper_connection_until_the_n
     assert pauses(harness.done()) == [None]
 
 
-def test_each_rejected_write_releases_its_changes_with_a_warning_and_keeps_the_offset(harness):
+def test_a_rejected_zookeeper_write_releases_held_broker_requests_without_advancing_the_offset(harness):
     written = harness.driver.leadership.kraft_metadata_offset
     harness.create_topic("first", configured=True)
     harness.create_topic("second", configured=True)
@@ -72,7 +72,7 @@ def test_each_rejected_write_releases_its_changes_with_a_warning_and_keeps_the_o
     assert retry.state.kraft_metadata_offset == written
 
 
-def test_full_metadata_waits_for_a_topic_that_was_created_during_the_sync():
+def test_full_broker_updates_wait_until_a_topic_created_during_the_sync_is_in_zookeeper():
     harness = DriverHarness()
     harness.reach(MigrationDriverState.SYNC_KRAFT_TO_ZK)
     assert pauses(harness.create_topic("new", configured=True)) == [harness.image.offset]

@@ -41,7 +41,7 @@ def site():
     return Site()
 
 
-async def test_the_claim_of_an_earlier_process_is_an_error_only_in_like_kafka_mode(site):
+async def test_reclaiming_zookeeper_in_the_same_epoch_after_a_restart_fails_only_in_like_kafka_mode(site):
     await site.claim(like_kafka=False)
     with pytest.raises(ReproducedError, match="leftover-claim"):
         await site.claim(like_kafka=True)
@@ -78,7 +78,7 @@ async def test_in_like_kafka_mode_an_edited_migration_znode_stops_writes_until_t
     assert text(site.server, paths.topic("t")) == "new"
 
 
-async def test_pykraft_goes_on_after_the_migration_znode_was_changed_or_deleted(site):
+async def test_by_default_writes_resume_after_the_migration_znode_is_changed_or_deleted(site):
     zookeeper, state = await site.claim(like_kafka=False)
     site.server.set(paths.MIGRATION, state.encode())
     with pytest.raises(MigrationChangedError):
@@ -116,7 +116,7 @@ async def test_a_lost_response_is_reported_once_if_the_write_was_applied(site, m
     assert site.avoided == avoided
 
 
-async def test_pykraft_replaces_a_leftover_config(site):
+async def test_by_default_creating_a_topic_overwrites_a_leftover_config_znode(site):
     zookeeper, state = await site.claim(like_kafka=False)
     make(site.server, {paths.topic_config("t"): "old"})
     await zookeeper.write(NEW_TOPIC, state, store=True)

@@ -288,7 +288,7 @@ def test_a_kafka_problem_is_reported_as_avoided_only_outside_like_kafka_mode(lik
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 
 
-def test_in_like_kafka_mode_a_notification_before_the_deletion_of_a_missing_znode_is_kept():
+def test_in_like_kafka_mode_skipping_a_missing_znodes_deletion_keeps_earlier_notifications():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
     assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
 
@@ -314,7 +314,7 @@ async def test_in_like_kafka_mode_a_state_znode_is_rewritten_if_its_version_is_n
 
 
 @pytest.mark.usefixtures("requests_of")
-def test_a_deleted_partition_is_sent_with_zero_epochs_in_default_mode_too(sides):
+def test_by_default_update_metadata_has_zero_epochs_for_a_deleted_partition(sides):
     sides.apply(DELETE)
     requests = Propagator(3000, "PLAINTEXT").delta(sides.image, sides.image.take_delta(), [0], 6)[0]
     [metadata] = [each for each in requests if hasattr(each, "live_brokers")]

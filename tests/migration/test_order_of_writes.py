@@ -38,7 +38,9 @@ def seen_after_each_transaction(sides, observe):
 
 @pytest.mark.parametrize("new", [{}, COMPACT])
 @pytest.mark.parametrize("is_missed", [False, True], ids=["dual write", "reconcile"])
-async def test_the_config_of_a_recreated_topic_replaces_the_old_one_and_is_announced_with_it(sides, new, is_missed):
+async def test_a_recreated_topics_config_and_its_change_notification_are_written_in_one_transaction(
+    sides, new, is_missed
+):
     await sides.both(*topic(1, "t", MULTI_OPERATIONS_MAX // 2 - 1), config(TOPIC, "t", "retention.ms", "1"))
     seen = seen_after_each_transaction(
         sides, lambda: (content(sides.server, paths.topic_config("t"))["config"], len(sides.config_changes()))
@@ -119,7 +121,7 @@ async def test_a_diff_lists_both_a_missing_topic_and_its_config(sides):
     assert [f"{each.type} {each.subject}" for each in found] == ["CreateTopic t", "UpdateTopicConfig topics/t"]
 
 
-async def test_many_topics_with_children_of_another_program_are_deleted_at_once(sides):
+async def test_deleting_many_topics_also_deletes_their_third_party_child_znodes(sides):
     await sides.both(*(record for n in MANY for record in topic(n, f"t{n}")))
     make(sides.server, {f"{paths.topic(f't{n}')}/owner/team": "payments" for n in MANY})
     await sides.both(*(RemoveTopicRecord(topic_id(n)) for n in MANY))
@@ -157,7 +159,7 @@ async def test_a_write_fails_if_another_client_undoes_each_repair(sides):
 
 
 @pytest.mark.parametrize("chroot", ["", "/kafka", "/\u00e4" * 400])
-def test_a_transaction_fits_the_limit_with_its_chroot(chroot):
+def test_split_transactions_fit_the_size_limit_including_the_chroot_prefix(chroot):
     for batch in split([Create(f"/{n}", bytes(10)) for n in range(100)], 8_000, chroot):
         body = jute.encode_multi(
             fenced(batch, EMPTY, store=True), jute.Chroot(chroot), lambda _: CREATOR_ALL_WORLD_READ

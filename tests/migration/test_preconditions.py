@@ -41,7 +41,7 @@ def test_a_migrating_broker_needs_the_inter_broker_listener_with_the_controllers
     assert reachable == [("INTERNAL", SecurityProtocol.SSL)]
 
 
-def test_a_log_is_behind_zookeeper_by_its_epoch_first_and_then_by_its_offset(image):
+def test_log_behind_zookeeper_compares_epochs_first_and_then_offsets(image):
     points = [(9, 0), (0, 1), (1, 1), (2, 1), (0, 2)]
     behind = [preconditions.log_behind_zookeeper(image, EMPTY.with_offset(*each)) is not None for each in points]
     assert behind == [False, False, False, True, True]
@@ -74,7 +74,7 @@ def test_a_log_without_the_offset_and_epoch_in_the_migration_znode_has_diverged(
     assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking
 
 
-def test_the_reason_why_a_log_is_behind_zookeeper_stays_the_same_as_it_grows(image):
+def test_the_log_behind_zookeeper_message_does_not_change_as_the_log_grows(image):
     state = EMPTY.with_offset(1000, 4)
     reason = preconditions.log_behind_zookeeper(image, state)
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)

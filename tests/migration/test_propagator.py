@@ -192,7 +192,7 @@ def test_l10_a_deleted_topic_gets_stop_replica_first_and_update_metadata_on_all_
     assert metadata.topic_states[0].topic_id == ORDERS
 
 
-def test_l10_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(cluster: Cluster) -> None:
+def test_l10_update_metadata_for_a_deleted_topic_lists_only_fenced_replicas_as_offline(cluster: Cluster) -> None:
     """Kafka's controller wrongly lists a deleted topic's online replicas as offline."""
     gone = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=101, fenced=1)
     cluster.apply(gone, *(PartitionChangeRecord(partition_id=n, topic_id=ORDERS, leader=0, isr=[0]) for n in (0, 1)))
@@ -202,7 +202,7 @@ def test_l10_the_offline_replicas_of_a_deleted_topic_are_those_that_are_offline(
     assert [state.offline_replicas for state in metadata.topic_states[0].partition_states] == [[1], [1]]
 
 
-def test_c51_l23_a_topic_deleted_and_made_again_is_stopped_before_it_is_started(cluster: Cluster) -> None:
+def test_c51_l23_a_recreated_topic_gets_stop_replica_before_leader_and_isr(cluster: Cluster) -> None:
     requests = cluster.changed(
         RemoveTopicRecord(topic_id=ORDERS), TopicRecord(name="orders", topic_id=PAYMENTS), partition(PAYMENTS, 0, [0])
     )
@@ -227,7 +227,7 @@ def test_l17_update_metadata_lists_a_fenced_broker_as_offline_once_it_leads_no_p
     assert metadata.topic_states[0].partition_states[0].offline_replicas == [0]
 
 
-def test_c8_a_change_of_neither_topics_nor_brokers_sends_nothing(cluster: Cluster) -> None:
+def test_c8_a_config_change_sends_no_requests_to_brokers(cluster: Cluster) -> None:
     config = ConfigRecord(resource_type=2, resource_name="orders", name="retention.ms", value="1")
     assert cluster.changed(config) == {}
 

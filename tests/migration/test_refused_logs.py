@@ -48,7 +48,7 @@ def test_a_refused_log_stays_refused_after_the_newest_log_has_claimed_zookeeper(
     assert not refused_logs.is_refused([EpochStart(6, 2_000, 9_900)], stored, later)
 
 
-def test_a_stored_refusal_expires_when_an_unaware_controller_updates_the_migration_znode():
+def test_a_log_is_no_longer_refused_once_a_later_leader_updates_the_migration_znode():
     assert not refused_logs.is_refused(REFUSED_LOG, REFUSAL, MIGRATION.with_leader(NODE, 6))
 
 
@@ -87,7 +87,7 @@ def elected(log, migration):
     return harness, harness.step(events.MigrationStateRead(read.job, migration))
 
 
-def test_a_refusal_is_stored_first_and_is_reported_even_if_that_fails():
+def test_an_outdated_log_is_reported_even_if_storing_its_refusal_in_zookeeper_fails():
     harness, (*_, store) = elected([SHARED, OWN], MIGRATION)
     assert store == effects.StoreRefusal(store.job, RefusedLogs((OWN,), (NODE, 5, 900, 5)))
     harness.step(events.JobFailed(store.job, events.ZkFailure.AUTH, "no permission"))

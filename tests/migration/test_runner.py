@@ -83,7 +83,7 @@ async def test_each_write_error_is_classified_and_shown_as_the_waiting_reason(
     assert emitted(c, "kafka_problem_avoided", "problem") == ["lost-write"] * is_lost_by_kafka
 
 
-async def test_the_first_change_of_a_partition_in_each_outage_is_reported(autojump_clock, c, server):
+async def test_partition_changes_report_an_avoided_kafka_problem_once_per_zookeeper_outage(autojump_clock, c, server):
     for outages in (1, 2):
         await c.write(SHRINK)
         await c.until_written()
@@ -123,7 +123,7 @@ async def test_the_duration_of_a_write_and_of_a_reconcile_have_their_own_gauges(
     assert (emitted(c, "zk_writes", "snapshot"), emitted(c, "zk_writes", "offset")[-1]) == ([True, False], offset)
 
 
-async def test_the_copy_reports_how_long_it_took_and_read(server, autojump_clock):
+async def test_the_migration_copied_event_has_the_total_duration_and_the_zookeeper_read_time(server, autojump_clock):
     await trio.sleep(7)
     async with migrating_controller(server.connect()) as c:
         c.log.commit_s = 1
@@ -200,14 +200,16 @@ async def test_zookeeper_is_written_although_sending_to_brokers_fails(autojump_c
 
 
 @pytest.mark.defect("(?s)please report this bug.*ZeroDivisionError")
-async def test_a_change_that_cannot_be_planned_is_logged_and_reconciled(autojump_clock, c, monkeypatch):
+async def test_an_exception_while_planning_zookeeper_writes_is_logged_and_triggers_a_reconcile(
+    autojump_clock, c, monkeypatch
+):
     monkeypatch.setattr("pykraft.migration.zk_planner.ZkPlanner.delta", lambda *_: 1 / 0)
     await c.write(SHRINK)
     await c.until_written()
     assert await c.differences() == []
 
 
-async def test_a_topic_that_is_recreated_in_one_commit_is_reported(autojump_clock, c):
+async def test_recreating_a_topic_in_one_commit_emits_a_kafka_problem_avoided_event(autojump_clock, c):
     name = c.image.topics_by_id[OLD].name
     await c.write(RemoveTopicRecord(topic_id=OLD), TopicRecord(name=name, topic_id=b"n" * 16))
     assert "merged-changes" in emitted(c, "kafka_problem_avoided", "problem")
@@ -234,7 +236,7 @@ async def test_no_zookeeper_request_is_sent_if_leadership_is_won_and_lost_at_onc
         ({"/kafka-acl/Topic/t": '{"version":2,"acls":[]}'}, "unreadable-znode", "the znode /kafka-acl/Topic/t"),
     ],
 )
-async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
+async def test_a_new_leader_reports_znodes_that_kafkas_zookeeper_sync_would_mishandle(
     autojump_clock, server, znodes, problem, subject
 ):
     async with migrating_controller(server.connect()) as first:

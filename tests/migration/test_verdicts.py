@@ -33,13 +33,13 @@ ALL_BUT_ONE = [["restart-broker", broker_id, "kraft"] for broker_id in (1, 2, 3)
         ("outside", False, [*MIGRATE, ["retire-broker"], ["unregister-broker"], ["start-spare-broker", "zookeeper"]]),
     ],
 )
-def test_a_mistake_blocks_the_migration_until_the_advice_is_followed(cause, like_kafka, steps):
+def test_an_operator_mistake_blocks_the_migration_until_the_status_advice_is_followed(cause, like_kafka, steps):
     seen = judge(short_story(steps) | {"like_kafka": like_kafka, "patience": len(steps) - 1})
     assert {f"followed {cause}", "complete" if cause == "left-behind" else "on track"} <= seen
 
 
 @pytest.mark.parametrize("fault", HIDDEN_FAULTS)
-def test_a_hidden_fault_in_dual_write_gets_the_right_verdict(fault):
+def test_the_migration_status_matches_the_cluster_after_each_silent_dual_write_fault(fault):
     assert fault in judge(short_story(MIGRATE) | {"like_kafka": True, "hidden_faults": [fault]})
 
 

@@ -102,7 +102,7 @@ async def test_a_reconcile_rewrites_an_unreadable_znode(sides: Sides, path: str)
 
 
 @pytest.mark.parametrize("gone", [True, False], ids=["config znode gone", "config znode there"])
-async def test_c55_a_deleted_topic_takes_its_config_along_in_one_operation(sides: Sides, gone: bool) -> None:
+async def test_c55_a_topic_and_its_config_znode_are_deleted_in_one_operation(sides: Sides, gone: bool) -> None:
     """KAFKA-16206: the config is not deleted a second time, and a missing config znode is not an error."""
     await sides.follow(*topic(1, "t"), config(TOPIC, "t", "k", "v"))
     if gone:
@@ -115,7 +115,7 @@ async def test_c55_a_deleted_topic_takes_its_config_along_in_one_operation(sides
     assert sides.config_changes() == before
 
 
-async def test_c28_writing_does_not_change_the_delta(sides: Sides) -> None:
+async def test_c28_planning_zookeeper_writes_does_not_mutate_the_delta(sides: Sides) -> None:
     """KAFKA-15149: the same delta is also used to send new partitions to the brokers, so it must stay intact."""
     await sides.follow(*topic(1, "t"))
     sides.apply(partition(1, 1), PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, isr=[0]), *topic(2, "u"))
@@ -143,7 +143,7 @@ async def test_a_config_that_is_set_and_deleted_in_one_delta_is_not_written(side
     assert await sides.both(config(BROKER, "0", "k", "v"), config(BROKER, "0", "k", None)) == {}
 
 
-async def test_l7_client_metrics_and_group_configs_are_left_out(sides: Sides) -> None:
+async def test_l7_client_metrics_and_group_configs_are_not_written_to_zookeeper(sides: Sides) -> None:
     """Kafka's reconciliation fails on these resource types."""
     assert await sides.both(config(CLIENT_METRICS, "m", "k", "v"), config(GROUP, "g", "k", "v")) == {}
 
@@ -276,7 +276,7 @@ async def test_c19_a_reconcile_creates_updates_and_deletes_acl_znodes(sides: Sid
     assert await sides.reconcile() == {}
 
 
-async def test_a_reconcile_removes_a_revoked_acl_whose_resource_has_another(sides: Sides) -> None:
+async def test_a_reconcile_removes_a_revoked_acl_and_keeps_the_resources_other_acl(sides: Sides) -> None:
     await sides.follow(acl(31, "foo", "User:revoked"), acl(32, "foo", "User:kept"))
     sides.apply(RemoveAccessControlEntryRecord(id=topic_id(31)))
     assert await sides.reconcile() == {"UpdateAcl": 1}

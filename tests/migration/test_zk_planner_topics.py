@@ -81,7 +81,7 @@ async def test_l4_deleting_a_topic_succeeds_if_its_znodes_are_already_gone(sides
 
 
 @pytest.mark.parametrize("merged", [False, True])
-async def test_a_topic_created_again_under_its_name_keeps_its_config(sides: Sides, merged: bool) -> None:
+async def test_a_topic_recreated_with_the_same_config_still_has_its_config_znode(sides: Sides, merged: bool) -> None:
     await sides.both(*topic(1, "t", 3), config(TOPIC, "t", "k", "v"))
     again = [*topic(2, "t"), config(TOPIC, "t", "k", "v")]
     if merged:
@@ -95,7 +95,7 @@ async def test_a_topic_created_again_under_its_name_keeps_its_config(sides: Side
     assert content(sides.server, paths.topic_config("t"))["config"] == {"k": "v"}
 
 
-async def test_c51_l16_a_reconcile_finds_a_topic_created_again(sides: Sides) -> None:
+async def test_c51_l16_a_reconcile_replaces_the_znodes_of_a_recreated_topic(sides: Sides) -> None:
     """Kafka's controller creates the new topic before it deletes the old one, and so loses the topic."""
     await sides.follow(*topic(1, "t", 2))
     sides.apply(RemoveTopicRecord(topic_id=topic_id(1)), *topic(2, "t"))
@@ -162,7 +162,7 @@ async def test_a_reconcile_deletes_the_configs_of_nonexistent_topics(sides: Side
 
 
 @pytest.mark.parametrize("field", ["adding_replicas", "removing_replicas"])
-async def test_a_new_controller_writes_a_reassignment_that_has_changed_no_replica(sides, field):
+async def test_a_reconcile_writes_adding_and_removing_replicas_even_if_the_replica_list_is_unchanged(sides, field):
     await sides.both(*topic(1, "t"))
     for replicas in ([0], [1], [0], []):
         sides.apply(PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, **{field: replicas}))
@@ -174,7 +174,9 @@ async def test_a_new_controller_writes_a_reassignment_that_has_changed_no_replic
     ("isr", "counts"), [([0, 1], {}), ([0], {"UpdatePartition": 1}), ([1], {"UpdatePartition": 1})]
 )
 @pytest.mark.parametrize("by_delta", [False, True])
-async def test_at_the_same_partition_epoch_a_state_is_written_only_if_it_differs(sides, isr, counts, by_delta):
+async def test_at_an_unchanged_partition_epoch_the_state_znode_is_written_only_if_the_isr_changed(
+    sides, isr, counts, by_delta
+):
     await sides.both(*topic(1, "t"))
     if by_delta:
         assert await sides.follow(partition(1, 0, isr=isr)) == counts

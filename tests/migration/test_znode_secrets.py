@@ -16,13 +16,13 @@ from pykraft.zookeeper.znodes import ZnodeError, encode_config
         ("/config/brokers/1", "listener.name.ssl.ssl.key.password", "num.io.threads"),
     ],
 )
-def test_a_secret_is_hidden_also_in_a_znode_that_cannot_be_read(path, secret, plain):
+def test_secrets_are_hidden_in_both_valid_and_malformed_znodes(path, secret, plain):
     data = encode_config({secret: "hunter2", plain: "77"})
     assert "77" in znode_text(path, data)
     assert "hunter2" not in znode_text(path, data) + znode_text(path, data[:-1])
 
 
-def test_a_secret_that_cannot_be_decoded_is_an_error_of_its_znode():
+def test_an_undecryptable_password_raises_an_error_with_its_znode_path_and_key():
     passwords = Mock(decode=Mock(side_effect=ValueError("bad padding")))
     with pytest.raises(ZnodeError, match=r"/config/brokers/1 .*ssl\.key\.password"):
         decode_passwords("/config/brokers/1", {"ssl.key.password": "x"}, passwords)
