@@ -105,7 +105,7 @@ class Planned:
 
 
 @pytest.mark.integration
-def test_the_dry_run_blocks_exactly_the_hazards_and_their_remedies_work(tmp_path):
+def test_the_dry_run_reports_exactly_the_expected_blockers_before_and_after_their_remedies(tmp_path):
     seen = set()
     for seed in SEEDS:
         blueprint = generate(seed)
@@ -123,7 +123,7 @@ def test_the_dry_run_blocks_exactly_the_hazards_and_their_remedies_work(tmp_path
 
 
 @pytest.mark.parametrize("place", ["file", "cluster", "each-broker", "topic"])
-def test_unclean_elections_are_a_warning_until_the_controllers_show_their_release(place, tmp_path):
+def test_unclean_elections_block_controllers_before_3_9_and_warn_if_the_release_is_unknown(place, tmp_path):
     planned = Planned(Blueprint("3.8.1", unclean=place), tmp_path)
 
     def severities(release):
@@ -154,7 +154,7 @@ def test_broker_session_timeout_ms_is_set_to_the_session_timeout_that_zookeeper_
     assert (parse(planned.controller_text)["broker.session.timeout.ms"], planned.findings()) == (expected, [])
 
 
-def test_a_controller_gets_the_key_store_that_the_brokers_use_now(tmp_path):
+def test_a_controller_inherits_the_brokers_dynamically_rotated_key_store(tmp_path):
     planned = Planned(Blueprint(protocol="SSL", changes=frozenset({"rotated-key-store"})), tmp_path)
     stores = {value for key, value in planned.controller.items() if key.endswith("keystore.location")}
     assert stores | {planned.client["ssl.keystore.location"]} == {str(tmp_path / "new.p12")}

@@ -107,7 +107,7 @@ def test_a_key_store_is_used_for_the_principal_check_only_if_it_belongs_to_the_c
     assert verdicts(with_certificates(tmp_path, own, brokers), {}) == {"c1": severity}
 
 
-def test_without_zookeepers_acls_the_command_warns_and_names_the_principal(tmp_path, capsys):
+def test_the_preflight_warns_about_the_controllers_principal_if_it_has_no_acls_to_check(tmp_path, capsys):
     files = with_certificates(tmp_path, "c1", "b1")
     for name, settings in files.items():
         (tmp_path / name).write_text(properties_text(settings))

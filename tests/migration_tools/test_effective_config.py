@@ -94,12 +94,12 @@ def test_a_dynamic_config_is_a_finding_only_if_a_restart_would_change_its_effect
     assert found(planned({1: broker(1, lines)}), {"1": dynamic}) == expected
 
 
-def test_without_files_the_preflight_names_what_a_kraft_broker_needs_at_its_start():
+def test_dynamically_configured_listeners_are_reported_even_without_properties_files():
     facts = SurveyedCluster(broker_configs={"1": {"listeners": LISTENERS, "num.io.threads": "9"}})
     assert [each.id for each in check_properties({}, facts)] == ["dynamic-at-start:listeners"]
 
 
-def test_a_store_that_is_rotated_during_the_migration_blocks_the_restarts_ahead():
+def test_a_rotated_key_store_is_reported_only_for_a_broker_that_is_not_yet_in_kraft_mode():
     cluster = planned({1: broker(1), 2: broker(2)})
     nodes = cluster.nodes | {
         id_: NodeProperties(Kind.BROKER, cluster.files.text_for(id_, mode), broker(id_))
@@ -187,7 +187,7 @@ def test_a_limitation_of_older_controllers_is_reported_only_for_the_affected_rel
     assert id_ not in found(cluster, controllers_release=Release(3, last + 1))
 
 
-def test_brokers_before_3_8_get_findings_for_their_releases_limits():
+def test_the_migration_limitations_of_brokers_before_3_8_are_reported():
     def ids(version):
         return list(found(planned({1: broker(1, "log.dirs=/a,/b\n", version)})))
 

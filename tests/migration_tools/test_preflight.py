@@ -135,7 +135,7 @@ def test_each_violated_zookeeper_precondition_gives_its_blocker(case: str) -> No
         (1, 3, "3", False),
     ],
 )
-def test_topics_that_cannot_spare_a_replica_are_warned_of(
+def test_a_topic_with_no_more_replicas_than_min_isr_gets_a_warning(
     own: int | None, dynamic: int | None, static: str | None, is_warned: bool
 ) -> None:
     """min.insync.replicas comes from the topic, else the dynamic broker default, else server.properties."""
@@ -150,7 +150,7 @@ def test_topics_that_cannot_spare_a_replica_are_warned_of(
     assert ("orders" in " ".join(subjects)) is is_warned
 
 
-def test_a_deletion_that_is_pending_is_a_warning_and_its_topic_is_left_alone() -> None:
+def test_a_topic_pending_deletion_gets_a_warning_and_is_not_validated() -> None:
     tree = recorded()
     put(tree, "/admin/delete_topics/orders", None)
     change(tree, TOPIC, topic_id=None)
@@ -294,7 +294,7 @@ def test_c32_several_log_dirs_need_directory_ids(directories: str) -> None:
     assert ("several-log-dirs" in codes(check_properties(files, facts(), CONNECT))) is (directories == "/a,/b")
 
 
-def test_c33_several_log_dirs_are_fine_where_directories_have_ids() -> None:
+def test_c33_several_log_dirs_are_accepted_if_the_metadata_version_has_directory_ids() -> None:
     files = {name: found | ({"log.dirs": "/a,/b"} if name != "controller" else {}) for name, found in FILES.items()}
     assert check_properties(files, facts(), CONNECT) == []
 
@@ -368,7 +368,7 @@ def test_c66_a_control_plane_listener_is_a_warning_in_migration_mode_and_blocks_
 
 
 @pytest.mark.parametrize(("version", "warned"), [("3.4", True), ("3.5", True), ("3.6", False), ("3.9", False)])
-def test_c7_c27_an_authorizer_needs_brokers_of_3_5_1(version: str, warned: bool) -> None:
+def test_c7_c27_an_authorizer_gets_a_warning_if_brokers_may_be_older_than_3_5_1(version: str, warned: bool) -> None:
     """KAFKA-14621 forbade migrating with an authorizer, and KAFKA-15098 allowed it.
 
     A protocol version below 3.6 does not show which release runs, so the preflight only warns.
@@ -427,7 +427,7 @@ MAP = "listener.security.protocol.map"
         ("controller", SECURE, None),
     ],
 )
-def test_c59_the_controller_needs_the_brokers_listener_and_its_security(
+def test_c59_controller_and_brokers_must_agree_on_the_inter_broker_listener_and_its_protocol(
     file: str, changes: dict[str, str | None], code: str | None
 ) -> None:
     """A migrating controller connects to the brokers' inter-broker listener (KAFKA-15670)."""
@@ -446,7 +446,7 @@ def test_encrypted_configs_get_one_warning_that_kraft_stores_them_in_the_clear()
 
 
 @pytest.mark.parametrize("value", ["0 # the first broker", '"0"'])
-def test_an_unreadable_id_is_invalid_and_not_missing(value: str) -> None:
+def test_an_unparsable_broker_id_is_reported_as_invalid_rather_than_missing(value: str) -> None:
     found = check_properties(changed_file("b0", {"broker.id": value}), facts(), CONNECT)
     assert codes(found) == ["invalid-setting"]
     assert value in found[0].problem

@@ -62,7 +62,7 @@ async def found(znodes, controller=None):
     ],
     ids=lambda value: value[:30],
 )
-async def test_znode_that_the_copy_fails_on_is_a_blocker(path, text, words):
+async def test_a_znode_that_would_make_the_metadata_copy_fail_is_a_blocker(path, text, words):
     (finding,) = [each for each in blockers(await found({path: text})) if each.code == "copy-fails"]
     assert finding.subject == path
     assert words in str(finding)
@@ -124,7 +124,7 @@ async def test_znodes_of_a_topic_that_is_marked_for_deletion_are_not_validated()
     assert [each.code for each in findings] == ["pending-deletion"]
 
 
-async def test_advice_for_a_lost_topic_id_begins_with_partition_metadata():
+async def test_the_remedy_for_a_missing_topic_id_points_to_the_partition_metadata_file_first():
     (finding,) = await found({"/brokers/topics/clicks": '{"version":1,"partitions":{"0":[1,2],"1":[2,1]}}'})
     assert finding.remedy.index("partition.metadata") < finding.remedy.index("delete /controller")
 

@@ -64,7 +64,9 @@ async def ids(zookeeper):
         ("/config/changes/config_change_0000000000", 0, None),
     ],
 )
-async def test_a_znode_needs_only_the_permissions_of_its_writes(zookeeper, path, needed, named):
+async def test_a_znode_acl_is_reported_only_if_it_lacks_a_permission_that_the_migration_needs(
+    zookeeper, path, needed, named
+):
     restrict(zookeeper, path, needed)
     assert await ids(zookeeper) == []
     for permission in (PERM_WRITE, PERM_CREATE, PERM_DELETE):
@@ -97,7 +99,7 @@ async def test_a_later_survey_rereads_acls_only_of_unwritable_and_new_topic_znod
     assert second.acls == (await survey(port)).acls
 
 
-async def test_a_large_survey_finds_partitions_that_another_controller_has_added(zookeeper, monkeypatch):
+async def test_sampled_acl_reads_detect_unwritable_partition_znodes_added_by_a_later_controller(zookeeper, monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     assert await ids(zookeeper) == []
     zookeeper.set("/controller_epoch", "9")
@@ -108,7 +110,7 @@ async def test_a_large_survey_finds_partitions_that_another_controller_has_added
     assert await ids(zookeeper) == [TOPICS]
 
 
-def test_znodes_share_an_acl_read_only_within_one_topic_and_with_the_same_acl_history(monkeypatch):
+def test_znodes_are_assumed_to_have_equal_acls_only_within_a_topic_and_with_equal_acl_history(monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     histories = {
         "a": (1, 0),

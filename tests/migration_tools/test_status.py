@@ -138,7 +138,9 @@ def test_an_unregistered_broker_with_migration_enabled_is_reported_as_a_connecti
         (ZkMigrationState.POST_MIGRATION, [broker(2, zk=False)], False),
     ],
 )
-def test_an_empty_directory_is_advised_only_for_a_log_without_the_clusters_metadata(state, brokers, advises_to_erase):
+def test_erasing_the_controllers_data_is_advised_only_if_its_log_has_no_cluster_metadata(
+    state, brokers, advises_to_erase
+):
     found = stage_of(StageName.CONTROLLERS, image_of(state, *brokers))
     assert ("empty data directory" in found.detail) == advises_to_erase
     assert (found.state is StageState.DONE) == (state is ZkMigrationState.POST_MIGRATION)

@@ -10,7 +10,7 @@ from pykraft.zookeeper.errors import ConnectTimeoutError
 
 
 @pytest.mark.integration
-async def test_the_wait_for_a_silent_zookeeper_names_its_address(monkeypatch, caplog):
+async def test_waiting_for_an_unresponsive_zookeeper_logs_its_address(monkeypatch, caplog):
     monkeypatch.setattr(kazoo_port, "SLOW_CONNECTION_S", 0)
     monkeypatch.setattr(zk_survey, "ZOOKEEPER_TIMEOUT_MS", 1000)
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -53,7 +53,7 @@ async def test_a_damaged_or_newer_baseline_raises_with_its_znode_path(head, part
         await read_baseline(await stored(head, part))
 
 
-async def test_a_write_that_is_interrupted_anywhere_leaves_a_whole_baseline(monkeypatch):
+async def test_an_interrupted_write_leaves_either_the_old_or_the_new_baseline_intact(monkeypatch):
     zookeeper = FakeZooKeeper()
     port = zookeeper.connect(request_bytes_max=600)
     old, new = (Baseline(observation=observation(offsets=(n, n)), recorded_s=n) for n in (1, 2))
@@ -84,7 +84,7 @@ async def test_a_write_that_is_interrupted_anywhere_leaves_a_whole_baseline(monk
 
 
 @pytest.mark.integration
-async def test_200_000_partitions_fit_into_zookeeper_and_are_compared():
+async def test_a_baseline_of_200_000_partitions_can_be_stored_in_zookeeper_and_compared():
     rng, names = random.Random(1), [f"topic-{number}" for number in range(20_000)]
     replicas = [",".join(map(str, rng.sample(range(1001, 1101), 3))) for _ in range(5000)]
     large = Observation(

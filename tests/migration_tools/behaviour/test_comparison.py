@@ -87,7 +87,7 @@ def test_a_controller_config_that_already_differed_in_the_baseline_is_not_report
     assert [each.id for each in set_before(late, now)] == ["changed:controller-config:delete.topic.enable"]
 
 
-def test_an_aspect_that_one_observation_lacks_is_not_compared():
+def test_a_metadata_category_missing_from_either_observation_is_not_compared():
     partial = observation()
     del partial.facts["acl"], partial.facts["topic"]
     assert ids(partial) == ids(observation(), before=partial) == []

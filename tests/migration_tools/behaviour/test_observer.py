@@ -39,14 +39,14 @@ async def test_the_observer_sends_only_read_only_requests_and_keeps_no_secret(br
     assert all(is_harmless.get(name, bool)(request) for name, request in zip(names, broker.requests, strict=True))
 
 
-async def test_no_topic_is_validated_where_that_would_use_a_mutation_quota(broker, nursery):
+async def test_the_observer_skips_its_create_topics_probe_if_a_mutation_quota_is_set(broker, nursery):
     broker.quota = "controller_mutation_rate"
     found = await observe(Logins(), await broker.start(nursery))
     assert list(found.gaps) == ["new-topic"]
     assert ApiKey.CREATE_TOPICS not in [request.API_KEY for request in broker.requests]
 
 
-async def test_aspects_that_acls_deny_are_recorded_as_gaps_in_the_observation(broker, nursery):
+async def test_metadata_that_the_observer_is_not_authorized_to_read_is_recorded_as_a_gap(broker, nursery):
     broker.is_denied, broker.fetch_error = True, ErrorCode.TOPIC_AUTHORIZATION_FAILED
     target = await broker.start(nursery)
     found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "", "hidden": ""}))
@@ -63,14 +63,14 @@ async def test_aspects_that_acls_deny_are_recorded_as_gaps_in_the_observation(br
     assert found.end_offsets["orders"].offsets == [42]
 
 
-async def test_a_listener_without_a_login_is_not_contacted(broker, nursery):
+async def test_a_sasl_listener_is_not_contacted_without_credentials(broker, nursery):
     listeners = (await broker.start(nursery)).brokers[1]
     found = await observe(Logins(), Target({1: {"INTERNAL": listeners["INTERNAL"]}}))
     assert (found.listener, broker.requests) == ("", [])
     assert "no login for INTERNAL, which uses SASL_SSL" in found.gaps["behaviour"]
 
 
-async def test_another_topic_id_is_noticed_on_disk_and_in_zookeeper(broker, nursery):
+async def test_topic_id_mismatches_between_zookeeper_brokers_and_partition_logs_are_detected(broker, nursery):
     target = await broker.start(nursery)
     found = await observe(Logins(), target._replace(zookeeper_ids={"orders": "other"}))
     assert found.wrong_ids == {"orders": "the brokers, which know it as AAECAwQFBgcICQoLDA0ODw"}

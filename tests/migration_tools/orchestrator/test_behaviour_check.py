@@ -89,7 +89,7 @@ def cluster() -> ObservedCluster:
 
 
 @pytest.mark.parametrize("steps", range(4, 10))
-async def test_a_difference_stops_the_run_before_the_next_restart_and_not_the_rollback(autojump_clock, cluster, steps):
+async def test_changed_cluster_behaviour_stops_the_migration_but_not_a_rollback(autojump_clock, cluster, steps):
     cluster.behave = lambda done: observation(NO_DENIAL) if done >= steps else observation()
     assert await cluster.run(FORWARD) is Outcome.DIFFERS
     assert cluster.model.done == TO_KRAFT[:steps]
@@ -132,7 +132,7 @@ async def test_an_end_offset_that_fell_since_the_last_restart_stops_every_run_un
     assert await cluster.run(FORWARD, accept=["changed:end-offset:orders:0"]) is Outcome.REACHED
 
 
-async def test_a_difference_after_the_point_of_no_return_is_a_warning(autojump_clock, cluster):
+async def test_changed_cluster_behaviour_is_only_a_warning_once_finalization_has_begun(autojump_clock, cluster):
     cluster.behave = lambda done: observation(NO_DENIAL) if done > 9 else observation()
     assert await cluster.run(FORWARD) is Outcome.REACHED
     assert "WARNING changed: the ACL" in cluster.output

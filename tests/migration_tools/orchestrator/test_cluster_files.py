@@ -158,7 +158,7 @@ def test_the_dry_run_blocks_inconsistent_properties_files(cluster, expected):
     assert cluster.blockers() == expected
 
 
-def test_a_broker_uses_its_own_sasl_login_or_else_the_controllers():
+def test_a_broker_without_a_sasl_login_for_the_quorum_gets_the_controllers_login():
     own = parse(by_hand(SASL_BROKER, SASL_CONTROLLER, CLIENT).files.text_for(1001, Mode.KRAFT))
     assert (own["sasl.mechanism.controller.protocol"], own[LOGIN_KEY]) == ("PLAIN", PLAIN)
     cluster = by_hand("", SASL_CONTROLLER, CLIENT)
@@ -190,7 +190,7 @@ def test_a_control_plane_listener_named_controller_is_removed_in_kraft_mode():
     assert parse(planned(brokers(lines)).nodes[3000].text)["controller.listener.names"] == "KRAFT"
 
 
-def test_dynamic_configs_that_kraft_mode_reads_differently_are_named():
+def test_dynamic_configs_that_behave_differently_in_kraft_mode_are_reported():
     cluster = by_hand("listeners=PLAINTEXT://b{id}:9092,SSL://b{id}:9094\n")
     cluster.facts.broker_configs = {
         "1002": {"listener.name.removed.ssl.keystore.password": "x"},
@@ -204,7 +204,7 @@ def test_dynamic_configs_that_kraft_mode_reads_differently_are_named():
     ]
 
 
-def test_pykraft_as_the_controller_cannot_run_a_policy():
+def test_an_alter_config_policy_blocks_a_migration_to_pykraft_controllers():
     cluster = by_hand("alter.config.policy.class.name=rules.Retention\n")
     controllers = msgspec.structs.replace(cluster.plan.controllers, restart="pykraft controller {properties} &")
     cluster = cluster._replace(plan=msgspec.structs.replace(cluster.plan, controllers=controllers))
@@ -254,7 +254,7 @@ def test_a_rollback_keeps_user_edits_to_settings_that_the_migration_changed():
 
 
 @pytest.mark.integration
-def test_a_rollback_restores_the_bytes_and_keeps_edits():
+def test_a_rollback_restores_properties_files_exactly_except_for_user_edits():
     restored = 0
     for seed in range(25):
         (cluster, _), rng = generate(seed), Random(seed)

@@ -98,7 +98,7 @@ class Site:
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_every_outdated_broker_and_every_former_leader_is_found(seed, autojump_clock):
+async def test_brokers_with_stale_metadata_and_deposed_partition_leaders_are_detected(seed, autojump_clock):
     site = Site(seed)
     rng = site.rng
     for _ in range(4):

@@ -216,7 +216,7 @@ def test_the_harness_detects_a_format_command_that_deletes_broker_data(tmp_path,
 
 @pytest.mark.parametrize("place", ["broker", "inside", "missing inside", "around"])
 @pytest.mark.parametrize("name", ["kafka1.example.com", "admin@KAFKA1"])
-def test_no_plan_is_written_for_a_directory_that_is_seen_to_be_shared(tmp_path, place, name):
+def test_no_plan_is_written_if_the_controllers_directory_overlaps_a_brokers_log_dir(tmp_path, place, name):
     host = Host(tmp_path / "host", 2 * PLACES.index(place) + 1, None)
     with pytest.raises(PlanError, match="broker 1 on the same host"):
         write(tmp_path / "desk", host, name)

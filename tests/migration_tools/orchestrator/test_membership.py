@@ -62,7 +62,7 @@ def test_a_broker_is_added_and_rolls_back_with_the_others(stage):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("goes_on", [True, pytest.param(False, marks=pytest.mark.nightly)])
-def test_a_broker_is_replaced_with_its_file_from_before_the_migration(m, goes_on):
+def test_a_broker_replaced_with_a_new_disk_and_pre_migration_properties_can_be_rolled_back(m, goes_on):
     m.advance("kraft-brokers")
     new_disk(m, 2)
     shutil.copy(f"{nodes(m).path(2)}{BEFORE_MIGRATION}", nodes(m).path(2))
@@ -111,7 +111,7 @@ def test_a_removed_broker_is_unregistered_once_it_has_no_replicas(m, stage):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("goal", ["rollback", "finalized"])
-def test_a_quota_that_only_zookeeper_still_has_is_named_and_can_be_accepted(m, monkeypatch, goal):
+def test_a_quota_missing_from_the_log_blocks_finalization_and_rollback_until_accepted(m, monkeypatch, goal):
     monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0)
     m.advance("kraft-brokers")
     quota = b'{"version":1,"config":{"producer_byte_rate":"1000"}}'
@@ -162,7 +162,7 @@ NEW_BROKER = [NodeState(7, Kind.BROKER, Mode.ZOOKEEPER, runs=False)]
         (after(10, add=NEW_BROKER), FORWARD, Wait.ADDED_TOO_LATE),
     ],
 )
-def test_a_change_of_the_nodes_that_cannot_work_is_refused_at_once(state, phases, refusal):
+def test_unsupported_node_additions_and_removals_during_a_migration_are_refused(state, phases, refusal):
     step = next_step(state, phases)
     expected = (Action.CHANGE, []) if refusal is None else (Action.REFUSE, [refusal])
     assert (step.action, [reason.kind for reason in step.reasons]) == expected

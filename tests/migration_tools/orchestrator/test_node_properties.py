@@ -102,7 +102,7 @@ def test_a_rollback_keeps_settings_that_were_edited_during_the_migration() -> No
     ]
 
 
-def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> None:
+def test_a_broker_without_a_protocol_map_gets_kafkas_default_plus_the_controller_listener() -> None:
     text = broker(Mode.MIGRATION, "broker.id=1\n", "broker.id=1\n")
     protocols = parse(text)["listener.security.protocol.map"].split(",")
     assert protocols == [
@@ -114,7 +114,7 @@ def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> Non
     ]
 
 
-def test_a_missing_broker_id_backup_or_quorum_raises_settings_error() -> None:
+def test_a_missing_broker_id_or_settings_backup_or_quorum_address_raises_settings_error() -> None:
     with pytest.raises(
         SettingsError, match=r"broker\.id is not set: set it to the id in the broker's meta\.properties"
     ):
@@ -129,6 +129,6 @@ def test_a_missing_broker_id_backup_or_quorum_raises_settings_error() -> None:
         controller_addresses({})
 
 
-def test_the_quorum_is_found_by_its_voters_or_its_bootstrap_servers() -> None:
+def test_controller_addresses_are_read_from_quorum_voters_or_bootstrap_servers() -> None:
     assert controller_addresses(CONTROLLER) == ["c1:9093", "c2:9093"]
     assert controller_addresses({"controller.quorum.bootstrap.servers": "c1:1, c2:2"}) == ["c1:1", "c2:2"]

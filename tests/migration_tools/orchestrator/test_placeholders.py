@@ -45,7 +45,7 @@ async def test_the_notify_message_is_passed_intact_and_not_executed_by_the_shell
     assert await notified(tmp_path, notify) == expected
 
 
-async def test_a_message_can_be_a_json_string(tmp_path):
+async def test_the_message_json_placeholder_is_escaped_for_use_in_a_json_string(tmp_path):
     assert json.loads(await notified(tmp_path, """printf %s '{"text": "{message_json}"}' > out""")) == {"text": MESSAGE}
 
 
@@ -72,7 +72,7 @@ async def test_a_message_can_be_a_json_string(tmp_path):
         "echo {message} | xargs",
     ],
 )
-def test_a_message_passed_to_a_second_shell_is_refused_with_a_valid_alternative(notify):
+def test_passing_the_message_to_a_nested_shell_is_refused_and_a_valid_command_is_suggested(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
         plan(notify)
     plan(**tomllib.loads(str(error.value).partition(": write ")[2]))
@@ -100,7 +100,7 @@ async def test_the_notify_command_receives_the_message_as_a_single_argument(tmp_
 
 
 @pytest.mark.usefixtures("script")
-async def test_the_line_that_is_suggested_for_a_script_works(tmp_path):
+async def test_the_notify_setting_suggested_for_a_rejected_script_command_delivers_the_message(tmp_path):
     with pytest.raises(PlanError) as error:
         plan("./page.sh --text 'Kafka: {message}'")
     assert await notified(tmp_path, **tomllib.loads(str(error.value).partition(": write ")[2])) == f"Kafka: {MESSAGE}"
@@ -125,7 +125,7 @@ def test_a_host_that_is_not_one_plain_word_is_refused(host):
         "ssh {host} 'cat < {properties}; true'",
     ],
 )
-def test_a_path_with_a_space_is_refused_for_a_second_shell(restart):
+def test_a_path_with_a_space_is_refused_if_the_command_passes_it_to_a_nested_shell(restart):
     with pytest.raises(PlanError, match="write properties = "):
         plan(properties="my nodes/{id}", restart=restart)
 
@@ -140,7 +140,7 @@ def test_a_path_with_a_space_is_refused_for_a_second_shell(restart):
         "eval cat < {properties} && eval true",
     ],
 )
-def test_any_path_is_one_word_of_a_local_command(tmp_path, name, restart):
+def test_a_path_with_special_characters_reaches_a_local_command_as_a_single_argument(tmp_path, name, restart):
     (tmp_path / f"{name}1").write_text("content")
     command = plan(properties=name + "{id}", restart=restart).brokers.command(restart, 1)
     assert subprocess.check_output(command, shell=True, cwd=tmp_path) == b"content"
@@ -148,7 +148,7 @@ def test_any_path_is_one_word_of_a_local_command(tmp_path, name, restart):
 
 
 @pytest.mark.parametrize("host", ["b-1.example.com", "admin@10.0.0.1", "[fe80::1%eth0]", "::1", "büro"])
-def test_plain_values_are_inserted_and_other_braces_stay(host):
+def test_placeholders_are_substituted_and_other_braces_are_left_unchanged(host):
     command = plan(host=host).brokers.command("inspect -f '{{.State}}' k{id} ${id} \"{host}\" {properties}", 1)
     assert command == f"inspect -f '{{{{.State}}}}' k1 ${{id}} \"{host}\" 1.properties"
 

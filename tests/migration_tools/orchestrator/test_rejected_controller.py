@@ -78,7 +78,7 @@ def write(m, op):
         m.zookeeper.tree.multi([op], 0, ())
 
 
-def test_a_healthy_migration_and_rollback_leave_nothing_unchecked(m, caplog):
+def test_a_healthy_migration_and_rollback_log_no_skipped_checks(m, caplog):
     reach(m, "kraft-brokers")
     reach(m, ROLLBACK_GOAL)
     assert "restart broker 1 in KRaft mode" in caplog.text
@@ -94,7 +94,7 @@ def test_rejected_controller_requests_block_dual_write_but_not_rollback(m):
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_the_not_following_blocker_can_be_accepted_or_repaired(m):
+def test_brokers_rejecting_the_controller_block_the_migration_until_accepted_or_fixed(m):
     rules = reject(m)
     stops(m, "dual-write", 'accept = ["not-following:3000"]')
     reach(m, "dual-write", accept=["not-following:3000"])
@@ -118,7 +118,7 @@ def test_rejected_requests_after_a_failover_stop_the_run_after_one_restart(m, ca
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_a_metadata_change_after_a_failover_proves_that_brokers_follow(m, caplog):
+def test_after_a_failover_checking_that_brokers_accept_the_controller_needs_a_metadata_change(m, caplog):
     reach(m, "dual-write")
     m.controller.restart()
     reach(m, "dual-write")
@@ -129,7 +129,7 @@ def test_a_metadata_change_after_a_failover_proves_that_brokers_follow(m, caplog
     assert "not checked" not in caplog.text
 
 
-def test_a_rollback_stops_the_last_replica_in_sync_only_without_unclean_elections(m, caplog):
+def test_a_rollback_restarts_the_last_in_sync_replica_only_if_unclean_elections_are_disabled(m, caplog):
     reach(m, "kraft-brokers")
     m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
     reject(m)
@@ -171,7 +171,7 @@ def test_a_rollback_waits_for_a_readable_metadata_log_unless_accepted(m, is_acce
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_an_outside_write_to_zookeeper_is_reported_and_kept_by_the_advised_fix(m):
+def test_an_external_znode_edit_blocks_the_migration_until_it_is_repeated_via_the_admin_api(m):
     reach(m, "dual-write")
     m.controller.alter_configs({"retention.ms": 3_600_000}, topic="orders")
     assert m.zk_diff() == []

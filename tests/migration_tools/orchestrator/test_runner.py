@@ -78,7 +78,9 @@ async def run(
     return (await runner.run()).outcome
 
 
-async def test_the_cluster_is_healthy_for_a_while_before_each_step(autojump_clock: trio.abc.Clock) -> None:
+async def test_each_step_waits_until_the_cluster_has_been_healthy_for_the_settle_time(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     cluster = TimedCluster(settle_s=10, sync_s=30)
     assert await run(cluster, FORWARD[:-1], timeout_s=40) is Outcome.REACHED
     assert cluster.cluster.done == TO_KRAFT[:-3]
@@ -107,7 +109,9 @@ class FailingCluster(TimedCluster):
         raise self._error
 
 
-async def test_an_expected_error_is_waited_on_and_a_bug_is_raised(autojump_clock: trio.abc.Clock) -> None:
+async def test_polling_is_retried_after_a_pykraft_error_but_other_exceptions_propagate(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     cluster = FailingCluster(PykraftError("no connection"))
     assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
     assert cluster.reports[0] == "quorum: waiting (0:00): no connection"
@@ -126,7 +130,7 @@ async def test_the_run_times_out_if_the_cluster_does_not_get_ready(autojump_cloc
     assert "timed out after 60 s" in printed
 
 
-async def test_a_timeout_ends_with_its_cause_and_remedy(autojump_clock: trio.abc.Clock) -> None:
+async def test_a_run_that_times_out_reports_the_cause_and_a_remedy(autojump_clock: trio.abc.Clock) -> None:
     cluster = FailingCluster(PykraftError("no connection"))
     assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
     cause, remedy = cluster.reports[-2].splitlines()

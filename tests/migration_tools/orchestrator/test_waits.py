@@ -41,7 +41,7 @@ ERROR = (
 
 
 @pytest.mark.parametrize("kind", [kind for kind in Wait if kind is not Wait.FINDING], ids=lambda kind: kind.name)
-def test_each_wait_reason_is_transient_or_shows_a_remedy_and_any_id_to_accept(kind):
+def test_each_wait_reason_is_either_transient_or_shown_with_a_remedy(kind):
     """Wait.FINDING is left out, because every preflight finding has its own remedy and id."""
     row = kind.value
     values = dict.fromkeys(re.findall(r"\{(\w+)", row.text + row.remedy), 1)
@@ -58,7 +58,7 @@ def test_every_wait_reason_is_used_by_the_orchestrator():
 
 
 @pytest.mark.integration
-def test_every_wait_in_random_states_has_reasons_from_the_table():
+def test_every_wait_or_refusal_in_random_cluster_states_has_a_structured_reason():
     kinds = set()
     for seed in range(STATES):
         world = World(seed)
@@ -89,7 +89,7 @@ def test_accepting_the_shown_id_ends_a_wait_for_under_replicated_partitions(coun
 
 
 @pytest.mark.parametrize("phases", [FORWARD, FORWARD[:2], ROLLBACK])
-def test_a_running_broker_that_stays_outside_the_isr_gets_advice_in_every_stage(phases):
+def test_restarting_the_leader_is_advised_if_a_running_broker_stays_outside_the_isr(phases):
     step = next_step(in_dual_write(under_replicated={"orders-0": [2]}, isr_leaders=[1]), phases)
     assert [reason.kind for reason in step.reasons] == [Wait.CATCHING_UP]
     assert "restart the leader, broker 1," in step.all_reasons[-1]
@@ -109,7 +109,7 @@ def test_a_restarted_node_whose_check_fails_is_reported_as_dead(is_still_registe
     assert (reason.kind, ERROR in reason) == (Wait.DIED, True)
 
 
-def test_the_last_error_of_a_log_has_its_innermost_exception():
+def test_last_error_extracts_the_innermost_exception_from_a_server_log():
     assert (last_error(LOG), last_error("INFO started\n")) == (ERROR, "")
 
 
