@@ -42,7 +42,7 @@ def rehearse(tmp_path, capsys, monkeypatch):
 
 
 @pytest.mark.integration
-def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes, rehearse, caplog):
+def test_a_rehearsal_migrates_a_secured_cluster_using_the_clusters_own_settings(tmp_path, real_nodes, rehearse, caplog):
     code, result, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
     assert (code, [stage["restarts"] for stage in result["stages"]]) == (0, [1, 2, 2, 1]), log
     assert "+ num.partitions=5" in log
@@ -64,7 +64,7 @@ def test_a_rehearsal_with_like_kafka_reports_no_avoided_kafka_problem(tmp_path, 
 
 
 @pytest.mark.integration
-def test_comparison_stops_a_rehearsal_whose_copy_loses_an_acl(tmp_path, real_nodes, rehearse, monkeypatch):
+def test_a_rehearsal_fails_if_the_metadata_copy_loses_an_acl(tmp_path, real_nodes, rehearse, monkeypatch):
     monkeypatch.setattr(zk_records, "_acl_records", lambda *_: [])
     monkeypatch.setattr(behaviour_check, "CONFIRM_S", 0)
     code, result, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60")
@@ -115,7 +115,7 @@ def test_rehearsal_properties_replace_the_real_addresses_and_keep_unrelated_sett
     assert replaced.isdisjoint({"num.partitions", "password.encoder.secret", "authorizer.class.name"})
 
 
-def test_port_of_a_stopped_node_cannot_be_taken():
+def test_a_nodes_reserved_port_cannot_be_bound_until_it_is_released():
     ports = Ports()
     address = ("127.0.0.1", ports.of(1, "A"))
     with socket.socket() as other, pytest.raises(OSError, match="in use"):

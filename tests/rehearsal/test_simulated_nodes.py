@@ -162,7 +162,7 @@ def test_an_orchestrator_that_is_killed_and_restarted_at_every_point_still_finis
     assert all(count <= 2 * 4 for count in cluster.nodes.restarts.values()), cluster.nodes.restarts
 
 
-def test_an_orchestrator_that_loses_zookeeper_goes_on(cluster: Cluster) -> None:
+def test_the_orchestrator_finishes_despite_zookeeper_disconnects_and_session_expiries(cluster: Cluster) -> None:
     """ZooKeeper writes fail in rotation: by a disconnect before or after they are applied, or by a session expiry."""
     kinds = (FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APPLY, FaultKind.EXPIRE)
     faults = [cluster.zookeeper.inject(Fault(kinds[n % 3], On.WRITE, ROOT, skip=2 * n)) for n in range(8)]
@@ -360,7 +360,7 @@ def test_a_rollback_warns_if_the_metadata_log_could_not_be_read(
     assert "WARNING: the metadata log could not be read before the controllers stopped" in capsys.readouterr().out
 
 
-def test_a_restart_outlasts_the_loss_of_zookeeper(cluster: Cluster) -> None:
+def test_a_running_restart_command_is_not_cancelled_by_a_zookeeper_disconnect(cluster: Cluster) -> None:
     clock, ports, log = trio.testing.MockClock(rate=1), [], []
 
     @asynccontextmanager
@@ -434,7 +434,7 @@ def test_a_broker_that_died_after_its_restart_is_started_by_the_next_run(cluster
     assert trio.run(cluster.orchestrate, FORWARD[:3]) is Outcome.REACHED
 
 
-def test_a_broker_gets_back_the_leaderships_that_it_had_before_the_next_one_restarts(cluster: Cluster) -> None:
+def test_a_restarted_broker_regains_its_partition_leaderships_before_the_next_broker_restarts(cluster: Cluster) -> None:
     """Broker 0 is the preferred replica of all partitions, and broker 1 leads payments-0."""
     state = znodes.PartitionState(1, 1, 4, [0, 1])
     cluster.zookeeper.tree.nodes[paths.topic_partition_state("payments", 0)].data = znodes.encode_partition_state(state)
@@ -450,7 +450,7 @@ def test_a_broker_gets_back_the_leaderships_that_it_had_before_the_next_one_rest
     assert leaders == {"orders-0": 0, "orders-1": 0, "orders-2": 0, "payments-0": 1, "payments-1": 0}
 
 
-def test_an_edit_on_the_node_during_a_run_is_fetched_before_its_restart(cluster: Cluster) -> None:
+def test_properties_edited_on_a_node_during_a_migration_are_fetched_and_preserved(cluster: Cluster) -> None:
     plan = cluster.nodes.plan
     cluster.nodes.plan = replace(plan, brokers=replace(plan.brokers, fetch="fetch {id} {properties}"))
     paths_ = {each: cluster.directory / plan.brokers.path(each) for each in BROKERS}
