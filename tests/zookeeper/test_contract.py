@@ -333,7 +333,7 @@ async def test_requests_fail_during_an_outage_and_the_client_reconnects_afterwar
         assert (await data_of(port, "/c")).data == b"after"
 
 
-async def test_a_transaction_lost_in_a_pipeline_is_not_overtaken(harness: Harness) -> None:
+async def test_no_later_pipelined_transaction_is_applied_after_one_is_lost(harness: Harness) -> None:
     """If the server stops during a pipeline, the applied transactions must be a prefix of the sequence sent."""
     async with harness.open() as port:
         await apply(port, Create("/c", b"0"))
@@ -364,7 +364,7 @@ async def test_a_transaction_lost_in_a_pipeline_is_not_overtaken(harness: Harnes
         assert found.data == str(found.stat.version).encode()
 
 
-async def test_a_closed_port_raises(harness: Harness) -> None:
+async def test_a_request_on_a_closed_client_raises_not_connected_error(harness: Harness) -> None:
     async with harness.open() as port:
         pass
     assert port.session.status.state is SessionState.CLOSED

@@ -128,7 +128,7 @@ async def test_only_the_root_and_its_descendants_are_read(harness, monkeypatch):
         assert await dump_tree(port, ["/a/none"]) == {}
 
 
-def test_a_path_without_znodes_is_reported(capsys):
+def test_zk_dump_reports_a_path_that_matches_no_znodes(capsys):
     with in_memory_zookeeper(tree_path("before")) as (_, zookeeper):
         dump = ("zk", "dump", "--zookeeper", zookeeper, "--path")
         assert [line["path"] for line in run(*dump, "/controller/").documents()] == ["/controller"]
@@ -162,7 +162,7 @@ async def test_dump_tree_raises_at_an_unreadable_znode_by_default() -> None:
         await dump_tree(port)
 
 
-def test_data_that_is_not_text_is_kept_in_both_kinds_of_dump() -> None:
+def test_binary_znode_data_is_preserved_in_raw_and_decoded_dumps() -> None:
     binary = {"/controller": ZnodeDump(b"\xff", 0, False)}
     assert json.loads(tree_to_json(binary))["/controller"]["text"] is None
     assert tree_from_json(tree_to_json(binary), "dump") == binary
@@ -210,6 +210,6 @@ async def test_a_znode_whose_children_may_not_be_listed_is_reported() -> None:
     assert refused == {"/private": ZkCode.NO_AUTH}
 
 
-def test_a_subtree_has_its_root_but_no_sibling_with_a_longer_name() -> None:
+def test_a_subtree_includes_its_root_but_not_a_sibling_with_the_same_name_prefix() -> None:
     whole = dict.fromkeys(["/a", "/a/b", "/ab", "/c", "/c/d"], ZnodeDump(b"", 0, False))
     assert list(dump.subtrees(whole, ["/a", "/c/d"])) == ["/a", "/a/b", "/c/d"]

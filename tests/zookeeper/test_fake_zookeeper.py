@@ -85,7 +85,7 @@ async def test_an_expired_session_loses_the_request_and_its_ephemeral_znodes() -
     assert await _version(port, "/c") == 0
 
 
-async def test_a_slow_fault_delays_a_request_and_an_outage_meanwhile_loses_it(
+async def test_a_delayed_request_fails_with_connection_loss_if_the_server_stops_meanwhile(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     server = FakeZooKeeper()
@@ -113,7 +113,7 @@ async def test_a_slow_fault_delays_a_request_and_an_outage_meanwhile_loses_it(
     assert await _version(port, "/c") == 0
 
 
-async def test_a_client_that_comes_while_the_server_is_down_connects_later() -> None:
+async def test_a_client_created_while_the_server_is_down_connects_once_it_starts() -> None:
     server = FakeZooKeeper()
     server.stop()
     port = server.connect()

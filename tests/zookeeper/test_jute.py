@@ -66,9 +66,7 @@ def _world(_path: str) -> ZkAcls:
 @pytest.mark.reaches("Create", "SetData", "Delete", "Check", "several operations below a chroot")
 @pytest.mark.integration
 @given(st.lists(ops, max_size=5), st.sampled_from(["", "/base", "/a/b"]))
-def test_a_multi_has_the_bytes_kazoo_gives_it_and_its_size_is_never_underestimated(
-    transaction: list[Op], root: str
-) -> None:
+def test_a_multi_is_encoded_as_in_kazoo_and_its_size_is_never_underestimated(transaction: list[Op], root: str) -> None:
     encoded = jute.encode_multi(transaction, jute.Chroot(root), _world)
     for op in transaction:
         reached(type(op).__name__)
@@ -82,7 +80,7 @@ def test_the_creator_acl_is_encoded_with_an_empty_id_and_not_null() -> None:
     assert struct.pack("!ii4si", 31, 4, b"auth", 0) in body
 
 
-def test_a_create_without_access_list_gets_that_of_its_path_without_the_chroot() -> None:
+def test_the_default_acl_of_a_create_is_looked_up_by_its_path_without_the_chroot() -> None:
     asked: list[str] = []
 
     def acls_of(path: str) -> ZkAcls:
@@ -148,7 +146,7 @@ def test_a_multi_read_response_decodes_to_data_children_and_errors() -> None:
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_multi_read_with_more_or_fewer_results_than_asked_for_is_refused(count: int) -> None:
+def test_a_multi_read_response_with_the_wrong_number_of_results_is_rejected(count: int) -> None:
     with pytest.raises((ValueError, struct.error)):
         jute.decode_multi_read(_multi_read_answer(), 0, count)
 

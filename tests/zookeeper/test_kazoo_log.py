@@ -20,6 +20,6 @@ def test_a_lasting_outage_is_logged_once_a_minute_with_its_tls_failure(monkeypat
     assert caplog.messages[-1].endswith(f"120 s: {outage.tls_failure}")
 
 
-def test_an_error_of_kazoo_is_passed_on(caplog):
+def test_kazoos_error_messages_are_logged_unchanged(caplog):
     kazoo_log.OutageLog(logging.getLogger(__name__), "zk:2181").error("xid %d is unknown", 7)
     assert caplog.record_tuples == [(__name__, logging.ERROR, "xid 7 is unknown")]

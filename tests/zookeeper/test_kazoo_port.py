@@ -53,7 +53,9 @@ async def test_connecting_to_an_unreachable_server_raises_connect_timeout_error(
 
 
 @pytest.mark.integration
-async def test_a_host_that_is_switched_off_gets_only_its_share_of_the_timeout(stub: StubServer, monkeypatch) -> None:
+async def test_the_connect_timeout_is_divided_among_the_hosts_of_the_connect_string(
+    stub: StubServer, monkeypatch
+) -> None:
     connect, timeouts_s = socket.create_connection, []
 
     def first_is_off(address, timeout):
@@ -74,7 +76,7 @@ async def test_a_connect_string_of_the_wrong_form_is_refused(connect: str) -> No
             pass
 
 
-async def test_an_error_in_the_block_is_raised_unchanged(nursery: trio.Nursery) -> None:
+async def test_an_exception_inside_the_open_zookeeper_block_propagates_unchanged(nursery: trio.Nursery) -> None:
     server = StubServer({"/": b""})
     await nursery.start(server.serve)
     with pytest.raises(KeyError):
@@ -84,7 +86,7 @@ async def test_an_error_in_the_block_is_raised_unchanged(nursery: trio.Nursery) 
 
 
 @pytest.mark.integration
-async def test_a_zookeeper_before_3_6_is_read_one_by_one(nursery: trio.Nursery) -> None:
+async def test_read_many_falls_back_to_single_reads_on_zookeeper_before_3_6(nursery: trio.Nursery) -> None:
     server = StubServer({f"/{i}": str(i).encode() for i in range(0, 450, 2)})
     await nursery.start(server.serve)
     with trio.fail_after(DEADLINE_S):
@@ -121,7 +123,7 @@ async def test_transactions_after_a_lost_one_are_not_sent_on_the_next_connection
     nursery.cancel_scope.cancel()
 
 
-async def test_a_request_for_a_lost_connection_is_not_sent_on_another(nursery: trio.Nursery) -> None:
+async def test_a_request_pinned_to_a_lost_connection_is_not_sent_on_the_new_connection(nursery: trio.Nursery) -> None:
     server = StubServer({"/": b""}, multis_answered=1)
     await nursery.start(server.serve)
     with trio.fail_after(DEADLINE_S):
@@ -252,7 +254,7 @@ async def test_an_abandoned_session_is_not_closed(stub: StubServer, is_abandoned
 
 
 @pytest.mark.integration
-async def test_the_session_timeout_is_that_which_the_server_grants(stub: StubServer) -> None:
+async def test_granted_session_ms_returns_the_timeout_negotiated_with_the_server(stub: StubServer) -> None:
     async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
         assert await port.granted_session_ms(90_000) == 6_000
 
@@ -266,7 +268,7 @@ async def test_a_request_above_the_limit_is_not_sent(stub: StubServer) -> None:
 
 
 @pytest.mark.integration
-async def test_reads_go_on_one_by_one_after_a_move_to_a_server_before_3_6(stub: StubServer) -> None:
+async def test_read_many_falls_back_to_single_reads_after_reconnecting_to_a_server_before_3_6(stub: StubServer) -> None:
     reads = [GetData("/a"), GetData("/b")]
     async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
         port._multi_read = True  # As after a first connection to a newer server of the ensemble.
@@ -279,7 +281,7 @@ async def test_reads_go_on_one_by_one_after_a_move_to_a_server_before_3_6(stub: 
 
 
 @pytest.mark.integration
-async def test_a_denied_multi_read_is_not_taken_for_an_old_server(stub: StubServer) -> None:
+async def test_no_auth_on_the_multi_read_probe_raises_instead_of_falling_back_to_single_reads(stub: StubServer) -> None:
     stub.multi_read_code = ZkCode.NO_AUTH
     with pytest.raises(RequestFailedError) as failed:
         async with open_zookeeper(ZooKeeperConfig(connect=stub.address)):
@@ -287,7 +289,7 @@ async def test_a_denied_multi_read_is_not_taken_for_an_old_server(stub: StubServ
     assert failed.value.code is ZkCode.NO_AUTH
 
 
-async def test_a_slow_connection_is_announced_once_before_it_succeeds(stub: StubServer, monkeypatch) -> None:
+async def test_a_slow_connection_calls_the_on_slow_callback_once(stub: StubServer, monkeypatch) -> None:
     monkeypatch.setattr(kazoo_port, "SLOW_CONNECTION_S", 0)
     on_slow = Mock()
     async with open_zookeeper(ZooKeeperConfig(connect=stub.address), on_slow):
@@ -337,7 +339,7 @@ async def kazoo() -> ScriptedKazoo:
     return client
 
 
-async def test_the_first_connection_is_tried_again_after_a_loss_but_not_after_a_refusal(kazoo, nursery) -> None:
+async def test_the_first_connect_is_retried_after_a_connection_loss_but_not_after_an_auth_error(kazoo, nursery) -> None:
     async def lose_and_refuse() -> None:
         await kazoo.fail_next(kazoo_errors.ConnectionLoss())
         await kazoo.become("SUSPENDED")

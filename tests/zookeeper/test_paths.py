@@ -48,7 +48,7 @@ def test_acl_paths_depend_on_the_pattern_type() -> None:
     assert paths.acl_change_prefix(prefixed) == "/kafka-acl-extended-changes/acl_changes_"
 
 
-def test_ancestors_exclude_the_root_and_parent_returns_it() -> None:
+def test_a_top_level_path_has_no_ancestors_but_has_the_root_as_its_parent() -> None:
     assert paths.ancestors("/a/b/c") == ["/a", "/a/b"]
     assert paths.ancestors("/a") == []
     assert paths.parent("/a") == "/"

@@ -25,7 +25,7 @@ def test_a_connect_string_is_parsed_into_servers_and_chroot(text, servers, chroo
 @pytest.mark.parametrize(
     "text", [",", ":2181", "zk:x", "zk:65536", "zk:0", "a b:1", "a..b:1", "[zk]:1", "[::1", "tcp://zk:1", "zk:1/a/.."]
 )
-def test_a_malformed_connect_string_is_one_line_and_exit_code_2(text, capsys):
+def test_a_malformed_connect_string_prints_a_one_line_error_and_exits_with_2(text, capsys):
     assert main(["zk", "dump", "--zookeeper", text]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert f"zookeeper.connect is {text!r}" in line
@@ -38,6 +38,6 @@ async def test_the_controller_obeys_jute_maxbuffer(text, size):
 
 
 @pytest.mark.parametrize("text", ["", "8M", "0", "00", "-1", "1_000", "2147483648"])
-def test_a_wrong_jute_maxbuffer_is_rejected(text):
+def test_an_invalid_jute_maxbuffer_is_rejected(text):
     with pytest.raises(ZooKeeperSettingError, match=r"jute\.maxbuffer="):
         jute_maxbuffer({"jute.maxbuffer": text})

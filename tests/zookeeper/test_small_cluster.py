@@ -32,6 +32,6 @@ def test_waiting_for_a_change_that_never_comes_times_out():
         ({"topics": {"orders": 0}}, "at least 1 partition"),
     ],
 )
-def test_an_impossible_cluster_is_rejected(options, message):
+def test_small_zookeeper_rejects_invalid_brokers_and_topics(options, message):
     with pytest.raises(ValueError, match=message):
         small_zookeeper(**options)

@@ -228,7 +228,7 @@ def test_a_malformed_znode_raises_an_error_with_its_path_and_a_remedy(
     assert caught.value.remedy in str(caught.value)
 
 
-def test_a_migration_znode_that_a_tool_left_empty_or_of_another_version_is_refused() -> None:
+def test_a_migration_znode_that_is_empty_or_has_an_unknown_version_is_rejected() -> None:
     with pytest.raises(ZnodeError, match="is empty"):
         znodes.decode_migration(None)
     data = znodes.encode_migration(
@@ -254,7 +254,7 @@ def test_each_version_of_a_broker_registration_adds_one_key(version: int) -> Non
     assert [key for key in added if key in written] == added[: version - 1]
 
 
-def test_a_registration_without_ports_has_kafkas_value_for_no_port() -> None:
+def test_missing_ports_in_a_broker_registration_default_to_minus_1() -> None:
     registration = znodes.decode_broker_registration(1, b'{"version":5}')
     assert (registration.port, registration.jmx_port) == (-1, -1)
 
