@@ -64,7 +64,7 @@ def create(c, name, replicas=(1, 2, 3), **configs):
     return name
 
 
-def test_compact_acts_on_all_replicas_which_share_their_batches(shared):
+def test_compact_cleans_every_replica_and_the_replicas_share_batches_in_memory(shared):
     topic = create(shared, "prices", cleanup_policy="compact")
     write(shared, topic, (b"a", b"0"), (b"b", b"1"), (b"c", b"2"))
     write(shared, topic, (b"a", b"3"), (b"c", None))
@@ -164,7 +164,7 @@ def test_uncommitted_records_are_not_cleaned(monkeypatch):
         assert (c.apply_retention(topic, after_ms=30 * DAY_MS), offsets(c, topic)) == (1, [2])
 
 
-def test_users_topics_are_cleaned_only_once_an_interval_is_set():
+def test_user_topics_are_compacted_automatically_only_while_log_cleaner_backoff_ms_is_set():
     with cluster(1, **SETTINGS) as c:
         topic = create(c, "t", (1,), cleanup_policy="compact", segment_ms=1)
         for hours_ago in (3, 2, 1):

@@ -92,7 +92,7 @@ def test_an_invalid_cluster_option_raises_config_error(options, message):
 
 
 @slow
-def test_a_setting_without_effect_is_named_once(caplog):
+def test_a_setting_that_has_no_effect_logs_one_warning(caplog):
     with caplog.at_level(logging.WARNING), cluster(log_retention_ms=1000):
         pass
     assert [each.partition(":")[0] for each in caplog.messages] == ["log.retention.ms has no effect on the brokers"]
@@ -128,7 +128,7 @@ def test_clients_get_the_advertised_port_and_replication_does_not_use_it():
 
 @slow
 @pytest.mark.skipif(sys.platform == "darwin", reason="macOS has no loopback address 127.0.0.2")
-def test_followers_do_not_need_the_advertised_host():
+def test_replication_works_even_if_the_advertised_host_is_unreachable():
     with socket.socket() as deaf, cluster(2, advertised_host="127.0.0.2") as c:
         deaf.bind(("127.0.0.2", c.broker(1).port))  # It does not listen, so it refuses connections.
         c.create_topic("orders", assignments=[[1]])
@@ -138,7 +138,7 @@ def test_followers_do_not_need_the_advertised_host():
 
 @slow
 @pytest.mark.parametrize(("release", "level"), [("3.4", 8), ("3.6-IV1", 13), ("4.1", 27)])
-def test_one_broker_of_a_release_serves_clients(release, level):
+def test_a_single_broker_cluster_has_its_releases_metadata_version_and_accepts_writes(release, level):
     with cluster(1, release=release) as c:
         features = send(c.broker(1), ApiVersionsRequestData("test", "1"), 3).finalized_features
         assert {each.name: each.max_version_level for each in features}["metadata.version"] == level
@@ -146,14 +146,14 @@ def test_one_broker_of_a_release_serves_clients(release, level):
 
 
 @slow
-def test_the_limit_of_stored_bytes_is_obeyed():
+def test_producing_beyond_stored_bytes_max_fails_with_policy_violation():
     with cluster(1, stored_bytes_max=100) as c:
         c.create_topic("orders")
         assert [deliver(c, "orders") for _ in range(2)] == [0, "POLICY_VIOLATION"]
 
 
 @slow
-def test_a_port_that_is_taken_is_named_and_nothing_is_left_running():
+def test_a_port_in_use_raises_an_error_with_its_address_and_leaves_no_threads_running():
     before = set(threading.enumerate())
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -221,7 +221,7 @@ def test_reset_waits_for_a_broker_that_does_not_know_that_it_is_fenced():
 
 
 @slow
-def test_an_unknown_broker_is_refused_and_further_brokers_get_other_ids():
+def test_an_unknown_broker_id_raises_and_added_simulated_brokers_get_unused_ids():
     with cluster() as c:
         with pytest.raises(FaultError, match=r"4 is not a broker of this cluster: it has \[1, 2, 3\]"):
             c.broker(4)
@@ -231,7 +231,7 @@ def test_an_unknown_broker_is_refused_and_further_brokers_get_other_ids():
 
 @slow
 @pytest.mark.kraft_cluster(brokers=2)
-def test_the_fixture_takes_options(kraft_cluster):
+def test_the_kraft_cluster_fixture_takes_options_from_its_pytest_mark(kraft_cluster):
     brokers = metadata(kraft_cluster.broker(1)).brokers
     assert len(brokers) == 2
     assert {f"{each.host}:{each.port}" for each in brokers} == set(kraft_cluster.bootstrap_servers.split(","))

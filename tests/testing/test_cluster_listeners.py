@@ -29,7 +29,7 @@ from pykraft.testing.cluster_layout import dotted_settings
         ),
     ],
 )
-def test_each_brokers_listener_ports_follow_from_the_first_brokers(tmp_path, settings, options, wanted):
+def test_listener_ports_of_later_brokers_are_derived_from_the_first_brokers_ports(tmp_path, settings, options, wanted):
     protocols = {"listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT"}
     assert Cluster(tmp_path, settings | protocols, brokers=2, **options).listeners == dict(
         zip("AB", wanted, strict=True)
@@ -62,7 +62,7 @@ def test_each_brokers_listener_ports_follow_from_the_first_brokers(tmp_path, set
         ({"controller_listener_names": "C"}, "cannot be set"),
     ],
 )
-def test_a_wrong_listener_is_refused(options, named):
+def test_invalid_listener_or_security_options_raise_an_error_with_the_reason(options, named):
     with pytest.raises(PykraftError) as raised, cluster(**options):
         pass
     assert named in str(raised.value)
@@ -77,14 +77,14 @@ def test_names_of_listeners_and_mechanisms_keep_their_spelling():
     }
 
 
-def test_a_setting_of_sasl_sessions_gets_a_warning_without_sasl(tmp_path, caplog):
+def test_connections_max_reauth_ms_logs_a_warning_without_a_sasl_listener(tmp_path, caplog):
     Cluster(tmp_path, {"connections.max.reauth.ms": "5"}, security="sasl_plaintext")
     assert caplog.messages == []
     Cluster(tmp_path, {"connections.max.reauth.ms": "5"})
     assert len(caplog.messages) == 1
 
 
-def test_client_settings_are_refused_where_the_cluster_does_not_know_them(tmp_path):
+def test_client_settings_raises_for_an_unknown_client_or_manually_configured_security(tmp_path):
     plain = Cluster(tmp_path, {}, brokers=1, port=9092)
     assert plain.client_settings("java") == {"bootstrap.servers": "127.0.0.1:9092", "security.protocol": "PLAINTEXT"}
     with pytest.raises(FaultError, match="librdkafka"):

@@ -102,7 +102,7 @@ def write_everywhere(clients, image):
     return errors
 
 
-def test_a_reassignment_stays_under_way_until_the_new_replica_is_released(tmp_path):
+def test_a_recorded_reassignment_completes_only_after_resume_replication(tmp_path):
     def state(image):
         return image.topics_by_name["orders"].partitions[0]
 
@@ -162,7 +162,7 @@ def test_acls_are_enforced_only_with_the_authorizer_and_never_lock_the_brokers_o
         assert (error and error.args[0].code()) == (KafkaError.CLUSTER_AUTHORIZATION_FAILED if authorizer else None)
 
 
-def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
+def test_a_cluster_built_from_a_zookeeper_dump_has_the_same_metadata_as_kafkas_migration(tmp_path):
     migrated = open_log(CONTROLLER_DATA).image()
     tree = json.loads((DATA / "zookeeper/zookeeper-after-dual-writes.json").read_text())
     del tree["/brokers/ids/2"]
@@ -261,7 +261,7 @@ def test_without_the_authorizer_the_acls_of_a_log_deny_no_user():
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("record_bytes", "is_warned"), [(500, False), (10**8, True)])
-def test_a_cluster_that_will_need_gigabytes_says_so(record_bytes, is_warned, monkeypatch, caplog):
+def test_a_cluster_from_a_log_warns_if_it_will_need_gigabytes_of_memory(record_bytes, is_warned, monkeypatch, caplog):
     monkeypatch.setattr("pykraft.testing.from_log.shape.IMAGE_BYTES_PER_RECORD", record_bytes)
     with cluster(from_log=INCIDENT):
         assert ("GB of memory" in caplog.text) == is_warned

@@ -102,7 +102,7 @@ def test_the_reason_for_a_failed_start_is_reported(tmp_path: Path) -> None:
         pass
 
 
-def test_the_reason_for_a_failure_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_event_and_stop_raise_with_the_cause_after_the_controller_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(self: Scheduler, waiting: list[object]) -> None:
         raise RuntimeError("refused")
 
@@ -215,7 +215,7 @@ def test_settings_for_unstable_versions_get_a_warning(key, caplog):
     assert [each.levelname for each in caplog.records if f"{key}=true has no effect" in each.message] == ["WARNING"]
 
 
-async def test_a_served_controller_has_its_leader_and_features(nursery):
+async def test_a_node_from_serve_controller_exposes_its_leader_id_and_finalized_features(nursery):
     node = await pykraft.testing.serve_controller(nursery, node_id=5, release="3.7-IV4")
     assert node.leader_id == 5
     levels, offset = node.finalized_features

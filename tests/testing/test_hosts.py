@@ -77,7 +77,7 @@ def test_sessions_waits_and_timestamps_use_real_time_when_the_test_mocks_the_clo
     c.wait_request("BrokerHeartbeat", since=c.mark(), timeout_s=WAIT_S)
 
 
-def test_the_time_may_be_frozen_before_the_import():
+def test_a_cluster_uses_real_time_even_if_the_clock_is_frozen_before_pykraft_is_imported():
     source = """
 import time, freezegun, time_machine
 begun_ms = time.time() * 1000
@@ -138,7 +138,7 @@ async def test_the_blocking_handle_works_in_a_trio_test():
         assert [c.produce("orders", "x")] == c.records("orders")
 
 
-def test_a_large_image_does_not_freeze_the_tests_objects(monkeypatch):
+def test_an_in_process_cluster_does_not_call_gc_freeze_for_a_large_image(monkeypatch):
     monkeypatch.setattr("pykraft.common.collector.FROZEN_OBJECTS_MIN", 0)
     monkeypatch.setattr("pykraft.common.collector._owns_process", False)
     with patch.object(gc, "freeze") as freeze, cluster(1) as c:

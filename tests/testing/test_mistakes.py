@@ -116,7 +116,7 @@ def test_an_exception_from_a_subclass_method_is_not_replaced_by_an_argument_hint
         broker.tag(nme=7)
 
 
-def test_a_context_manager_is_either_sync_or_async():
+def test_controller_is_only_a_sync_context_manager_and_async_controller_only_an_async_one():
     kinds = contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager
     made = testing.controller(), testing.async_controller()
     blocks.unentered.clear()  # They are not meant to start.
@@ -182,7 +182,7 @@ def test_async_inject_can_be_passed_to_asyncio_create_task(c):
     assert asyncio.run(main()) == (2,)
 
 
-def test_topics_have_a_replica_on_every_broker_and_outlast_a_reset(c):
+def test_initial_topics_have_a_replica_on_every_broker_and_still_exist_after_a_data_reset(c):
     c.reset(data=True)
     partitions = c.read(lambda image: image.topics_by_name["orders"].partitions)
     assert [sorted(state.replicas) for state in partitions.values()] == [[1, 2]] * 3
@@ -203,7 +203,7 @@ def test_only_releases_with_a_zookeeper_mode_are_suggested():
         pass
 
 
-def test_a_controller_that_has_not_started_is_not_called_stopped(m):
+def test_errors_distinguish_a_controller_that_has_not_started_from_a_stopped_one(m):
     with pytest.raises(testing.ControllerError, match="advance"):
         m.controller.create_topic("t")
     m.advance("quorum")
@@ -212,7 +212,7 @@ def test_a_controller_that_has_not_started_is_not_called_stopped(m):
         m.controller.create_topic("t")
 
 
-def test_advance_names_a_stopped_broker_once(m):
+def test_an_advance_timeout_mentions_a_stopped_broker_only_once(m):
     m.broker(1).stop()
     with pytest.raises(testing.WaitTimeoutError) as raised:
         m.advance("quorum", timeout_s=0.5)
@@ -285,7 +285,7 @@ def test_the_plugin_reports_pytest_marks_that_have_no_effect(tmp_path):
     assert "9 passed" in printed
 
 
-def test_a_finalized_migration_is_not_told_to_finalize(m):
+def test_the_rollback_error_after_finalization_does_not_suggest_calling_advance(m):
     m.advance("finalized")
     with pytest.raises(PykraftError, match="finalized") as raised:
         m.rollback()

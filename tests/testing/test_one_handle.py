@@ -153,7 +153,7 @@ def test_requests_between_voters_or_to_a_standby_do_not_trigger_a_quorums_rules(
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_partition_isolates_the_leader_despite_other_rules(kraft_quorum):
+def test_a_network_partition_isolates_the_leader_despite_other_fault_rules(kraft_quorum):
     q = kraft_quorum
     alone = q.leader
     for each in q.controllers.values():  # An older rule for the same requests must not hide the partition.
@@ -182,7 +182,7 @@ def test_leaving_a_quorum_with_an_unused_rule_raises_unmet_rule_error():
 
 
 @pytest.mark.integration
-def test_a_quorum_migrates():
+def test_a_quorums_migration_can_be_paused_and_resumed_and_reaches_dual_write():
     zookeeper = testing.small_zookeeper(brokers=[10], topics={"orders": 1})
     with testing.quorum(zookeeper=zookeeper) as q:
         q.migration.hold(before="ZK_MIGRATION")
@@ -194,14 +194,14 @@ def test_a_quorum_migrates():
             zookeeper.wait(lambda zk: b'"77"' in zk.get("/config/topics/orders"), DEADLINE_S)
 
 
-async def test_a_forgotten_await_fails_the_block():
+async def test_a_call_that_was_never_awaited_raises_when_the_async_controller_exits():
     with pytest.raises(testing.ControllerError, match=r"wait_event\(\), wait\(\) was never awaited"):  # noqa: PT012
         async with testing.async_controller() as c:
             c.wait_event("broker_unfenced")
             c.on("Vote", drop=True, optional=True).wait()
 
 
-async def test_a_call_has_its_own_name_in_pythons_warning_about_a_forgotten_await():
+async def test_a_coroutine_is_named_after_its_method_for_pythons_never_awaited_warning():
     async with testing.async_controller() as c:
         coroutine = c.read(lambda image: image.offset)
         assert coroutine.__qualname__ == "read"

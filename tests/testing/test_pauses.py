@@ -73,7 +73,7 @@ def test_the_switch_interval_is_restored_when_clusters_end_out_of_order(interval
     assert sys.getswitchinterval() == interval
 
 
-def test_a_switch_interval_that_the_test_sets_stays(interval):
+def test_a_thread_switch_interval_set_by_the_test_is_not_reverted(interval):
     with short_switch_interval():
         sys.setswitchinterval(0.002)
     assert sys.getswitchinterval() == pytest.approx(0.002)

@@ -65,7 +65,7 @@ def assert_included_everywhere(capsys, path, point, offset):
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=2))
 @pytest.mark.parametrize("path", dict.fromkeys(LOGS), ids=lambda path: path.name)
-def test_positions_from_history_and_diagnose_include_their_change_in_other_commands(capsys, path, seed):
+def test_offsets_and_times_from_history_and_diagnose_select_the_same_change_in_other_commands(capsys, path, seed):
     log, rng = open_log(path), random.Random(seed)
     findings = [each for each in log.diagnose(risks=True) if each.timestamp_ms]
     changes = [each for name in log.image().topics_by_name for each in log.history(topic=name, partition=0)]
@@ -88,7 +88,7 @@ def test_the_offset_and_time_printed_by_bisect_select_the_same_change_in_other_c
         assert_included_everywhere(capsys, INCIDENT, point, OFFLINE)
 
 
-def test_the_times_in_the_printed_diagnosis_include_their_changes(capsys, caplog):
+def test_times_in_the_text_output_of_diagnose_select_the_same_change_in_other_commands(capsys, caplog):
     assert main(["log", "diagnose", str(INCIDENT)]) == 1
     headline, *lines = capsys.readouterr().out.splitlines()
     offsets = {
@@ -136,7 +136,7 @@ def test_serving_or_replaying_until_an_offset_inside_a_batch_includes_its_change
         assert OFFLINE in [each.offset for each in r.advance(topic="orders", kind="partition-offline")]
 
 
-def test_a_cluster_from_a_topics_first_record_has_all_its_partitions(tmp_path, capsys, caplog):
+def test_a_cluster_from_a_log_cut_at_a_topic_record_has_all_partitions_of_that_topic(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     first = log.offset + 1
     log.add(*topic("orders", [1], [2]), *topic("next", [3]))
@@ -148,7 +148,7 @@ def test_a_cluster_from_a_topics_first_record_has_all_its_partitions(tmp_path, c
     assert f"give offset {first + 2}" in caplog.text
 
 
-def test_a_new_topic_is_whole_although_kafka_clears_its_eligible_leader_replicas_first():
+def test_the_image_at_a_topics_creation_has_its_partitions_despite_an_elr_clearing_record():
     log = open_log(DATA / "shapes/one-combined")
     created = next(log.history(topic="orders")).offset
     assert [*recorded_image(log, created).topics_by_name["orders"].partitions] == [0]
@@ -174,7 +174,7 @@ def test_an_offset_inside_a_transaction_warns_that_its_change_is_not_visible(tmp
     assert [each["offset"] for each in objects(capsys, "history", tmp_path, "--topic", "orders")] == [end]
 
 
-def test_a_replay_can_end_before_damage(tmp_path):
+def test_a_replay_succeeds_if_it_ends_before_a_corrupt_batch(tmp_path):
     log = Log(tmp_path)
     end = log.add(*topic("orders", [1], [2]))
     [segment] = tmp_path.iterdir()
@@ -187,7 +187,7 @@ def test_a_replay_can_end_before_damage(tmp_path):
         assert (len(r.advance()), r.offset) == (1, end)
 
 
-def test_a_replay_ends_before_a_batch_that_cannot_be_applied_and_says_so(tmp_path, caplog):
+def test_a_replay_stops_with_a_warning_before_a_batch_that_cannot_be_applied(tmp_path, caplog):
     log = Log(tmp_path)
     before = log.add(*topic("orders", [1, 2]))
     log.add(change("orders", 0, leader=2), change("unknown", 0, leader=2))

@@ -27,7 +27,7 @@ def run(folder: Path, text: str, *options: str, path: str | None = None) -> str:
 
 
 @pytest.mark.integration
-def test_a_failure_shows_the_requests_and_the_events(tmp_path: Path) -> None:
+def test_a_failed_tests_report_shows_its_controllers_requests_and_events(tmp_path: Path) -> None:
     printed = run(
         tmp_path,
         """
@@ -58,7 +58,7 @@ def test_that_has_nothing_to_do_with_it():
 
 
 @pytest.mark.integration
-def test_a_factory_serves_fixtures_of_any_scope(tmp_path: Path) -> None:
+def test_a_module_scoped_controller_checks_and_removes_each_tests_own_fault_rules(tmp_path: Path) -> None:
     printed = run(
         tmp_path,
         """
@@ -119,7 +119,7 @@ def test_loading_the_plugin_imports_nothing_of_the_server() -> None:
 
 
 @pytest.mark.integration
-def test_examples_run(tmp_path: Path) -> None:
+def test_the_documented_example_tests_with_simulated_brokers_pass(tmp_path: Path) -> None:
     options = ["-q", "-c", "/dev/null", "--rootdir", str(tmp_path)]
     path = ROOT / "docs/examples/test_simulated_brokers.py"
     printed = run(tmp_path, path.read_text(), *options)
@@ -129,7 +129,7 @@ def test_examples_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.kafka
-def test_examples_with_real_kafka_run(tmp_path: Path, kafka_class_path: str) -> None:
+def test_the_documented_example_tests_with_real_kafka_pass(tmp_path: Path, kafka_class_path: str) -> None:
     options = ["-q", "-c", "/dev/null", "--rootdir", str(tmp_path)]
     printed = run(tmp_path, (ROOT / "docs/examples/test_real_kafka.py").read_text(), *options)
     assert " passed in " in printed, printed

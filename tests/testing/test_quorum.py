@@ -20,7 +20,7 @@ from tests.support.waiting import until
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_another_controller_goes_on_when_one_is_killed(kraft_quorum: Quorum) -> None:
+def test_another_controller_takes_over_without_data_loss_when_the_leader_is_killed(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q.leader, [9]) as (broker,):
         broker.create_topic("before")
@@ -46,7 +46,7 @@ def test_call_election_raises_the_epoch_while_all_controllers_keep_running(kraft
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_controller_that_is_cut_off_serves_nobody(kraft_quorum: Quorum) -> None:
+def test_an_isolated_leader_is_replaced_and_catches_up_after_the_partition_heals(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     alone = q.leader
     q.partition({alone.node_id}, q.controllers.keys() - {alone.node_id})
@@ -77,7 +77,7 @@ def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> Non
 
 
 @pytest.mark.parametrize("read", [lambda addresses: LeadersLog(addresses).image(), read_facts])
-def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(read: Any) -> None:
+def test_reading_the_log_of_a_leader_without_a_high_watermark_raises(read: Any) -> None:
     def just_elected(_request: object, answer: Any) -> None:
         answer.topics[0].partitions[0].high_watermark = -1
 

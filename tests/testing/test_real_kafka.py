@@ -69,7 +69,7 @@ def test_a_stopped_shared_cluster_is_replaced(shared: SharedKafka) -> None:
     assert shared.get(start).is_running
 
 
-def test_a_failure_shows_the_end_of_each_log(tmp_path: Path) -> None:
+def test_a_failed_tests_report_shows_the_tail_of_each_kafka_nodes_log(tmp_path: Path) -> None:
     process = Process("broker-2", ["sh", "-c", "echo it starts; echo it ends"], tmp_path).start()
     process.wait_exit()
     lab = Lab(tmp_path)

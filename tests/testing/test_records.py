@@ -111,7 +111,7 @@ def test_the_handles_produce_bypasses_rules_and_the_journal(c):
         {"timeout_s": None},
     ],
 )
-def test_a_wrong_argument_writes_nothing(c, options):
+def test_produce_with_an_invalid_argument_raises_and_writes_nothing(c, options):
     with pytest.raises(FaultError):
         c.produce(**{"topic": "orders", "value": "x"} | options)
     assert c.records("orders") == []
@@ -227,7 +227,7 @@ def test_a_reset_removes_topics_groups_and_transactions(c):
         assert c.produce("orders", "x").offset == 0
 
 
-def test_a_reset_creates_the_topics_of_a_log_again():
+def test_a_data_reset_recreates_the_initial_topics_of_a_cluster_built_from_a_log():
     def topics(image):
         return {
             name: (
@@ -258,7 +258,7 @@ def test_the_async_handle_produces_and_reads_on_a_sasl_cluster():
     asyncio.run(main())
 
 
-def test_kafkas_defaults_yield_to_the_tests_own_settings():
+def test_explicit_settings_override_the_kafka_defaults_option():
     expected = {
         "broker.session.timeout.ms": "9000",
         "broker.heartbeat.interval.ms": "2000",
@@ -278,14 +278,14 @@ def test_kafkas_defaults_yield_to_the_tests_own_settings():
         assert c.broker_session_timeout_ms == 9000
 
 
-def test_the_log_names_the_error_that_a_producer_without_acks_never_gets(c, clients, caplog):
+def test_a_failed_produce_with_acks_0_is_logged_with_its_error_code(c, clients, caplog):
     caplog.set_level("INFO", "pykraft")
     c.alter_configs({"max.message.bytes": 100}, topic="orders")
     clients.confluent_producer({"acks": 0, "enable.idempotence": False}).produce("orders", bytes(500))
     until(lambda: "'orders' with acks=0 has failed with MESSAGE_TOO_LARGE" in caplog.text, "the log", deadline_s=WAIT_S)
 
 
-def test_a_consumer_lives_across_a_reset_of_the_records(c):
+def test_a_consumer_keeps_consuming_after_reset_deletes_the_records(c):
     settings = {"group.id": "lasting", "auto.offset.reset": "earliest", "enable.auto.commit": False}
     with Consumer(c.client_settings("librdkafka") | settings) as consumer:
         consumer.subscribe(["orders"])

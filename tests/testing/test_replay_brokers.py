@@ -58,7 +58,7 @@ def settings_of(tmp_path, monkeypatch):
     return settings_of
 
 
-def test_kafka_cluster_has_the_listener_and_the_directories_of_broker_properties(settings_of):
+def test_a_kafka_broker_that_joins_a_replay_gets_the_recorded_listener_and_directory_ids(settings_of):
     for shape, name, directories in (("sasl-listeners", "INTERNAL", 1), ("two-disks", "PLAINTEXT", 2)):
         with replay(SHAPES / shape) as r:
             broker, found = settings_of(r, node_id=directories)
@@ -84,7 +84,7 @@ def test_kafka_cluster_overrides_take_precedence_over_replay_settings_without_va
         assert "INTERNAL" in caplog.text
 
 
-def test_a_release_that_is_older_than_the_log_gets_a_warning(settings_of, caplog):
+def test_a_broker_too_old_for_the_replayed_log_gets_a_warning(settings_of, caplog):
     with replay(SHAPES / "one-combined") as r:
         settings_of(r, release="4.4")
         assert not caplog.text
@@ -92,7 +92,7 @@ def test_a_release_that_is_older_than_the_log_gets_a_warning(settings_of, caplog
         assert "release='4.4'" in caplog.text
 
 
-def test_a_release_that_is_older_than_a_later_upgrade_gets_a_warning(settings_of, tmp_path, caplog):
+def test_a_broker_too_old_for_a_replayed_metadata_version_upgrade_gets_a_warning(settings_of, tmp_path, caplog):
     (tmp_path / "log").mkdir()
     log = Log(tmp_path / "log")
     upgrade = log.add(FeatureLevelRecord("metadata.version", 25))
@@ -138,7 +138,7 @@ def test_a_brokers_choice_of_directories_is_acknowledged_and_changes_nothing():
     assert [(each.partition_index, each.error_code) for each in topic.partitions] == [(0, 0)]
 
 
-def test_the_error_for_the_id_of_a_combined_node_has_a_remedy_that_works(settings_of, caplog):
+def test_a_broker_with_a_combined_nodes_id_is_refused_until_the_replay_gets_another_node_id(settings_of, caplog):
     log, remedy = SHAPES / "one-combined", "combined node.*node_id=3000"
     with replay(log) as r:
         with pytest.raises(FaultError, match=remedy), simulated_brokers(r, [1]):
@@ -159,7 +159,7 @@ def test_one_node_id_is_refused_for_several_brokers(settings_of):
         settings_of(r, brokers=2, node_id=11)
 
 
-def test_zookeeper_mode_is_refused(settings_of):
+def test_a_zookeeper_mode_broker_cannot_join_a_replay(settings_of):
     with replay(INCIDENT) as r:
         with pytest.raises(ConfigError, match="a replay sends it no metadata"):
             r.broker_properties(11, mode="zookeeper")
@@ -176,7 +176,7 @@ def test_zookeeper_mode_is_refused(settings_of):
         ("three-combined-dynamic", {"node_id": 3000, "isolate": False}),
     ],
 )
-def test_each_served_voter_set_has_the_replays_address_and_no_brokers_directory_id(shape, options):
+def test_replayed_voter_sets_have_the_replays_address_and_share_no_directory_id_with_brokers(shape, options):
     log = open_log(SHAPES / shape)
     of_brokers = {each for broker in log.image().brokers.values() for each in broker.directories}
     with replay(log, **options) as r:

@@ -29,7 +29,7 @@ def partitions_of(r):
 
 
 @pytest.mark.integration
-def test_a_client_sees_every_step_and_no_recorded_address(kraft_replay):
+def test_an_admin_client_sees_each_replay_steps_partitions_and_only_the_replays_address(kraft_replay):
     r = kraft_replay(EXAMPLE_LOG, isolate=False)
     admin = AdminClient({"bootstrap.servers": r.bootstrap_servers})
     error = admin.create_topics([NewTopic("new", 1, 1)])["new"].exception(60)
@@ -63,7 +63,7 @@ def tool(tmp_path, kafka_class_path):
 
 
 @pytest.mark.oracle
-def test_kafka_topics_is_right_at_the_first_call_after_each_step(kraft_replay, tool):
+def test_kafka_topics_describe_shows_the_current_partitions_right_after_each_replay_step(kraft_replay, tool):
     r = kraft_replay(EXAMPLE_LOG)
     assert tool(r, tools.TOPICS, "--describe")[:2] == (0, "")
     for offset in (55, 75, 86, 210, r.last_offset):

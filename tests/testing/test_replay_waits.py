@@ -61,7 +61,7 @@ def test_an_api_versions_request_of_a_newer_client_gets_unsupported_version():
     assert (correlation_id, error_code) == (1, ErrorCode.UNSUPPORTED_VERSION)
 
 
-def test_a_fetch_across_idle_hours_is_small_and_its_journal_decodes_only_the_changes(tmp_path):
+def test_a_fetch_of_many_no_op_records_is_size_limited_and_the_journal_skips_decoding_them(tmp_path):
     directory = shutil.copytree(INCIDENT, tmp_path / "log")
     image = open_log(directory).image()
     secret = encode_record(ConfigRecord(4, "11", "ssl.key.password", "open sesame"), 0)
@@ -79,7 +79,7 @@ def test_a_fetch_across_idle_hours_is_small_and_its_journal_decodes_only_the_cha
     assert (b"open sesame" in records, b"open sesame" in kept.answer) == (True, False)
 
 
-def test_kafkas_broker_passes_a_step_only_after_it_has_registered_and_started():
+def test_a_replay_step_waits_until_a_kafka_broker_has_registered_and_finished_starting():
     def assert_waits(reason):
         with pytest.raises(WaitTimeoutError, match=reason):
             r.advance(r.offset, wait_for=11, timeout_s=0.05)

@@ -11,7 +11,7 @@ def topic_ids(handle):
     return handle.read(lambda image: [topic.id for _, topic in sorted(image.topics_by_name.items())])
 
 
-def test_topic_ids_are_new_after_each_restart_and_the_same_in_each_test():
+def test_seeded_topic_ids_are_reproducible_and_not_reused_after_a_restart():
     def ids():
         with pykraft.testing.controller(seed=1) as c, pykraft.testing.simulated_brokers(c, 1) as (broker,):
             for name in "ab":
@@ -24,7 +24,7 @@ def test_topic_ids_are_new_after_each_restart_and_the_same_in_each_test():
     assert ids() == first
 
 
-def test_topic_ids_are_new_with_another_handle_on_the_same_data(tmp_path):
+def test_seeded_topic_ids_are_not_reused_by_a_new_controller_on_the_same_data_directory(tmp_path):
     for number in range(3):
         with (
             pykraft.testing.controller(seed=1, data_directory=tmp_path) as c,

@@ -63,7 +63,7 @@ def test_exactly_the_tests_with_an_unmet_rule_fail(printed):
     assert set(re.findall(r"^FAILED test_it.py::(\w+)", printed, re.MULTILINE)) == {"test_report", "test_unrelated"}
 
 
-def test_a_failure_has_the_report_of_the_cluster_that_the_test_used(printed):
+def test_a_failure_report_includes_a_shared_cluster_only_if_the_test_used_it(printed):
     _, used, unrelated = re.split(r"_ test_(?:report|unrelated) _", printed)
     assert used.count("- journal of controller") == used.count("- events of controller") == 1
     assert "journal of" not in unrelated

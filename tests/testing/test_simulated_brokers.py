@@ -160,7 +160,7 @@ def test_wait_unfenced_notices_a_fencing_before_the_broker_does() -> None:
 
 
 @pytest.mark.integration
-def test_the_waits_return_for_a_silent_broker_that_is_still_unfenced() -> None:
+def test_catch_up_returns_for_a_silent_broker_that_is_still_unfenced() -> None:
     with controller(broker_session_timeout_ms=600_000) as c, simulated_brokers(c, [2, 3]) as (_, second):
         second.silent = True
         c.wait_request("BrokerHeartbeat", broker=2, since=c.mark(), count=4)
@@ -170,7 +170,7 @@ def test_the_waits_return_for_a_silent_broker_that_is_still_unfenced() -> None:
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_catch_up_of_a_constructed_broker_waits_for_the_metadata_that_it_has_missed() -> None:
+def test_catch_up_of_a_reconnected_broker_times_out_if_it_left_the_isr_while_disconnected() -> None:
     with controller(broker_session_timeout_ms=1000) as c:
         address = HostPort.parse(c.address)
         first, second = (SimulatedBroker(each, c.cluster_id, address, heartbeat_interval_s=0.05) for each in (2, 3))
@@ -188,7 +188,7 @@ def test_catch_up_of_a_constructed_broker_waits_for_the_metadata_that_it_has_mis
 
 
 @pytest.mark.integration
-def test_the_waits_return_for_an_unfenced_broker_while_no_controller_serves():
+def test_wait_unfenced_and_catch_up_return_for_an_unfenced_broker_while_the_controller_is_down():
     with controller() as c, simulated_brokers(c, 1, heartbeat_interval_s=0.05) as (broker,):
         lifecycle = server_of(broker).lifecycle
         assert c.wait(lambda _: broker.wait_unfenced(5) is None)
@@ -200,7 +200,7 @@ def test_the_waits_return_for_an_unfenced_broker_while_no_controller_serves():
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_a_broker_that_was_fenced_while_it_was_away_waits_for_a_controller():
+def test_wait_unfenced_times_out_if_the_broker_was_fenced_before_the_controller_went_down():
     with (
         controller(broker_session_timeout_ms=1000) as c,
         simulated_brokers(c, [2], heartbeat_interval_s=0.1) as (broker,),

@@ -29,7 +29,7 @@ def test_starting_a_fixture_calls_no_fsync(request, syncs, fixture):
 
 
 @pytest.mark.kafka_migration(simulated=True, controllers=3)
-def test_a_migration_in_pytests_directory_does_not_sync(kafka_migration, syncs):
+def test_a_migration_in_pytests_temporary_directory_calls_no_fsync(kafka_migration, syncs):
     kafka_migration.advance("dual-write")
     assert syncs == []
 
@@ -39,7 +39,7 @@ def test_a_replay_and_its_brokers_directories_are_not_synced(kraft_replay, syncs
     assert syncs == []
 
 
-def test_each_commit_in_a_given_directory_is_synced(tmp_path, syncs):
+def test_commits_in_a_user_supplied_data_directory_are_fsynced(tmp_path, syncs):
     with testing.controller(), testing.controller(data_directory=tmp_path) as c:
         syncs.clear()
         with testing.simulated_brokers(c, [2]):
@@ -53,7 +53,7 @@ def test_without_sync_disables_fsync_only_below_its_directory_and_until_it_exits
     assert all(map(is_synced, paths))
 
 
-def test_a_quorum_without_a_leader_in_a_given_directory_names_the_disk_and_the_timeouts(tmp_path):
+def test_a_quorum_start_timeout_on_a_slow_disk_reports_the_directory_and_the_timeout_settings(tmp_path):
     q = Quorum.of(quorum_nodes(tmp_path, controller_quorum_election_timeout_ms=150))
     for controller in q.controllers.values():
         controller.on_disk("replace", delay_s=0.4, times=None)

@@ -90,7 +90,7 @@ def test_simulated_brokers_skip_an_id_that_broker_properties_has_assigned(c, sim
 
 
 @pytest.mark.expiry
-def test_a_simulated_broker_creates_a_topic_at_the_next_leader(kraft_quorum, simulated_brokers):
+def test_a_simulated_broker_can_create_a_topic_after_a_controller_failover(kraft_quorum, simulated_brokers):
     [broker] = simulated_brokers(1)
     kraft_quorum.kill_leader()
     broker.create_topic("t", assignments=[[4]], configs={"retention.ms": 5})
@@ -187,7 +187,7 @@ def test_the_result_of_read_is_unaffected_by_later_metadata_changes(c, simulated
     assert results[0].topics_by_id[waited.id] is results[0].topics_by_name["first"]
 
 
-def test_a_held_broker_stays_fenced_whatever_other_rules_do(c, simulated_brokers):
+def test_a_broker_fenced_with_hold_stays_fenced_despite_other_heartbeat_rules(c, simulated_brokers):
     simulated_brokers(1)
     c.fence(2, hold=True)
     c.rules.clear()  # As at the end of a test with a shared controller.
@@ -197,7 +197,9 @@ def test_a_held_broker_stays_fenced_whatever_other_rules_do(c, simulated_brokers
     assert [each.response.is_fenced for each in delayed.requests] == [True, True]
 
 
-def test_a_search_says_when_the_journal_has_dropped_requests(c, simulated_brokers, monkeypatch, caplog):
+def test_querying_requests_raises_or_warns_if_the_journal_has_dropped_matching_ones(
+    c, simulated_brokers, monkeypatch, caplog
+):
     monkeypatch.setattr("pykraft.journal.journal.BYTES_KEPT_MAX", 1)
     m = c.mark()
     simulated_brokers(1)

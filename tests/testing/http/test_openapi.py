@@ -83,7 +83,7 @@ def test_every_example_fits_its_schema():
 
 
 @pytest.mark.integration
-def test_the_examples_for_rules_and_set_up_succeed_in_their_order(tmp_path):
+def test_the_example_requests_for_fault_rules_and_set_up_succeed_when_sent_in_order(tmp_path):
     with remote(tmp_path) as c, c.brokers(2, 3):
         described = c.get("/openapi.json")
         for table in all_tables()[:3]:

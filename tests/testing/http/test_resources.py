@@ -96,7 +96,9 @@ async def test_a_rule_added_over_http_is_applied_and_listed(c: Controlled, nurse
 
 
 @pytest.mark.integration
-async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_held_requests_can_be_released_and_fault_rules_deleted_over_http(
+    c: Controlled, nursery: trio.Nursery
+) -> None:
     for options in ({"hold": True}, {"drop": True, "broker": 9}, {"drop": True, "broker": 8}):
         await c.ask("POST", "/on", {"api": "BrokerRegistration", **options})
     await nursery.start(c.broker(2).serve)
@@ -113,7 +115,9 @@ async def test_rules_are_released_and_removed(c: Controlled, nursery: trio.Nurse
 
 
 @pytest.mark.integration
-async def test_a_held_broker_stays_fenced_until_unfence(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_a_broker_fenced_with_hold_stays_fenced_until_it_is_explicitly_unfenced(
+    c: Controlled, nursery: trio.Nursery
+) -> None:
     await nursery.start(c.broker(2).serve)
     await c.ask("GET", "/brokers?id=2&fenced=false&wait_s=10")
     await c.ask("POST", "/fence", {"broker": 2, "hold": True})
@@ -126,7 +130,9 @@ async def test_a_held_broker_stays_fenced_until_unfence(c: Controlled, nursery: 
 
 
 @pytest.mark.integration
-async def test_a_response_that_cannot_be_sent_is_reported(c: Controlled, nursery: trio.Nursery) -> None:
+async def test_a_rule_with_an_unencodable_response_closes_the_connection_and_reports_the_failure(
+    c: Controlled, nursery: trio.Nursery
+) -> None:
     await c.ask("POST", "/on", {"api": "ApiVersions", "respond": {"api_keys": None}})
     await nursery.start(c.broker(2).serve)
     [first, *_] = await c.ask("GET", "/requests?api=ApiVersions&wait_s=10")

@@ -134,7 +134,7 @@ def test_http_rules_and_waits_keep_working_across_controller_failovers(tmp_path)
         ("--controllers 3 --listen 0.0.0.0:0", "a host that brokers can reach"),
     ],
 )
-def test_a_quorum_that_cannot_work_is_refused(words, message, tmp_path):
+def test_invalid_quorum_options_make_the_controller_command_exit_with_2(words, message, tmp_path):
     command = [*PYKRAFT, "controller", "--data", str(tmp_path), *words.split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, message in done.stderr) == (2, True), done.stderr

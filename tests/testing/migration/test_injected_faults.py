@@ -30,7 +30,7 @@ def assert_rollback_waits(m, id_):
 
 
 @pytest.mark.parametrize("is_reset", [False, True])
-def test_advance_tolerates_the_effects_of_a_rule_that_was_removed(m, is_reset):
+def test_advance_tolerates_stale_broker_metadata_caused_by_a_removed_fault_rule(m, is_reset):
     m.advance("dual-write")
     rule = m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH")
     m.controller.create_topic("payments", partitions=2, replication_factor=1)
@@ -75,7 +75,7 @@ def test_a_rollback_waits_if_a_killed_controller_has_a_change_that_zookeeper_lac
 
 
 @three_controllers
-def test_rollback_checks_the_most_advanced_log_until_a_majority_is_wiped(m):
+def test_a_rollback_checks_the_newest_controller_log_and_waits_if_most_logs_are_erased(m):
     m.advance("dual-write")
     behind = min(node_id for node_id, voter in m.controller.controllers.items() if not voter.is_active)
     m.controllers[behind].kill()

@@ -127,7 +127,7 @@ def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration, monke
         kafka_migration.advance("dual-write", timeout_s=3600)
 
 
-def test_settings_reach_the_controller_as_in_a_real_migration(kafka_migration_factory):
+def test_the_controller_gets_both_the_broker_settings_and_controller_settings(kafka_migration_factory):
     m = kafka_migration_factory(simulated=True, num_partitions=5, controller_settings={"default_replication_factor": 2})
     m.advance("quorum")
     properties = m.controller._threads[0].config.properties
@@ -189,7 +189,7 @@ def test_kafka_cluster_refuses_a_controller_in_zookeeper_mode(tmp_path):
         kafka_cluster(tmp_path, mode="zookeeper", controller=c).__enter__()
 
 
-def test_a_controller_that_is_not_ready_says_what_it_waits_for(tmp_path):
+def test_a_controller_start_timeout_mentions_the_missing_cluster_id_znode(tmp_path):
     c = Controller(*node_of(tmp_path, zookeeper=FakeZooKeeper()))
 
     def error():

@@ -86,7 +86,7 @@ def test_like_kafka_a_topic_recreated_over_a_stray_replica_gets_inconsistent_top
 
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1, "moved": 1, "early": 1})
 @pytest.mark.parametrize("ends_by", ["kill", "stop"])
-def test_avoided_problems_are_reported_despite_an_unfenced_dead_broker_or_a_failover(kafka_migration, ends_by):
+def test_stray_replicas_and_recreated_topics_are_reported_after_a_broker_kill_or_a_failover(kafka_migration, ends_by):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
     c.delete_topic("early")
@@ -128,7 +128,7 @@ def test_like_kafka_a_new_delegation_token_gets_no_change_notification(m, like_k
 
 @pytest.mark.nightly
 @pytest.mark.expiry
-def test_a_quorum_like_kafkas_fails_over_and_rolls_back():
+def test_a_quorum_in_like_kafka_mode_survives_a_failover_and_can_be_rolled_back():
     with kafka_migration(simulated=True, like_kafka=True, controllers=3, topics={"orders": 1}) as m:
         m.advance("dual-write")
         m.controller.kill_leader()
@@ -140,7 +140,7 @@ def test_a_quorum_like_kafkas_fails_over_and_rolls_back():
         assert twins.in_zookeeper(m)[1] == [1, 2]
 
 
-def test_like_kafka_brokers_learn_of_no_deletion_while_zookeeper_is_down(m, like_kafka):
+def test_in_like_kafka_mode_stop_replica_is_not_sent_while_zookeeper_is_down(m, like_kafka):
     c = m.controller
     c.create_topic("new", assignments=[[1]])
     c.wait_request("LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
@@ -231,7 +231,7 @@ def test_like_kafka_3_8_a_controller_elects_no_unclean_leader(like_kafka):
         assert m.controller.read(lambda image: len(image.topic_configs("orders"))) == (0 if like_kafka else 1)
 
 
-def test_like_kafka_reaches_every_controller_of_a_quorum(tmp_path):
+def test_the_like_kafka_option_applies_to_every_controller_of_a_quorum(tmp_path):
     options = parse(
         ["controller", "--like-kafka", "--controllers", "2", "--li", "127.0.0.1:0", "--data", str(tmp_path)]
     )

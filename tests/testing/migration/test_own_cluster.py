@@ -36,7 +36,7 @@ def test_a_cluster_started_from_a_zookeeper_dump_has_its_metadata_but_not_its_ad
 @pytest.mark.parametrize(
     ("stage", "mode"), [("quorum", "zookeeper"), ("kraft-brokers", "kraft"), ("finalized", "kraft")]
 )
-def test_brokers_are_added_replaced_and_changed(stage, mode):
+def test_brokers_can_be_added_replaced_and_upgraded_during_and_after_a_migration(stage, mode):
     with kafka_migration(simulated=True, release="3.8.1", topics={"orders": 1}) as m:
         m.advance(stage)
         assert m.add_broker(broker_rack="new").mode == mode
@@ -53,13 +53,13 @@ def test_brokers_are_added_replaced_and_changed(stage, mode):
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, controller_release="3.7")
-def test_new_brokers_migrate_to_an_older_controller(kafka_migration):
+def test_brokers_can_migrate_to_a_controller_of_an_older_release(kafka_migration):
     kafka_migration.advance("dual-write")
     assert str(group_of(kafka_migration.controller).threads[0].config.release) == "3.7"
 
 
 @pytest.mark.kafka_migration(simulated=True)
-def test_a_change_that_cannot_be_made_leaves_the_brokers_as_they_are(kafka_migration):
+def test_invalid_add_broker_or_restart_options_raise_and_leave_the_brokers_running(kafka_migration):
     m = kafka_migration
     for wrong in ({"release": "4.0"}, {"listeners": "x"}, {"ssl_keystore_location": "x"}, {"num_partition": 1}):
         for change in (m.add_broker, m.broker(1).restart):
@@ -91,7 +91,7 @@ def test_a_local_kafka_build_is_found_with_any_version_suffix(tmp_path, monkeypa
         assert m.broker(1).is_running
 
 
-def test_a_migration_has_a_repr_after_its_end():
+def test_repr_of_a_migration_still_works_after_it_has_been_closed():
     with kafka_migration(simulated=True, brokers=1) as m:
         assert repr(m) == "<migration of <broker 1 in ZooKeeper mode>>"
     assert repr(m) == "<migration of <broker 1>>"

@@ -27,7 +27,7 @@ def test_znodes_can_be_created_set_and_deleted():
 @pytest.mark.integration
 @pytest.mark.expiry
 @pytest.mark.kafka_migration(simulated=True, controllers=3, topics={"orders": 1})
-def test_a_quorum_is_started_replaced_and_finalized_one_by_one(kafka_migration):
+def test_controllers_can_be_started_replaced_and_restarted_in_kraft_mode_individually(kafka_migration):
     m = kafka_migration
     rule = m.controller.on("CreateTopics", delay_s=0.01, optional=True)
     for controller in m.controllers:
@@ -64,7 +64,7 @@ def test_an_invalid_argument_to_replace_or_restart_leaves_the_controllers_runnin
 
 
 @pytest.mark.kafka_migration(simulated=True)
-def test_a_rejected_broker_raises_once_and_has_stopped_by_then(kafka_migration):
+def test_a_restart_whose_registration_is_rejected_raises_and_leaves_the_broker_stopped(kafka_migration):
     kafka_migration.controllers.start()
     broker = kafka_migration.broker(2)
     with pytest.raises(SimulatedBrokerError, match="UNSUPPORTED_VERSION"):

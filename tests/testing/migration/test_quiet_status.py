@@ -113,7 +113,7 @@ def test_a_migration_finalizes_after_an_idle_period_with_a_snapshot(migrated):
     m.advance("finalized", timeout_s=DEADLINE_S)
 
 
-def test_dual_write_that_stands_still_is_blocked_until_a_failover(migrated, status, monkeypatch):
+def test_stalled_dual_write_is_reported_as_blocked_until_the_controller_restarts(migrated, status, monkeypatch):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
@@ -134,7 +134,7 @@ def idle_beyond_the_limit(m):
 
 
 @pytest.mark.parametrize("like_kafka", [True, False])
-def test_a_run_warns_before_its_first_restart_if_nothing_shows_that_dual_write_works(like_kafka, migrated, caplog):
+def test_the_orchestrator_warns_before_restarting_brokers_if_dual_write_is_unverified(like_kafka, migrated, caplog):
     m = migrated("dual-write", like_kafka=like_kafka, controller_settings=OFTEN_IDLE)
     idle_beyond_the_limit(m)
     with caplog.at_level("INFO"):
@@ -235,7 +235,9 @@ def test_a_topic_change_is_checked_although_user_znodes_are_unreadable(migrated,
     closed.times = 0
 
 
-def test_a_change_to_unreadable_znodes_is_checked_by_its_lag_alone(migrated, status, monkeypatch, caplog):
+def test_status_checks_only_the_dual_write_lag_if_the_changed_znodes_are_unreadable(
+    migrated, status, monkeypatch, caplog
+):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write")
     write = m.controller.on_zookeeper("create", "/config/brokers/1", hold=True)
@@ -300,7 +302,7 @@ def test_a_dropped_write_blocks_the_restart_of_the_second_broker_until_a_failove
     assert main([*wait, "--until", "dual-write", "--timeout", str(DEADLINE_S)]) == 0
 
 
-def test_unreadable_znodes_are_named_and_neither_block_nor_hide_a_dropped_write(migrated, status):
+def test_status_lists_unreadable_znodes_as_not_compared_and_still_detects_a_dropped_write(migrated, status):
     m = migrated("dual-write", like_kafka=True)
     m.controller.create_topic("secret", partitions=2, configs={"retention.ms": 5})
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
@@ -354,7 +356,7 @@ def lose_the_response_to_an_idle_write(m, **fields):
     idle_beyond_the_limit(m)
 
 
-def test_dual_write_that_stopped_while_idle_blocks_advance_unless_accepted_but_not_a_rollback(
+def test_dual_write_stalled_on_an_idle_cluster_blocks_advance_until_accepted_but_not_rollback(
     migrated, status, monkeypatch
 ):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
@@ -403,7 +405,7 @@ def test_commands_succeed_if_the_first_controller_address_never_responds(migrate
         assert main(["log", "image", *quorum]) == 0
 
 
-def test_a_voter_without_migration_settings_blocks_status_but_not_advance(migrated, status, capsys):
+def test_a_voter_without_migration_settings_is_reported_as_blocked_but_advance_succeeds(migrated, status, capsys):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     standby = restart_a_standby(m, "kraft")
     found = status(m)

@@ -63,7 +63,7 @@ def test_an_older_log_is_refused_until_the_operator_accepts_the_loss(kafka_migra
 @pytest.mark.integration
 @pytest.mark.parametrize("is_older", [False, True])
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_dual_write_goes_on_after_the_steps_of_a_recovery(kafka_migration, tmp_path, is_older):
+def test_dual_write_resumes_after_the_metadata_log_is_rebuilt_with_log_recover(kafka_migration, tmp_path, is_older):
     m, c = kafka_migration, kafka_migration.controller
     m.advance("dual-write")
     (directory,) = m.controllers.log_dirs
@@ -138,7 +138,9 @@ def test_a_restored_backup_stays_refused_across_restarts_until_the_newest_log_is
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_a_rollback_keeps_the_newer_topic_and_ends_the_refusal(kafka_migration, tmp_path):
+def test_a_rollback_after_restoring_a_backup_keeps_newer_topics_and_deletes_the_refusal_znode(
+    kafka_migration, tmp_path
+):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)
@@ -169,7 +171,9 @@ def test_an_unreadable_refusal_znode_blocks_dual_write_until_data_loss_is_accept
 @pytest.mark.integration
 @pytest.mark.parametrize("elections", [1, 4], ids=["in-the-epoch-of-the-claim", "in-an-earlier-epoch"])
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_an_accepted_backup_replaces_the_lost_claim_and_survives_a_restart(kafka_migration, tmp_path, elections):
+def test_after_data_loss_is_accepted_a_restored_backup_resumes_dual_write_across_restarts(
+    kafka_migration, tmp_path, elections
+):
     m = kafka_migration
     restore_a_backup(m, tmp_path, elections)
     start_and_see_the_refusal(m)
@@ -181,7 +185,7 @@ def test_an_accepted_backup_replaces_the_lost_claim_and_survives_a_restart(kafka
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_a_backup_is_refused_after_a_restart_before_its_first_look_at_zookeeper(kafka_migration, tmp_path):
+def test_a_restored_backup_is_refused_even_if_it_grew_and_restarted_before_being_checked(kafka_migration, tmp_path):
     m, c = kafka_migration, kafka_migration.controller
     restore_a_backup(m, tmp_path)
     c.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")

@@ -54,7 +54,7 @@ def test_a_full_leader_and_isr_that_a_rule_rejects_is_not_resent_and_counts_once
     assert ([*map(names, rule.requests)], [*map(names, accepted)]) == ([{"first"}, {"rejected"}], [{"accepted"}])
 
 
-def test_the_repetition_of_a_full_update_metadata_uses_up_no_rule(m):
+def test_a_resent_full_update_metadata_does_not_count_towards_a_fault_rules_limit(m):
     c = m.controller
     both = c.on("UpdateMetadata", broker=2, delay_s=0.01, times=2)
     change = c.on("UpdateMetadata", broker=1, type=RequestType.INCREMENTAL.value, delay_s=0.01)
@@ -63,7 +63,7 @@ def test_the_repetition_of_a_full_update_metadata_uses_up_no_rule(m):
     assert ([*map(names, both.requests)], [*map(names, change.requests)]) == ([{"first"}, {"next"}], [{"next"}])
 
 
-def test_the_repetition_of_a_full_update_metadata_does_not_undo_a_rules_change(m):
+def test_a_fault_rule_that_changes_a_full_update_metadata_also_changes_the_resent_copy(m):
     c = m.controller
     rule = c.on("UpdateMetadata", broker=2, change_request={"live_brokers": []})
     sent = c.requests("UpdateMetadata", broker=2, since=fail_over(c))
@@ -71,7 +71,7 @@ def test_the_repetition_of_a_full_update_metadata_does_not_undo_a_rules_change(m
 
 
 @pytest.mark.parametrize("fault", ["close", "lose_response"])
-def test_a_request_whose_connection_a_rule_closes_is_repeated_without_zookeeper(m, fault):
+def test_a_broker_request_is_retried_after_an_injected_disconnect_even_if_zookeeper_is_down(m, fault):
     c = m.controller
     announce(c, "second")
     before = c.mark()

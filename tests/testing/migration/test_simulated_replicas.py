@@ -18,7 +18,7 @@ def m():
         yield m
 
 
-def test_a_reassignment_completes_in_either_mode(m):
+def test_a_reassignment_completes_with_brokers_in_migration_mode_or_kraft_mode(m):
     m.controller.create_topic("moves", assignments=[[1]])
     m.controller.reassign("moves", 0, [2])
     assert reaches(m, "moves", [2])
@@ -33,7 +33,7 @@ def test_a_rollback_restores_the_isr_after_a_brief_fencing(m):
     assert in_zookeeper(m) == (1, [1, 2])
 
 
-def test_a_broker_gets_in_sync_only_with_leader_and_isr(m):
+def test_a_restarted_broker_rejoins_the_isr_only_after_it_receives_leader_and_isr(m):
     m.broker(2).stop()
     rule = m.controller.on("LeaderAndIsr", broker=2, close=True, times=None)
     m.broker(2).start()

@@ -94,7 +94,7 @@ def test_unusual_names_and_quota_values_are_dual_written_in_a_form_that_brokers_
 
 
 @migration()
-def test_a_new_value_that_kafka_rejects_is_rejected(kafka_migration):
+def test_configs_and_ip_quotas_that_are_invalid_in_kafka_are_rejected_during_dual_write(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     for key, value in {
@@ -109,7 +109,7 @@ def test_a_new_value_that_kafka_rejects_is_rejected(kafka_migration):
 
 
 @migration()
-def test_a_stored_value_that_no_broker_reads_stops_the_rollback_but_no_other_change(kafka_migration):
+def test_a_config_value_that_brokers_cannot_parse_blocks_a_rollback_but_not_config_changes(kafka_migration):
     m = kafka_migration
     write(m, "topics/orders", {"message.format.version": "3.9.", "min.insync.replicas": "two"})
     for address in "fe80::2%nosuch0", "0x7f.1":
@@ -129,7 +129,7 @@ def test_a_stored_value_that_no_broker_reads_stops_the_rollback_but_no_other_cha
 
 
 @migration(controller_settings=AUTHORIZER)
-def test_an_acl_that_no_znode_can_hold_stops_only_a_rollback(kafka_migration):
+def test_an_acl_that_zookeeper_cannot_store_blocks_a_rollback_but_not_finalization(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     send(m, CreateAclsRequestData(creations=[AclCreation(3, "\U0001f511", 3, "User:a", "*", 3, 3)]))
@@ -183,7 +183,7 @@ def test_a_secret_with_an_unknown_encoding_is_kept_and_reported_while_dual_write
 
 
 @migration(controller_settings=AUTHORIZER)
-def test_the_controllers_page_shows_a_difference_that_no_write_repairs(kafka_migration):
+def test_the_web_ui_shows_an_acl_that_cannot_be_written_to_zookeeper(kafka_migration):
     m = kafka_migration
     m.advance("dual-write")
     send(m, CreateAclsRequestData(creations=[AclCreation(3, "a/b", 3, "User:a", "*", 3, 3)]))

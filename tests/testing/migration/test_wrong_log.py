@@ -54,7 +54,7 @@ def command(kafka_migration, monkeypatch, capsys):
     return run
 
 
-def test_no_broker_restarts_for_controllers_of_another_cluster(kafka_migration, command):
+def test_no_broker_is_restarted_if_the_controllers_have_a_different_cluster_id(kafka_migration, command):
     m = kafka_migration
     m.advance("quorum")
     m.controller.migration.wait("WAIT_FOR_BROKERS", TIMEOUT_S)
@@ -93,7 +93,9 @@ def test_the_older_log_finding_can_be_accepted_for_a_rollback_but_not_to_go_forw
         m.rollback(timeout_s=0.5)
 
 
-def test_finalize_takes_the_newest_directory_and_never_the_refused_one(kafka_migration, command, tmp_path):
+def test_finalize_accepts_the_newest_log_but_refuses_an_outdated_backup_even_with_force(
+    kafka_migration, command, tmp_path
+):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)
@@ -105,7 +107,7 @@ def test_finalize_takes_the_newest_directory_and_never_the_refused_one(kafka_mig
     assert (code, "older-log" in printed) == (0, False)
 
 
-def test_an_earlier_attempts_log_is_reported_as_outdated_before_any_refusal(kafka_migration, command, tmp_path):
+def test_status_and_finalize_report_the_log_of_a_rolled_back_migration_as_outdated(kafka_migration, command, tmp_path):
     m = kafka_migration
     m.advance("dual-write")
     for number in range(100):
@@ -152,7 +154,7 @@ def test_a_snapshot_that_hides_the_last_claim_does_not_make_the_log_look_outdate
 
 
 @WITH_SNAPSHOTS
-def test_a_snapshot_does_not_hide_a_refused_log_that_returns_in_the_epoch_of_a_newer_claim(
+def test_a_refused_log_that_is_restored_again_is_still_reported_as_outdated_after_a_snapshot(
     kafka_migration, command, tmp_path, monkeypatch
 ):
     def verdict():
@@ -185,7 +187,7 @@ def test_a_snapshot_does_not_hide_a_refused_log_that_returns_in_the_epoch_of_a_n
         m.zookeeper.set(lost, content)
 
 
-def test_finalize_goes_on_without_zookeeper_and_says_so(kafka_migration, monkeypatch, capsys):
+def test_finalize_succeeds_with_a_warning_if_zookeeper_is_unreachable(kafka_migration, monkeypatch, capsys):
     def connect(*_, **__):
         raise ConnectTimeoutError("no server responds")
 

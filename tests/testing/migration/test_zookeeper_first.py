@@ -82,7 +82,7 @@ def test_a_topic_without_configs_reaches_brokers_while_rules_hold_zookeeper_requ
     write.release()
 
 
-def test_the_first_metadata_of_a_restarted_broker_has_all_topics_and_is_repeated_whole(m):
+def test_a_restarted_broker_gets_all_topics_in_a_full_and_then_an_incremental_update_metadata(m):
     c = m.controller
     m.broker(2).stop()
     c.wait(lambda image: image.brokers[2].fenced, timeout_s=TIMEOUT_S)
