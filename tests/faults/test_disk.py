@@ -36,7 +36,7 @@ def test_a_controller_whose_log_cannot_be_written_ends_and_can_be_restarted(c: C
 
 
 @pytest.mark.integration
-def test_a_slow_disk_delays_what_is_committed(c: Controller) -> None:
+def test_a_slow_fsync_delays_the_response_to_a_broker_registration(c: Controller) -> None:
     c.on_disk("fsync", delay_s=0.1, times=None)
     with simulated_brokers(c, [2]):
         registration = c.wait_request("BrokerRegistration", broker=2)

@@ -68,7 +68,7 @@ def test_holding_at_an_unknown_or_unreached_state_raises() -> None:
             c.migration.wait_held(timeout_s=0.01)
 
 
-async def test_resuming_a_migration_while_its_pause_is_being_delivered_is_not_lost() -> None:
+async def test_a_resume_that_races_with_a_pause_still_reaches_the_migration_driver() -> None:
     """Simulate `go()` right after startup, while the hold is being delivered to the migration driver."""
     hold = MigrationHold()
     hold.before = frozenset({MigrationDriverState.UNINITIALIZED})

@@ -40,7 +40,7 @@ def test_a_plan_may_state_its_format(tmp_path):
     assert len(rules) == 1
 
 
-def test_a_newer_format_is_rejected_before_its_unknown_rules(tmp_path):
+def test_a_plan_in_a_newer_format_raises_a_version_error_rather_than_an_unknown_rule_error(tmp_path):
     with pytest.raises(FormatVersionError, match="has format version 2"):
         load_plan(plan(tmp_path, "format = 2\n[[on_clock]]\nskew_s = 5"), Rules())
 

@@ -139,7 +139,7 @@ def test_the_response_to_an_unknown_version_can_be_changed(c: Controller) -> Non
     assert length == 4 + 2 + 4 + 6
 
 
-def test_close_and_truncate_reset_the_connection_and_drop_sends_nothing(c: Controller) -> None:
+def test_close_and_truncate_rules_reset_the_connection_and_a_drop_rule_sends_no_response(c: Controller) -> None:
     c.on("BrokerHeartbeat", close=True)
     c.on("BrokerHeartbeat", truncate=3)
     c.on("BrokerHeartbeat", drop=True)
@@ -245,7 +245,7 @@ def test_wait_request_finds_a_past_request_or_times_out(c: Controller) -> None:
         c.requests("Fetch", brooker=7)
 
 
-def test_a_changed_request_that_cannot_be_written_fails_the_test(c: Controller) -> None:
+def test_a_rule_that_makes_a_request_unencodable_raises_protocol_error_from_wait(c: Controller) -> None:
     rule = c.on("BrokerHeartbeat", change_request=lambda request: Heartbeat(broker_id=2**40))
     with connect(c) as connection, pytest.raises(ConnectionResetError):
         heartbeat(connection)
