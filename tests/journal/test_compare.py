@@ -64,7 +64,7 @@ def test_different_responses_and_unmatched_requests_are_reported() -> None:
         (topics(0, names="a"), None, ["all: "]),
     ],
 )
-def test_differences_name_the_field(old: Any, new: Any, expected: list[str]) -> None:
+def test_a_difference_shows_the_fields_path_and_both_values(old: Any, new: Any, expected: list[str]) -> None:
     found = list(differences(comparable(old, 7), comparable(new, 7)))
     assert len(found) == len(expected)
     assert found[0].startswith(expected[0])

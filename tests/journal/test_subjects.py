@@ -91,7 +91,7 @@ def test_nodes_and_clients_are_named_without_ports():
     assert [parties.of(each) for each in requests] == names
 
 
-def test_a_summary_and_a_line_do_not_confuse_the_sender_with_the_receiver():
+def test_request_summaries_and_journal_lines_distinguish_the_sender_from_the_receiver():
     of_a_follower = exchange("Fetch", 12, {"replica_id": 3001}, client_id="raft-client-3001", is_incoming=False)
     to_a_broker = exchange("UpdateMetadata", 8, {}, is_incoming=False, broker_id=2)
     of_a_broker = exchange("BrokerHeartbeat", 1, {"broker_id": 2})
