@@ -70,7 +70,7 @@ def test_a_scenario_with_correct_traces_passes_and_is_unchanged_by_rewrite(tmp_p
     assert path.read_text() == STORY
 
 
-def test_a_trace_that_differs_fails_until_it_is_rewritten(tmp_path: Path) -> None:
+def test_a_scenario_with_an_outdated_trace_fails_with_a_diff_and_rewrite_updates_it(tmp_path: Path) -> None:
     path = tmp_path / "story.txt"
     path.write_text(STORY.replace("now painted=3\n", "now painted=4\nand more\n"))
     with pytest.raises(pytest.fail.Exception, match=r"(?s)-now painted=4\n-and more\n\+now painted=3.*--rewrite"):
@@ -83,7 +83,9 @@ def test_a_trace_that_differs_fails_until_it_is_rewritten(tmp_path: Path) -> Non
     ("command", "error"),
     [("> sing", "no command sing"), ("> facts()", "no command"), ("> paint", "colour"), ("> paint RED count=x", "int")],
 )
-def test_an_error_names_the_line(tmp_path: Path, command: str, error: str) -> None:
+def test_an_invalid_scenario_command_raises_with_its_file_and_line_number(
+    tmp_path: Path, command: str, error: str
+) -> None:
     path = tmp_path / "story.txt"
     path.write_text(f"# Why.\n\n{command}\n")
     with pytest.raises((TypeError, ValueError, msgspec.ValidationError), match=error) as caught:
