@@ -73,7 +73,7 @@ def test_a_fetch_from_before_the_log_start_needs_a_snapshot(offset: int, epoch: 
     assert validate_offset_and_epoch(cut((3, 1), (7, 3)), offset, epoch) == verdict
 
 
-def test_an_empty_replica_is_sent_to_the_latest_snapshot_even_when_the_log_is_whole() -> None:
+def test_an_empty_replica_gets_the_latest_snapshot_even_if_the_log_starts_at_offset_0() -> None:
     log = FactLog([1] * 3 + [3] * 4)
     log.snapshots = [(2, 1), (5, 3)]
     assert fetch_verdict(log, 0, 0) == SnapshotNeeded(5, 3)

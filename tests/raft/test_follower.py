@@ -71,7 +71,7 @@ def test_a_snapshot_is_fetched_in_chunks_and_is_committed(follower):
     assert follower.sent.request.topics[0].partitions[0].fetch_offset == 20
 
 
-def test_a_snapshot_that_arrives_damaged_commits_nothing_of_the_old_log(follower):
+def test_a_corrupt_fetched_snapshot_does_not_advance_the_high_watermark(follower):
     follower.respond(fetched(snapshot_id=fetch_response.SnapshotId(20, 5)))
     follower.respond(chunk(0, b"abcd"))
     assert not of(events.HighWatermarkAdvanced, follower.step(events.LogFlushed(follower.log.end_offset)))
@@ -104,7 +104,7 @@ def test_committed_records_are_never_truncated(follower, high_watermark, effect)
 @pytest.mark.parametrize(
     "response", [fetched(epoch=2**31 - 1), fetched(leader=OTHER), fetch_response.FetchResponseData()]
 )
-def test_an_impossible_response_is_reported_and_changes_no_leader(follower, response):
+def test_an_invalid_fetch_response_is_ignored_and_leaves_the_leader_and_epoch_unchanged(follower, response):
     assert of(events.Ignored, follower.respond(response))
     assert (follower.node.leader_id, follower.node.epoch) == (LEADER, 5)
 
@@ -116,7 +116,7 @@ def test_a_follower_considers_the_leader_live_only_after_its_first_fetch_respons
 
 
 @pytest.mark.parametrize(("voted_id", "role"), [(OTHER, Role.VOTED), (None, Role.UNATTACHED)])
-def test_a_vote_outlasts_a_restart_and_a_pre_vote_without_responses(voted_id, role):
+def test_a_stored_vote_survives_a_restart_and_a_timed_out_pre_vote(voted_id, role):
     node = samples.node(None, samples.stored(5, voted_id=voted_id or -1, voters=VOTERS), voters=VOTERS, pre_votes=True)
     node.step(events.Started(), 0)
     assert (node.role, node.leader_address) == (role, None)

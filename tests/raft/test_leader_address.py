@@ -20,7 +20,7 @@ def follower(**config):
     return node
 
 
-def test_a_leader_that_has_moved_is_reached_at_the_announced_address_of_the_first_listener():
+def test_a_follower_prefers_the_leaders_announced_address_to_the_one_in_the_voter_set():
     voters = VoterSet([VoterNode(ReplicaKey(NODE)), VoterNode(ReplicaKey(LEADER), OLD)])
     node = follower(voters=(), recorded=(RecordedVoters(-1, voters),))
     assert node.leader_address == ("new", 9093)
@@ -32,6 +32,6 @@ def test_the_leader_of_a_static_quorum_is_reached_at_its_configured_address():
 
 
 @pytest.mark.parametrize(("configured", "reported"), [(("name", 9093), ("name", 9093)), (("name", 0), ("bound", 1))])
-def test_a_static_voter_has_its_configured_address_unless_that_lacks_a_port(configured, reported):
+def test_a_static_voter_reports_its_configured_address_or_its_bound_address_for_port_0(configured, reported):
     node = samples.node(endpoints={LISTENER: ("bound", 1)}, other_endpoints={NODE: {LISTENER: configured}})
     assert node.voters.get(NODE).endpoints == {LISTENER: reported}

@@ -13,7 +13,7 @@ def leads(*voters: int, start: int = 10) -> LeaderState:
     return LeaderState(1, [ReplicaKey(voter) for voter in voters], 5, start)
 
 
-def test_the_high_watermark_of_one_voter_is_its_flushed_end_once_the_epoch_has_a_record() -> None:
+def test_a_sole_voters_high_watermark_follows_its_flushed_offset_once_its_epoch_has_a_record() -> None:
     alone = leads(1)
     moved = [(alone.flushed(end), alone.high_watermark) for end in (10, 11, 11, 15)]
     assert moved == [(False, None), (True, 11), (False, 11), (True, 15)]
@@ -52,7 +52,7 @@ def test_last_caught_up_time_advances_when_a_replica_reaches_the_current_or_prev
     assert alone.replica(key) is observer
 
 
-def test_observers_are_told_apart_by_id_and_directory_and_voters_by_id() -> None:
+def test_replicas_are_identified_by_node_and_directory_id_but_static_voters_by_node_id_only() -> None:
     voters = leads(1, 2)
     for key in (ReplicaKey(2), ReplicaKey(2, b"a" * 16), ReplicaKey(7, b"a" * 16), ReplicaKey(7, b"b" * 16)):
         voters.fetched(key, 0, 0, 0)
@@ -73,7 +73,7 @@ def test_a_fetch_without_a_replica_id_is_not_tracked_as_an_observer() -> None:
     assert alone.replica(ReplicaKey(-1)) is None
 
 
-def test_an_observer_is_forgotten_after_its_session() -> None:
+def test_an_observer_is_removed_when_its_session_times_out() -> None:
     alone = leads(1)
     alone.fetched(ReplicaKey(7), 0, 0, 1000)
     assert len(alone.observers(1000 + OBSERVER_SESSION_TIMEOUT_MS - 1)) == 1

@@ -139,7 +139,7 @@ def test_the_preferred_candidates_of_end_quorum_epoch_set_the_election_backoff(
 
 
 @pytest.mark.parametrize("request_of", [vote, begin, end])
-def test_requests_of_another_cluster_or_topic_are_refused_as_a_whole(request_of: Any) -> None:
+def test_election_requests_with_a_wrong_cluster_id_or_partition_get_a_top_level_error(request_of: Any) -> None:
     request = request_of(8, 7)
     request.cluster_id = "other"
     response = ask(led(), request)

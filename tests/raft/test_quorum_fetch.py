@@ -52,14 +52,14 @@ def test_a_fetch_error_includes_the_current_leader(request_: Any, error: ErrorCo
     assert response.encode(version)
 
 
-def test_a_fetch_of_another_cluster_is_refused_as_a_whole() -> None:
+def test_a_fetch_with_a_wrong_cluster_id_gets_inconsistent_cluster_id() -> None:
     response = ask(led(), fetch(0, 0, epoch=5, cluster_id="other"))
     assert (response.error_code, response.responses) == (ErrorCode.INCONSISTENT_CLUSTER_ID, [])
     assert of(ReplyFetch, led().step(received(fetch(0, 0, epoch=5, cluster_id=None)), 0))
 
 
 @pytest.mark.parametrize("change", ["topic", "partition", "no topic", "two topics", "no partition", "two partitions"])
-def test_a_fetch_of_anything_but_the_metadata_partition_is_refused_as_a_whole(change: str) -> None:
+def test_a_fetch_of_anything_but_the_metadata_partition_gets_invalid_request(change: str) -> None:
     request = fetch(0, 0, epoch=5)
     topic = request.topics[0]
     match change:
@@ -79,7 +79,7 @@ def test_a_fetch_of_anything_but_the_metadata_partition_is_refused_as_a_whole(ch
     assert (response.error_code, response.responses) == (ErrorCode.INVALID_REQUEST, [])
 
 
-def test_the_cluster_is_checked_before_the_topic_and_the_fields_before_the_epoch() -> None:
+def test_a_fetch_is_validated_for_cluster_id_before_topic_and_for_offset_before_epoch() -> None:
     request = fetch(-1, 0, epoch=99, cluster_id="other")
     request.topics[0].topic_id = bytes(16)
     assert ask(led(), request).error_code == ErrorCode.INCONSISTENT_CLUSTER_ID

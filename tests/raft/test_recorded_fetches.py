@@ -56,7 +56,7 @@ def epochs_of(records: bytes) -> list[int]:
         "kraft-broker-4.4.0",
     ],
 )
-def test_recorded_fetches_are_answered_as_kafka_did(name: str) -> None:
+def test_responses_to_recorded_fetches_match_kafkas_byte_for_byte(name: str) -> None:
     known: list[int] = []
     seen = 0
     for version, request, theirs in exchanges(WIRE / f"{name}.jsonl"):

@@ -17,19 +17,19 @@ def error_of(check, *arguments):
     return refused.value.code
 
 
-def test_a_leader_changes_no_voter_before_its_first_commit():
+def test_removing_a_voter_before_the_leaders_first_commit_gets_request_timed_out():
     node = samples.node()
     node.step(Started(), 0)
     assert error_of(voter_changes.removed, node, KEY) is ErrorCode.REQUEST_TIMED_OUT
 
 
-def test_a_leader_changes_no_voter_after_it_has_resigned():
+def test_updating_a_voter_on_a_resigned_leader_gets_not_leader_or_follower():
     node = samples.led()
     node.step(ResignRequested(node.epoch), 0)
     assert error_of(voter_changes.updated, node, VoterNode(KEY)) is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-def test_an_observer_is_not_a_voter():
+def test_check_is_voter_fails_with_voter_not_found_for_a_non_voter():
     assert error_of(voter_changes.check_is_voter, samples.led(), KEY) is ErrorCode.VOTER_NOT_FOUND
 
 
