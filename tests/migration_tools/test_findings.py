@@ -29,9 +29,9 @@ def test_a_finding_id_needs_no_escaping_in_a_shell_or_toml():
 def test_only_the_accepted_blocker_passes_and_an_unmatched_id_is_reported():
     found = [blocker("code", name, "p", "r") for name in ("a", "b")]
     accepted = Acceptances(["code:a", "code:typo"])
-    judged = accepted.apply(found)
-    assert [finding.severity for finding in judged] == [Severity.ACCEPTED, Severity.BLOCKER]
-    assert blockers(judged) == found[1:]
+    result = accepted.apply(found)
+    assert [finding.severity for finding in result] == [Severity.ACCEPTED, Severity.BLOCKER]
+    assert blockers(result) == found[1:]
     assert [finding.subject for finding in accepted.unmatched()] == ["code:typo"]
 
 
