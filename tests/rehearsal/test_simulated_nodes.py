@@ -272,9 +272,9 @@ def test_agents_reach_the_target_stage_although_the_leading_agent_is_killed_repe
             await update_state(port, goal="finalized", reached="")
             while (await read_state(port)).reached != "finalized":  # noqa: ASYNC110  it is in ZooKeeper
                 await trio.sleep(0.01)
-            async with AgentsCluster(plan, cluster.directory, cluster.connect).opened() as asked:
+            async with AgentsCluster(plan, cluster.directory, cluster.connect).opened() as agents_cluster:
                 result = await migrate(
-                    asked,
+                    agents_cluster,
                     ROLLBACK_GOAL,
                     reporter=print,
                     approver=approve_all,
@@ -505,13 +505,13 @@ def test_agents_repeat_an_ineffective_restart_and_raise_znode_versions_in_a_roll
     async def roll_back() -> Outcome:
         async with (
             background_tasks() as nursery,
-            AgentsCluster(plan, cluster.directory, cluster.connect).opened() as asked,
+            AgentsCluster(plan, cluster.directory, cluster.connect).opened() as agents_cluster,
         ):
             for node_id in (*BROKERS, CONTROLLER):
                 planned = AgentsCluster(plan, cluster.directory, cluster.connect, execute=execute)
                 nursery.start_soon(agents.run_agent, planned, planned.nodes[node_id], print)
             result = await migrate(
-                asked,
+                agents_cluster,
                 ROLLBACK_GOAL,
                 reporter=print,
                 approver=approve_all,
