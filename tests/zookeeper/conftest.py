@@ -16,8 +16,8 @@ _chroots = itertools.count()
 @pytest.fixture(scope="session")
 def zookeeper_node(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Node]:
     """A real ZooKeeper, the one in Kafka 3.9.1."""
-    folder: Path = tmp_path_factory.mktemp("zookeeper")
-    with Lab(folder) as lab:
+    directory: Path = tmp_path_factory.mktemp("zookeeper")
+    with Lab(directory) as lab:
         yield lab.zookeeper()
 
 

@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 from typing import Any
 
-_FOLDER = Path(__file__).parent.parent / "data" / "zookeeper"
+_DIRECTORY = Path(__file__).parent.parent / "data" / "zookeeper"
 TREES = ("before", "after-migration", "after-dual-writes")
 
 
 def tree_path(name: str) -> Path:
-    return _FOLDER / f"zookeeper-{name}.json"
+    return _DIRECTORY / f"zookeeper-{name}.json"
 
 
 def tree(name: str) -> dict[str, Any]:

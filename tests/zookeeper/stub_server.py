@@ -55,14 +55,14 @@ class StubServer:
         while (frame := await frames.read()) is not None:
             xid, kind = struct.unpack_from("!ii", frame)
             self.asked[kind] += 1
-            code, body, stay = self._answer(kind, frame)
+            code, body, stay = self._handle_request(kind, frame)
             if not stay and kind in (MULTI, SASL):
                 return
             await frames.write(struct.pack("!iqi", xid, 1, code) + body)
             if not stay:
                 return
 
-    def _answer(self, kind: int, frame: bytes) -> tuple[int, bytes, bool]:
+    def _handle_request(self, kind: int, frame: bytes) -> tuple[int, bytes, bool]:
         """Handle a request. Return the result code, the response body and whether the connection stays open."""
         if kind == MULTI_READ:
             return self.multi_read_code, b"", False

@@ -259,15 +259,15 @@ async def test_l22_the_acls_of_a_new_znode_depend_on_its_full_path(harness: Harn
         assert topics == (owner, world_read)
         assert consumers == WORLD_ALL
         assert none == ReadError(ZkCode.NO_NODE)
-        async with harness.open() as stranger:
-            results = await stranger.read_many([GetData("/config/users/u"), GetChildren("/config/topics")])
+        async with harness.open() as unauthenticated:
+            results = await unauthenticated.read_many([GetData("/config/users/u"), GetChildren("/config/topics")])
             assert results == [ReadError(ZkCode.NO_AUTH), ChildrenResult(["t"])]
-            assert await codes(stranger, SetData("/config/topics/t", b"", ANY_VERSION)) == [ZkCode.NO_AUTH]
-            assert await codes(stranger, Create("/config/topics/x")) == [ZkCode.NO_AUTH]
-            assert await codes(stranger, Delete("/config/topics/t", ANY_VERSION)) == [ZkCode.NO_AUTH]
-            assert await codes(stranger, Check("/config/users/u", 0)) == [ZkCode.NO_AUTH]
+            assert await codes(unauthenticated, SetData("/config/topics/t", b"", ANY_VERSION)) == [ZkCode.NO_AUTH]
+            assert await codes(unauthenticated, Create("/config/topics/x")) == [ZkCode.NO_AUTH]
+            assert await codes(unauthenticated, Delete("/config/topics/t", ANY_VERSION)) == [ZkCode.NO_AUTH]
+            assert await codes(unauthenticated, Check("/config/users/u", 0)) == [ZkCode.NO_AUTH]
             with pytest.raises(RequestFailedError, match="NO_AUTH"):
-                await get_data(stranger, "/config/users/u")
+                await get_data(unauthenticated, "/config/users/u")
 
 
 async def test_creating_a_path_creates_its_missing_ancestors(harness: Harness) -> None:

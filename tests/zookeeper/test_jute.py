@@ -81,14 +81,14 @@ def test_the_creator_acl_is_encoded_with_an_empty_id_and_not_null() -> None:
 
 
 def test_the_default_acl_of_a_create_is_looked_up_by_its_path_without_the_chroot() -> None:
-    asked: list[str] = []
+    looked_up: list[str] = []
 
     def acls_of(path: str) -> ZkAcls:
-        asked.append(path)
+        looked_up.append(path)
         return WORLD_ALL
 
     jute.encode_multi([Create("/config/users/u")], jute.Chroot("/kafka"), acls_of)
-    assert asked == ["/config/users/u"]
+    assert looked_up == ["/config/users/u"]
 
 
 def test_the_results_of_successful_and_failed_multis_are_decoded() -> None:
@@ -119,7 +119,7 @@ def test_the_results_of_successful_and_failed_multis_are_decoded() -> None:
     ]
 
 
-def _multi_read_answer() -> bytes:
+def _multi_read_response() -> bytes:
     header = struct.Struct("!iBi")
     return (
         header.pack(jute.GET_DATA, 0, 0)
@@ -137,7 +137,7 @@ def _multi_read_answer() -> bytes:
 
 
 def test_a_multi_read_response_decodes_to_data_children_and_errors() -> None:
-    assert jute.decode_multi_read(_multi_read_answer(), 0, 4) == [
+    assert jute.decode_multi_read(_multi_read_response(), 0, 4) == [
         DataResult(b"abc", STAT),
         DataResult(None, STAT),
         ReadError(ZkCode.NO_NODE),
@@ -148,7 +148,7 @@ def test_a_multi_read_response_decodes_to_data_children_and_errors() -> None:
 @pytest.mark.parametrize("count", [3, 5])
 def test_a_multi_read_response_with_the_wrong_number_of_results_is_rejected(count: int) -> None:
     with pytest.raises((ValueError, struct.error)):
-        jute.decode_multi_read(_multi_read_answer(), 0, count)
+        jute.decode_multi_read(_multi_read_response(), 0, count)
 
 
 def test_a_multi_read_sets_no_watches() -> None:

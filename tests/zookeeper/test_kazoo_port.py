@@ -142,7 +142,7 @@ async def test_a_request_pinned_to_a_lost_connection_is_not_sent_on_the_new_conn
 async def test_requests_queued_while_the_connection_is_lost_are_removed() -> None:
     port = KazooPort(ZooKeeperConfig(connect="127.0.0.1:1"))
     client = SimpleNamespace(_queue=deque(), client_state="CONNECTING")
-    client._call = lambda request, answer: client._queue.append((request, answer))
+    client._call = lambda request, result: client._queue.append((request, result))
     port._client = client
     port._on_kazoo_state(client, "CONNECTED")
     await port.session.wait_connected()

@@ -35,15 +35,15 @@ async def test_a_secured_zookeeper_accepts_only_clients_with_the_right_credentia
             if has_login:
                 assert [(each.scheme, each.id) for each in acls if each.scheme == "sasl"] == [("sasl", USER)]
                 assert len(acls) == len(CREATOR_ALL) + security.has_certificate
-        strangers = [IN_PLAINTEXT]
+        bad_settings = [IN_PLAINTEXT]
         if has_login:
-            strangers.append(security._replace(login=ZooKeeperLogin(USER, "wrong")))
-        for stranger in strangers:
-            config = ZooKeeperConfig(connect=connect, security=stranger, connection_timeout_ms=REFUSED_MS)
+            bad_settings.append(security._replace(login=ZooKeeperLogin(USER, "wrong")))
+        for bad_security in bad_settings:
+            config = ZooKeeperConfig(connect=connect, security=bad_security, connection_timeout_ms=REFUSED_MS)
             with pytest.raises(ZooKeeperError) as refused:
                 async with open_zookeeper(config):
                     pass
-            if stranger.login is not None:
+            if bad_security.login is not None:
                 assert isinstance(refused.value, AuthError)
                 assert "check the JAAS file" in str(refused.value)
             elif not lab.security.protocol.has_tls:
