@@ -169,8 +169,8 @@ def test_a_broker_can_be_fenced() -> None:
         c.wait(lambda image: 1 in image.brokers and not image.brokers[1].fenced)
         c.fence(1, hold=True)
         assert c.read(lambda image: image.brokers[1].fenced)
-        answered = len(c.requests("BrokerHeartbeat"))
-        c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > answered + 1)
+        heartbeats = len(c.requests("BrokerHeartbeat"))
+        c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > heartbeats + 1)
         assert c.read(lambda image: image.brokers[1].fenced)
         c.unfence(1)
         c.wait(lambda image: not image.brokers[1].fenced)
@@ -187,8 +187,8 @@ def test_a_restart_keeps_the_address_and_metadata_and_raises_the_epoch() -> None
         c.restart()
         assert c.address == address
         c.wait(lambda image: image.epoch == epoch + 1 and 1 in image.brokers)
-        heard = len(c.requests("BrokerHeartbeat"))
-        c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > heard)
+        heartbeats = len(c.requests("BrokerHeartbeat"))
+        c.wait_request("BrokerHeartbeat", when=lambda request: len(c.requests("BrokerHeartbeat")) > heartbeats)
 
 
 def test_broker_properties_name_the_quorum_and_a_formatted_directory() -> None:

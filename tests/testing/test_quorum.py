@@ -78,8 +78,8 @@ def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> Non
 
 @pytest.mark.parametrize("read", [lambda addresses: LeadersLog(addresses).image(), read_facts])
 def test_reading_the_log_of_a_leader_without_a_high_watermark_raises(read: Any) -> None:
-    def just_elected(_request: object, answer: Any) -> None:
-        answer.topics[0].partitions[0].high_watermark = -1
+    def just_elected(_request: object, response: Any) -> None:
+        response.topics[0].partitions[0].high_watermark = -1
 
     with pykraft.testing.controller() as c:
         c.on("DescribeQuorum", change=just_elected)
