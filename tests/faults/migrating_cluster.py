@@ -56,8 +56,11 @@ class MigratingCluster:
     def create(self, name: str) -> bool:
         """Send CreateTopics, and return whether the response confirms the topic. A lost connection gives False."""
         topic = CreatableTopic(name=name, num_partitions=2, replication_factor=2)
-        answer = self._ask(CreateTopicsRequestData(topics=[topic]), 7, CreateTopicsResponseData)
-        done = answer is not None and answer.topics[0].error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+        response = self._send_request(CreateTopicsRequestData(topics=[topic]), 7, CreateTopicsResponseData)
+        done = response is not None and response.topics[0].error_code in (
+            ErrorCode.NONE,
+            ErrorCode.TOPIC_ALREADY_EXISTS,
+        )
         if done:
             self.acknowledged.add(name)
         return done
@@ -74,9 +77,9 @@ class MigratingCluster:
             rack=None,
             log_dirs=[uuid4().bytes],
         )
-        self._ask(request, 4, BrokerRegistrationResponseData)
+        self._send_request(request, 4, BrokerRegistrationResponseData)
 
-    def _ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT | None:
+    def _send_request(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT | None:
         """Send a request and return its response, or None if the connection is lost."""
         host, _, port = self.c.address.rpartition(":")
         try:

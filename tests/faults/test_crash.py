@@ -91,9 +91,9 @@ def test_a_crash_after_a_forwarded_reply_still_sends_the_envelope_response(
     request = CreateTopicsRequestData(topics=[CreatableTopic(name="orders", num_partitions=1, replication_factor=1)])
     crash = c.crash(at="reply", api="CreateTopics")
     with connect(c) as connection:
-        answer = connection.ask(envelope(request, 7), 0, EnvelopeResponseData)
-    assert answer.error_code == ErrorCode.NONE
-    assert answer.response_data
+        response = connection.ask(envelope(request, 7), 0, EnvelopeResponseData)
+    assert response.error_code == ErrorCode.NONE
+    assert response.response_data
     crash.wait()
     c.wait_end()
 

@@ -193,8 +193,8 @@ def test_an_injected_fetch_error_is_top_level_or_per_partition_as_in_kafka(c: Co
 def test_corrupt_changes_one_byte_of_the_chosen_batch_field(c: Controller, corrupt: Any) -> None:
     rule = c.on("Fetch", broker=2, corrupt=corrupt)
     with connect(c) as connection:
-        answers = [connection.ask(fetch(c), 17, FetchResponseData) for _ in range(2)]
-    bad, good = (answer.responses[0].partitions[0].records or b"" for answer in answers)
+        responses = [connection.ask(fetch(c), 17, FetchResponseData) for _ in range(2)]
+    bad, good = (response.responses[0].partitions[0].records or b"" for response in responses)
     assert len(bad) == len(good) > 0
     wrong = [position for position, (a, b) in enumerate(zip(bad, good, strict=True)) if a != b]
     assert wrong == [{"offset": 7, "length": 11, "epoch": 15, "crc": 20}[corrupt]]
