@@ -25,5 +25,5 @@ def exchange(api, version, request, response=None, *, client_id="client", correl
     key = api_key(api)
     head = RequestHeaderData(key, version, correlation_id, client_id)
     frame = encode_request(head, Fields(request_class(key), request).new())
-    answer = encode_response(key, version, correlation_id, Fields(response_class(key), response or {}).new())
-    return Request(KafkaRequest(frame, "10.0.0.1:5", is_incoming, **sent), 1_795_255_047_007, answer, 0.002)
+    response_frame = encode_response(key, version, correlation_id, Fields(response_class(key), response or {}).new())
+    return Request(KafkaRequest(frame, "10.0.0.1:5", is_incoming, **sent), 1_795_255_047_007, response_frame, 0.002)

@@ -18,8 +18,8 @@ from tests.server.client import create, header
 
 
 def heartbeat(*, epoch: int = 1, broker: int = 1, **answer: Any) -> Request:
-    asked = BrokerHeartbeatRequestData(broker_id=broker, broker_epoch=epoch, current_metadata_offset=epoch + 3)
-    return request(asked, 1, BrokerHeartbeatResponseData(**answer))
+    message = BrokerHeartbeatRequestData(broker_id=broker, broker_epoch=epoch, current_metadata_offset=epoch + 3)
+    return request(message, 1, BrokerHeartbeatResponseData(**answer))
 
 
 def request(asked: Any, version: int, answer: Any) -> Request:

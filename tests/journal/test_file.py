@@ -38,10 +38,10 @@ def read(path: Path) -> tuple[list[Request], list[str]]:
 
 def write(path: Path, requests: list[Request]) -> None:
     with closing(JournalFile(path, "a test")) as file:
-        for each in requests:
-            file.begin(each)
-            if each.duration_s is not None:
-                file.end(each)
+        for request in requests:
+            file.begin(request)
+            if request.duration_s is not None:
+                file.end(request)
 
 
 def test_requests_round_trip_through_a_journal_file(tmp_path: Path) -> None:

@@ -39,8 +39,8 @@ async def lived(node: Node) -> Journal:
             broker_epoch=epoch,
             topics=[TopicData(topic_id=topic_id, partitions=[PartitionData(new_isr=[1])])],
         )
-        answer = await client.ask(changed, 2)
-        assert answer.topics[0].partitions[0].error_code == 0
+        response = await client.ask(changed, 2)
+        assert response.topics[0].partitions[0].error_code == 0
         for offset in (0, node.log.end_offset):
             await client.ask(fetch(node, offset))
         await heartbeat(client, 1, epoch, node)

@@ -112,10 +112,10 @@ APIS_WITH_SECRETS: Final = [
 
 @pytest.mark.parametrize(("key", "name"), APIS_WITH_SECRETS)
 def test_secret_fields_are_blanked_in_every_version(key: int, name: str) -> None:
-    asked, answered = request_class(key), response_class(key)
-    for version in range(asked.MIN_VERSION, asked.MAX_VERSION + 1):
-        request: Any = filled(asked, version)
-        response: Any = filled(answered, version)
+    request_type, response_type = request_class(key), response_class(key)
+    for version in range(request_type.MIN_VERSION, request_type.MAX_VERSION + 1):
+        request: Any = filled(request_type, version)
+        response: Any = filled(response_type, version)
         request_frame = encode_request(header(key, version), request)
         response_frame = encode_response(key, version, 1, response)
         kept_request, kept_response = blank_request(request_frame), blank_response(request_frame, response_frame)
@@ -179,11 +179,11 @@ def test_secrets_inside_envelopes_are_blanked() -> None:
     assert inner.upsertions[0].name == "alice"
     assert SECRET not in found.request_data
 
-    asked = EnvelopeRequestData(request_data=encode_request(header(38, 3), request_class(38)()))
-    inner_answer = encode_response(38, 3, 77, CreateDelegationTokenResponseData(token_id="t", hmac=SECRET))
-    answer = encode_response(58, 0, 1, EnvelopeResponseData(response_data=inner_answer))
-    blanked = blank_response(encode_request(header(58, 0), asked), answer)
-    assert len(blanked) == len(answer)
+    envelope_request = EnvelopeRequestData(request_data=encode_request(header(38, 3), request_class(38)()))
+    inner_response = encode_response(38, 3, 77, CreateDelegationTokenResponseData(token_id="t", hmac=SECRET))
+    response = encode_response(58, 0, 1, EnvelopeResponseData(response_data=inner_response))
+    blanked = blank_response(encode_request(header(58, 0), envelope_request), response)
+    assert len(blanked) == len(response)
     assert SECRET not in blanked
 
 
@@ -197,8 +197,10 @@ def test_secrets_in_fetched_metadata_records_are_blanked() -> None:
     harmless = encode_batch(values[:1], base_offset=1, leader_epoch=3, timestamp_ms=1000)
     secret = encode_batch(values, base_offset=2, leader_epoch=3, timestamp_ms=1000)
     partition = fetch_response.PartitionData(records=harmless + secret)
-    answer = fetch_response.FetchResponseData(responses=[fetch_response.FetchableTopicResponse(partitions=[partition])])
-    frame = encode_response(1, 17, 1, answer)
+    response = fetch_response.FetchResponseData(
+        responses=[fetch_response.FetchableTopicResponse(partitions=[partition])]
+    )
+    frame = encode_response(1, 17, 1, response)
     request = encode_request(header(1, 17), request_class(1)())
     blanked = blank_response(request, frame)
     assert len(blanked) == len(frame)
