@@ -113,9 +113,11 @@ def only_the_length_of_a_log_counts(patch: pytest.MonkeyPatch) -> None:
     usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
-        asked = request.topics[0].partitions[0]
-        if asked.last_offset >= self._log.end_offset:
-            asked.last_offset_epoch = max(asked.last_offset_epoch, min(self._log.last_epoch, asked.candidate_epoch - 1))
+        partition_data = request.topics[0].partitions[0]
+        if partition_data.last_offset >= self._log.end_offset:
+            partition_data.last_offset_epoch = max(
+                partition_data.last_offset_epoch, min(self._log.last_epoch, partition_data.candidate_epoch - 1)
+            )
         return usual(self, event, request)
 
     patch.setattr(RaftNode, "_on_vote", on_vote)
@@ -284,11 +286,11 @@ def a_later_epoch_is_not_heard(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(1)
 def votes_of_earlier_elections_count(patch: pytest.MonkeyPatch) -> None:
-    sent, asked = RequestManager.on_sent, dict[tuple[int, int], int]()
+    sent, destinations = RequestManager.on_sent, dict[tuple[int, int], int]()
 
     def remember(self: Any, voter_id: int, now_ms: int) -> int:
         request_id = sent(self, voter_id, now_ms)
-        asked[id(self), request_id] = voter_id
+        destinations[id(self), request_id] = voter_id
         return request_id
 
     def learn(self: Any, voter_id: int, error: int, leader_id: int, epoch: int, endpoints: Any) -> bool:
@@ -296,7 +298,7 @@ def votes_of_earlier_elections_count(patch: pytest.MonkeyPatch) -> None:
 
     usual = RaftNode._on_common_response
     patch.setattr(RequestManager, "on_sent", remember)
-    patch.setattr(RequestManager, "on_completed", lambda self, request_id: asked.get((id(self), request_id)))
+    patch.setattr(RequestManager, "on_completed", lambda self, request_id: destinations.get((id(self), request_id)))
     patch.setattr(RaftNode, "_on_common_response", learn)
 
 
