@@ -98,7 +98,7 @@ class QuorumHarness:
             wait_ms=wait_ms,
             directory_id=_directory_id(directory),
         )
-        return self._ask(request)
+        return self._deliver_request(request)
 
     def drop(self, token: int) -> list[Effect]:
         return self._step(RequestDropped(token))
@@ -122,13 +122,13 @@ class QuorumHarness:
             voter_id=voter,
             voter_directory_id=_directory_id(voter_directory),
         )
-        return self._ask(request)
+        return self._deliver_request(request)
 
     def begin_quorum_epoch(self, epoch: int, leader: int = 7, voter: int = -1) -> list[Effect]:
-        return self._ask(samples.begin(epoch, leader, voter_id=voter))
+        return self._deliver_request(samples.begin(epoch, leader, voter_id=voter))
 
     def describe_quorum(self) -> list[Effect]:
-        return self._ask(samples.describe(0))
+        return self._deliver_request(samples.describe(0))
 
     def resign(self, epoch: int | None = None) -> list[Effect]:
         return self._step(ResignRequested(self._node.epoch if epoch is None else epoch))
@@ -136,7 +136,7 @@ class QuorumHarness:
     def shut_down(self) -> list[Effect]:
         return self._step(ShutdownBegun())
 
-    def _ask(self, request: Any) -> list[Effect]:
+    def _deliver_request(self, request: Any) -> list[Effect]:
         self._token += 1
         return self._step(samples.received(request, self._token))
 

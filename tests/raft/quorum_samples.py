@@ -162,43 +162,44 @@ def received(request: Any, token: int = 1, version: int | None = None) -> Reques
 
 
 def vote(epoch: int, candidate_id: int = 7, *, last: tuple[int, int] = (10, 4), **changes: Any) -> Any:
-    asked = vote_request.PartitionData(
+    partition_data = vote_request.PartitionData(
         candidate_epoch=epoch, candidate_id=candidate_id, last_offset=last[0], last_offset_epoch=last[1]
     )
     request = vote_request.VoteRequestData(
-        cluster_id=CLUSTER, topics=[vote_request.TopicData(topic_name="__cluster_metadata", partitions=[asked])]
+        cluster_id=CLUSTER,
+        topics=[vote_request.TopicData(topic_name="__cluster_metadata", partitions=[partition_data])],
     )
     for name, value in changes.items():
-        setattr(asked if hasattr(asked, name) else request, name, value)
+        setattr(partition_data if hasattr(partition_data, name) else request, name, value)
     return request
 
 
 def begin(epoch: int, leader_id: int, **changes: Any) -> Any:
     m = begin_quorum_epoch_request
-    asked = m.PartitionData(leader_id=leader_id, leader_epoch=epoch)
+    partition_data = m.PartitionData(leader_id=leader_id, leader_epoch=epoch)
     request = m.BeginQuorumEpochRequestData(
         cluster_id=CLUSTER,
-        topics=[m.TopicData(topic_name="__cluster_metadata", partitions=[asked])],
+        topics=[m.TopicData(topic_name="__cluster_metadata", partitions=[partition_data])],
         leader_endpoints=[m.LeaderEndpoint(name="CONTROLLER", host="other", port=9094)],
     )
     for name, value in changes.items():
-        setattr(asked if hasattr(asked, name) else request, name, value)
+        setattr(partition_data if hasattr(partition_data, name) else request, name, value)
     return request
 
 
 def end(epoch: int, leader_id: int, successors: list[int] | None = None) -> Any:
     m = end_quorum_epoch_request
     candidates = [m.ReplicaInfo(candidate_id=successor) for successor in successors or []]
-    asked = m.PartitionData(leader_id=leader_id, leader_epoch=epoch, preferred_candidates=candidates)
+    partition_data = m.PartitionData(leader_id=leader_id, leader_epoch=epoch, preferred_candidates=candidates)
     return m.EndQuorumEpochRequestData(
-        cluster_id=CLUSTER, topics=[m.TopicData(topic_name="__cluster_metadata", partitions=[asked])]
+        cluster_id=CLUSTER, topics=[m.TopicData(topic_name="__cluster_metadata", partitions=[partition_data])]
     )
 
 
 def describe(*partitions: int, topic: str = "__cluster_metadata") -> Any:
     m = describe_quorum_request
-    asked = [m.PartitionData(partition_index=index) for index in partitions]
-    return m.DescribeQuorumRequestData(topics=[m.TopicData(topic_name=topic, partitions=asked)])
+    partition_data = [m.PartitionData(partition_index=index) for index in partitions]
+    return m.DescribeQuorumRequestData(topics=[m.TopicData(topic_name=topic, partitions=partition_data)])
 
 
 def of(kind: type[T], effects: list[Effect]) -> list[T]:

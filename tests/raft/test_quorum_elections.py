@@ -40,9 +40,9 @@ from tests.raft.quorum_samples import (
 def test_a_leader_rejects_vote_requests_and_returns_its_own_id_and_epoch(request_: Any, error: ErrorCode) -> None:
     quorum = led()
     response = ask(quorum, request_)
-    answer = partition(response)
-    assert (answer.error_code, answer.vote_granted) == (error, False)
-    assert (answer.leader_id, answer.leader_epoch) == (NODE, 5)
+    result = partition(response)
+    assert (result.error_code, result.vote_granted) == (error, False)
+    assert (result.leader_id, result.leader_epoch) == (NODE, 5)
     assert response.node_endpoints[0].port == 9093
     assert ask(led(), copy.deepcopy(request_), version=0).node_endpoints == []
     assert quorum.role is Role.LEADER
@@ -74,10 +74,10 @@ def test_a_sole_voter_does_not_step_down(request_of: Any, node_id: int, epoch: i
     quorum = led(follows_others=False)
     (reply,) = quorum.step(received(request_of(epoch, node_id)), 0)
     assert isinstance(reply, Reply)
-    answer = partition(reply.response)
+    result = partition(reply.response)
     refusal = ErrorCode.NONE if request_of is vote else ErrorCode.INCONSISTENT_VOTER_SET
-    assert (answer.error_code, answer.leader_id, answer.leader_epoch) == (refusal, NODE, 5)
-    assert not getattr(answer, "vote_granted", False)
+    assert (result.error_code, result.leader_id, result.leader_epoch) == (refusal, NODE, 5)
+    assert not getattr(result, "vote_granted", False)
     assert (quorum.role, quorum.epoch, quorum.high_watermark) == (Role.LEADER, 5, 10)
 
 
@@ -87,8 +87,8 @@ def test_a_sole_voter_steps_down_for_a_later_epoch_of_a_former_voter() -> None:
     own = ReplicaKey(NODE, b"our directory id")
     both, alone = (VoterSet(map(VoterNode, keys)) for keys in ((own, other), (own,)))
     quorum = led(recorded=(RecordedVoters(-1, both), RecordedVoters(0, alone)), follows_others=False)
-    answer = partition(ask(quorum, vote(8, 7, last=(0, 0))))
-    assert (answer.error_code, answer.vote_granted, answer.leader_epoch) == (ErrorCode.NONE, False, 8)
+    result = partition(ask(quorum, vote(8, 7, last=(0, 0))))
+    assert (result.error_code, result.vote_granted, result.leader_epoch) == (ErrorCode.NONE, False, 8)
     assert quorum.role is Role.UNATTACHED
 
 
@@ -120,8 +120,8 @@ def test_a_leader_stays_leader_if_another_node_claims_its_epoch(
     request_of: Any, epoch: int, leader_id: int, error: ErrorCode
 ) -> None:
     quorum = led()
-    answer = partition(ask(quorum, request_of(epoch, leader_id)))
-    assert (answer.error_code, answer.leader_id, answer.leader_epoch) == (error, NODE, 5)
+    result = partition(ask(quorum, request_of(epoch, leader_id)))
+    assert (result.error_code, result.leader_id, result.leader_epoch) == (error, NODE, 5)
     assert (quorum.role, quorum.epoch, quorum.high_watermark) == (Role.LEADER, 5, 10)
 
 

@@ -43,10 +43,10 @@ from tests.raft.quorum_samples import (
 )
 def test_a_fetch_error_includes_the_current_leader(request_: Any, error: ErrorCode, version: int) -> None:
     response = ask(led(), copy.deepcopy(request_), version=version)
-    answer = partition(response)
-    assert (answer.error_code, answer.high_watermark, answer.log_start_offset) == (error, -1, 0)
-    assert (answer.current_leader.leader_id, answer.current_leader.leader_epoch) == (NODE, 5)
-    assert answer.records == b""
+    result = partition(response)
+    assert (result.error_code, result.high_watermark, result.log_start_offset) == (error, -1, 0)
+    assert (result.current_leader.leader_id, result.current_leader.leader_epoch) == (NODE, 5)
+    assert result.records == b""
     named = [(n.node_id, n.host, n.port) for n in response.node_endpoints]
     assert named == ([(NODE, "127.0.0.1", 9093)] if version >= 17 else [])
     assert response.encode(version)
@@ -96,9 +96,9 @@ def test_a_valid_fetch_gets_the_records_from_its_offset(offset: int, epoch: int)
     (reply,) = led().step(received(fetch(offset, epoch, epoch=5)), 0)
     assert isinstance(reply, ReplyFetch)
     assert (reply.token, reply.offset, reply.max_bytes) == (1, offset, 8 * 1024 * 1024)
-    answer = partition(reply.response)
-    assert (answer.error_code, answer.high_watermark) == (0, 10)
-    assert (answer.diverging_epoch.epoch, answer.snapshot_id.epoch) == (-1, -1)
+    result = partition(reply.response)
+    assert (result.error_code, result.high_watermark) == (0, 10)
+    assert (result.diverging_epoch.epoch, result.snapshot_id.epoch) == (-1, -1)
 
 
 @pytest.mark.parametrize(
@@ -107,13 +107,13 @@ def test_a_valid_fetch_gets_the_records_from_its_offset(offset: int, epoch: int)
 def test_a_diverging_fetch_gets_the_diverging_epoch_and_its_end_offset(
     offset: int, epoch: int, diverging: tuple[int, int]
 ) -> None:
-    answer = partition(ask(led(), fetch(offset, epoch, epoch=5)))
-    assert (answer.diverging_epoch.end_offset, answer.diverging_epoch.epoch) == diverging
-    assert (answer.error_code, answer.high_watermark, answer.records) == (0, 10, b"")
+    result = partition(ask(led(), fetch(offset, epoch, epoch=5)))
+    assert (result.diverging_epoch.end_offset, result.diverging_epoch.epoch) == diverging
+    assert (result.error_code, result.high_watermark, result.records) == (0, 10, b"")
 
 
 def test_fetches_beyond_the_limit_of_waiting_fetches_get_an_immediate_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "PARKED_FETCHES_MAX", 2)
     quorum = caught_up(FactLog())
-    answered = [bool(quorum.step(received(fetch(1, 1, epoch=1, replica_id=-1), token=token), 0)) for token in range(4)]
-    assert answered == [False, False, True, True]
+    responded = [bool(quorum.step(received(fetch(1, 1, epoch=1, replica_id=-1), token=token), 0)) for token in range(4)]
+    assert responded == [False, False, True, True]

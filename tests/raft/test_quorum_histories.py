@@ -99,15 +99,15 @@ class Histories(RuleBasedStateMachine):
 
     def check_fetch(self, response: FetchResponseData) -> None:
         """Assert that the high watermark never falls within an epoch, since that would crash an observer."""
-        answer = response.responses[0].partitions[0]
-        epoch = answer.current_leader.leader_epoch
+        result = response.responses[0].partitions[0]
+        epoch = result.current_leader.leader_epoch
         assert epoch >= self.told_epoch
         if epoch > self.told_epoch:
             self.told_epoch, self.told_high_watermark = epoch, -1
-        if answer.high_watermark >= 0:
+        if result.high_watermark >= 0:
             reached("an observer gets a high watermark")
-            assert self.told_high_watermark <= answer.high_watermark <= self.log.end_offset
-            self.told_high_watermark = answer.high_watermark
+            assert self.told_high_watermark <= result.high_watermark <= self.log.end_offset
+            self.told_high_watermark = result.high_watermark
 
     def token(self) -> int:
         self.tokens += 1

@@ -34,8 +34,8 @@ def exchanges(path: Path) -> Iterator[tuple[int, FetchRequestData, FetchResponse
                 header, _, request = decode_request(frame)
                 waiting[row["connection"], header.correlation_id] = row["api_version"], request
             else:
-                answered, _, response = decode_response(frame, FETCH, row["api_version"])
-                version, request = waiting.pop((row["connection"], answered.correlation_id))
+                response_header, _, response = decode_response(frame, FETCH, row["api_version"])
+                version, request = waiting.pop((row["connection"], response_header.correlation_id))
                 assert isinstance(request, FetchRequestData)
                 assert isinstance(response, FetchResponseData)
                 yield version, request, response
@@ -60,8 +60,8 @@ def test_responses_to_recorded_fetches_match_kafkas_byte_for_byte(name: str) -> 
     known: list[int] = []
     seen = 0
     for version, request, theirs in exchanges(WIRE / f"{name}.jsonl"):
-        answer = theirs.responses[0].partitions[0]
-        records = answer.records or b""
+        recorded = theirs.responses[0].partitions[0]
+        records = recorded.records or b""
         known[request.topics[0].partitions[0].fetch_offset :] = epochs_of(records)
         ours = answer_of_ours(known, version, request, theirs)
         assert isinstance(ours, ReplyFetch if records else Reply)
@@ -78,10 +78,10 @@ def answer_of_ours(
     known: list[int], version: int, request: FetchRequestData, theirs: FetchResponseData
 ) -> Reply | ReplyFetch:
     """Return pykraft's reply to `request`, from a leader in the recorded controller's state with the log `known`."""
-    answer = theirs.responses[0].partitions[0]
-    leader_id, epoch = answer.current_leader.leader_id, answer.current_leader.leader_epoch
+    recorded = theirs.responses[0].partitions[0]
+    leader_id, epoch = recorded.current_leader.leader_id, recorded.current_leader.leader_epoch
     # The log of a single voter ends at its high watermark; an answer without one is an error that looks at no log.
-    end_offset = max(answer.high_watermark, 1)
+    end_offset = max(recorded.high_watermark, 1)
     named = theirs.node_endpoints
     endpoints = {"CONTROLLER": (named[0].host, named[0].port)} if named else {}
     log = FactLog()

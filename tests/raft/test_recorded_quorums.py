@@ -90,7 +90,7 @@ class Row(NamedTuple):
 
 def rows(name: str) -> Iterator[Row]:
     """Yield the events of a recording in order, with separate rows for a request and its response."""
-    asked: dict[tuple[int, int, int], Message] = {}
+    pending: dict[tuple[int, int, int], Message] = {}
     for line in (RECORDINGS / f"{name}.jsonl").read_text().splitlines():
         row = json.loads(line)
         if "restarts" in row:
@@ -106,11 +106,11 @@ def rows(name: str) -> Iterator[Row]:
         frame, key, version = bytes.fromhex(row["frame"]), row["api_key"], row["api_version"]
         if row["direction"] == "request":
             header, _, request = decode_request(frame)
-            asked[row["from"], row["to"], header.correlation_id] = request
+            pending[row["from"], row["to"], header.correlation_id] = request
             yield Row(row["from"], row["to"], version, request)
         else:
-            answered, _, response = decode_response(frame, key, version)
-            request = asked.pop((row["from"], row["to"], answered.correlation_id))
+            response_header, _, response = decode_response(frame, key, version)
+            request = pending.pop((row["from"], row["to"], response_header.correlation_id))
             yield Row(row["from"], row["to"], version, request, response)
 
 
@@ -274,19 +274,21 @@ def test_replayed_elections_match_kafkas_messages_except_for_known_differences(n
             nodes[sender].start()
             continue
         if response is None:
-            asked: Any = request.topics[0].partitions[0]
+            partition_data: Any = request.topics[0].partitions[0]
             if isinstance(request, FetchRequestData):
-                nodes[sender].log_ends(asked.fetch_offset, asked.last_fetched_epoch)
-                nodes[sender].is_in_epoch(asked.current_leader_epoch)
+                nodes[sender].log_ends(partition_data.fetch_offset, partition_data.last_fetched_epoch)
+                nodes[sender].is_in_epoch(partition_data.current_leader_epoch)
                 continue
             if isinstance(request, VoteRequestData):
-                nodes[sender].log_ends(asked.last_offset, asked.last_offset_epoch)
+                nodes[sender].log_ends(partition_data.last_offset, partition_data.last_offset_epoch)
             ours: Any = nodes[sender].sends(to, request)
             theirs = request
         else:
             if isinstance(response, FetchResponseData) and is_valid(response):
-                asked = request.topics[0].partitions[0]
-                nodes[to].log_ends(max(nodes[to].log.end_offset, asked.fetch_offset), asked.last_fetched_epoch)
+                partition_data = request.topics[0].partitions[0]
+                nodes[to].log_ends(
+                    max(nodes[to].log.end_offset, partition_data.fetch_offset), partition_data.last_fetched_epoch
+                )
             ours, theirs = nodes[to].answers(request, version), response
             nodes[sender].hears(to, request, response)
         compared += 1
