@@ -376,10 +376,10 @@ async def test_c10_c21_c40_secrets_are_read_and_written_encrypted_and_never_logg
         await h.write(ConfigRecord(resource_type=4, resource_name="0", name=name, value="the-other-secret"))
         await h.until_written()
         assert content(server, "/config/brokers/0")["config"] == {name: "terces-rehto-eht"}
-        told = caplog.text + json.dumps(h.events)
-        assert "Completed migration of metadata" in told
+        output = caplog.text + json.dumps(h.events)
+        assert "Completed migration of metadata" in output
         for secret in ("a-secret", "terces", "the-other-secret", "ZGVyaXZlZA", "derived"):
-            assert secret not in told
+            assert secret not in output
 
 
 def scram_nodes(user: str) -> dict[str, bytes | str | None]:

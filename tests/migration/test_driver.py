@@ -201,12 +201,12 @@ def test_topic_partition_and_config_changes_share_one_limit_on_pending_changes(m
 def test_the_driver_reports_duration_and_lag_for_each_of_hundreds_of_zookeeper_writes():
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
-    for each in range(260):
-        job = only(effects.WriteZk, harness.set_config(str(each)))
-        harness.wait(each * 37)
+    for number in range(260):
+        job = only(effects.WriteZk, harness.set_config(str(number)))
+        harness.wait(number * 37)
         assert harness.driver.lag(harness.image) == 1
         report = only(effects.ReportWrites, harness.step(events.Written(int(str(job.job)), job.state, {})))
-        assert (report.duration_ms, report.lag, report.snapshot) == (each * 37, 0, False)
+        assert (report.duration_ms, report.lag, report.snapshot) == (number * 37, 0, False)
 
 
 def test_the_poll_interval_of_a_long_wait_is_one_minute_with_jitter():

@@ -310,12 +310,12 @@ async def test_a_zookeeper_outage_blocks_no_commits_and_is_caught_up_afterwards(
         await h.register_brokers(0, 1)
         await h.until_written()
         server.stop()
-        told = len(h.channels.sent)
+        sent_before = len(h.channels.sent)
         for records in DUAL_WRITES:
             with trio.fail_after(0.1):
                 await h.write(*records)
             await trio.sleep(4)
-        assert len(h.channels.sent) - told == 4, "each change of topics reached the brokers at once"
+        assert len(h.channels.sent) - sent_before == 4, "each change of topics reached the brokers at once"
         assert h.runner.metrics.zk_write_behind_lag > 0
         assert "ZooKeeper at zk:2181 cannot be reached" in h.waiting()
         server.start()

@@ -35,23 +35,23 @@ GUARDS = {difference.label for difference in Difference if difference.value.is_g
 
 @pytest.mark.parametrize("name", MISTAKES)
 def test_each_operator_mistake_has_kafkas_outcome_in_like_kafka_mode(name):
-    outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)
-    assert (ending(outcome), told) == (MISTAKES[name].kafka, [])
+    outcome, reported = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)
+    assert (ending(outcome), reported) == (MISTAKES[name].kafka, [])
 
 
 @pytest.mark.parametrize("name", MISTAKES)
 def test_each_operator_mistake_triggers_its_safety_check_once_by_default(name):
-    outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=False)
+    outcome, reported = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=False)
     assert ending(outcome) == MISTAKES[name].pykraft
-    assert [problem for problem in told if problem in GUARDS] == list(GUARDS & {name})
+    assert [problem for problem in reported if problem in GUARDS] == list(GUARDS & {name})
 
 
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("deletion", [["delete-user", "app2"], ["delete-topic", "orders"]], ids=["user", "topic"])
 def test_the_replayed_log_problem_is_reported_only_for_a_restart_after_a_deletion(deletion, like_kafka):
     story = short_story([*MIGRATE, START, deletion, START])
-    _, told = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
-    assert told.count("replayed-log") == 1
+    _, reported = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
+    assert reported.count("replayed-log") == 1
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ class Operator:
         self.rng = rng
         self.steps = []
         self.zookeeper = zookeeper
-        self._told = told
+        self._reported_problems = told
         self.has_restored = self.has_erased = False
         self.is_rolled_back = True
 

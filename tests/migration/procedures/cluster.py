@@ -78,7 +78,7 @@ class Cluster:
         self.modes = dict.fromkeys(BROKERS, "zookeeper")
         self._ports = {}
         self._identities = {}
-        self._told_leaders = {}
+        self._announced_leaders = {}
         self.told_topics = {broker_id: set() for broker_id in BROKERS}
         self._cluster_id = CLUSTER_ID
 
@@ -234,9 +234,11 @@ class Cluster:
         if self._probe is None or self._probe.leader not in self.quorum.image.brokers:
             return False
         (follower,) = {1, 2} - {self._probe.leader}
-        self._told_leaders.clear()
+        self._announced_leaders.clear()
         await self._fence(self.quorum.image.brokers[self._probe.leader])
-        return follower == (self._probe.leader if self.modes[follower] == "kraft" else self._told_leaders.get(follower))
+        return follower == (
+            self._probe.leader if self.modes[follower] == "kraft" else self._announced_leaders.get(follower)
+        )
 
     # -- what the cluster does by itself -----------------------------------------------------------------------------
 
@@ -308,7 +310,7 @@ class Cluster:
                 key = header.request_api_key
                 for topic in body.topic_states if key == ApiKey.LEADER_AND_ISR else ():
                     if topic.topic_name == PROBE:
-                        self._told_leaders[broker_id] = topic.partition_states[0].leader
+                        self._announced_leaders[broker_id] = topic.partition_states[0].leader
                 if key == ApiKey.UPDATE_METADATA:
                     self.told_topics[broker_id].update(topic.topic_name for topic in body.topic_states)
                 response = response_class(key)()

@@ -42,7 +42,7 @@ class Comparison:
     def __init__(self, recording, like_kafka):
         self._recording = recording
         self._like_kafka = like_kafka
-        self._told_before = 0
+        self._reported_count = 0
         self.told = []
         self.listed = set()
         self.unlisted = None
@@ -52,8 +52,8 @@ class Comparison:
         """Compare pykraft's outcome of the next step with Kafka's, and return whether the comparison can continue."""
         step = self._recording["story"]["steps"][self.steps]
         kafka = deepcopy(self._recording["outcomes"][self.steps])
-        told_now = self.told[self._told_before :]
-        self._told_before = len(self.told)
+        reported = self.told[self._reported_count :]
+        self._reported_count = len(self.told)
         self.steps += 1
         lasting = {"replayed-log": self._replayed_log}
         if not self._like_kafka:
@@ -70,10 +70,10 @@ class Comparison:
                 self.listed.add(name)
         if kafka == pykraft:
             return True
-        reasons = set() if self._like_kafka else _reasons_to_part(kafka, pykraft, told_now)
+        reasons = set() if self._like_kafka else _reasons_to_part(kafka, pykraft, reported)
         self.listed |= reasons
         if not reasons:
-            self.unlisted = f"step {self.steps}, {step}: {list(unequal_parts(kafka, pykraft))[:3]}; told of {told_now}"
+            self.unlisted = f"step {self.steps}, {step}: {list(unequal_parts(kafka, pykraft))[:3]}; told of {reported}"
         return False
 
     def _replayed_log(self, kafka, pykraft):
@@ -126,12 +126,12 @@ def _inactive(kafka, pykraft):
         kafka["controllers"][kafka["leader"]] = WAITS
 
 
-def _reasons_to_part(kafka, pykraft, told_now):
+def _reasons_to_part(kafka, pykraft, reported):
     """Return the documented differences that explain why the two runs diverge at this step."""
     reasons = {
         name
         for name, (kafkas, pykrafts) in GUARDS.items()
-        if name in told_now and active_state(kafka) in kafkas and active_state(pykraft) in pykrafts
+        if name in reported and active_state(kafka) in kafkas and active_state(pykraft) in pykrafts
     }
     if kafka["migration"] == "PRE_MIGRATION" and [kafka["result"], pykraft["result"]].count([NOT_CONTROLLER]) == 1:
         reasons.add("pre-migration")

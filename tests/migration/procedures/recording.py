@@ -27,9 +27,9 @@ def record(story, host, server, version):
 def under_pykraft(story, version, *, like_kafka):
     """Run a migration procedure with pykraft. Return the last step's outcome and the reported Kafka problems."""
     outcomes = []
-    told = []
-    _run(story, version, partial(PykraftNode, version, like_kafka, told), None, outcomes.append)
-    return outcomes[-1], told
+    reported = []
+    _run(story, version, partial(PykraftNode, version, like_kafka, reported), None, outcomes.append)
+    return outcomes[-1], reported
 
 
 def compare(recording, *, like_kafka):

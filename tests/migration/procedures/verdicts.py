@@ -49,8 +49,8 @@ def judge(story):
     Return the names of the situations that occurred. Raises WrongVerdictError.
     """
     zookeeper = first_zookeeper()
-    told = []
-    start_node = partial(PykraftNode, DEFAULT_VERSION, story["like_kafka"], told)
+    reported = []
+    start_node = partial(PykraftNode, DEFAULT_VERSION, story["like_kafka"], reported)
 
     @asynccontextmanager
     async def read_only(address, *_, **__):
@@ -61,12 +61,12 @@ def judge(story):
 
     async def run(directory):
         async with started_cluster(story, DEFAULT_VERSION, start_node, directory, zookeeper) as cluster:
-            judged = _Judge(Operator(cluster, zookeeper, told, Random(f"advice {story.get('seed')}")))
+            checker = _StatusChecker(Operator(cluster, zookeeper, reported, Random(f"advice {story.get('seed')}")))
             try:
-                await judged.follow(story)
+                await checker.follow(story)
             except WrongVerdictError as error:
                 return error
-            return judged.seen
+            return checker.seen
 
     with (
         tempfile.TemporaryDirectory() as directory,
@@ -83,7 +83,7 @@ def judge(story):
     return result
 
 
-class _Judge:
+class _StatusChecker:
     def __init__(self, operator):
         self._operator = operator
         self._cluster = operator.cluster

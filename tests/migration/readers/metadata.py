@@ -41,10 +41,10 @@ def values_of_log(image):
     for (mechanism, user), stored in image.scram.items():
         text = credential_text(stored.salt, stored.stored_key, stored.server_key)
         values.setdefault(("credentials", user), {})[MECHANISMS[mechanism]] = text
-    for each in image.acls.values():
-        store = "/kafka-acl" if each.pattern_type == 3 else "/kafka-acl-extended/prefixed"
-        path = f"{store}/{RESOURCE_TYPES[each.resource_type]}/{each.resource_name}"
-        values.setdefault(("acls", path), {})[each.principal] = "Read"
+    for entry in image.acls.values():
+        store = "/kafka-acl" if entry.pattern_type == 3 else "/kafka-acl-extended/prefixed"
+        path = f"{store}/{RESOURCE_TYPES[entry.resource_type]}/{entry.resource_name}"
+        values.setdefault(("acls", path), {})[entry.principal] = "Read"
     return values
 
 

@@ -116,7 +116,7 @@ class Cluster:
         if kind == "shut-down":
             await self._report_offsets()
         if kind in _HEARTBEATS:
-            return await self._ask(self._identities[arguments[0]].heartbeat_request(**_HEARTBEATS[kind]))
+            return await self._send_request(self._identities[arguments[0]].heartbeat_request(**_HEARTBEATS[kind]))
         return await getattr(self, f"_{kind.replace('-', '_')}")(*arguments)
 
     async def _copy(self):
@@ -124,10 +124,10 @@ class Cluster:
 
         A fifth entry in /brokers/ids delays the metadata copy until they are all unfenced.
         """
-        for each in BROKERS:
-            while (await self._register(each, "zookeeper")).error_code:  # noqa: ASYNC110 - until it is active
+        for broker_id in BROKERS:
+            while (await self._register(broker_id, "zookeeper")).error_code:  # noqa: ASYNC110 - until it is active
                 await trio.sleep(0.1)
-            await self._do("unfence", each)
+            await self._do("unfence", broker_id)
         await self._port.multi([Delete(paths.broker_id(0), ANY_VERSION)])
         await trio.to_thread.run_sync(self._controller.wait_dual_write)
 
@@ -152,19 +152,19 @@ class Cluster:
             f"rack-{broker_id}" if broker_id % 2 else None,
             mode == "zookeeper",
         )
-        response = await self._ask(identity.registration())
+        response = await self._send_request(identity.registration())
         if not response.error_code:
             identity.epoch, self._identities[broker_id] = response.broker_epoch, identity
         return response
 
     async def _unregister(self, broker_id):
-        return await self._ask(request_class(ApiKey.UNREGISTER_BROKER)(broker_id))
+        return await self._send_request(request_class(ApiKey.UNREGISTER_BROKER)(broker_id))
 
     async def _admin(self, key, version, body):
-        return await self._ask(request_class(key).decode(bytes.fromhex(body), version))
+        return await self._send_request(request_class(key).decode(bytes.fromhex(body), version))
 
     async def _producer_ids(self):
-        return await self._ask(request_class(ApiKey.ALLOCATE_PRODUCER_IDS)(1, self._identities[1].epoch))
+        return await self._send_request(request_class(ApiKey.ALLOCATE_PRODUCER_IDS)(1, self._identities[1].epoch))
 
     def _led(self, name, number):
         """Return a partition's topic id, state and leader, or placeholders if it does not exist.
@@ -181,13 +181,15 @@ class Cluster:
         change = isrs.PartitionData(number, state.leader_epoch, partition_epoch=state.partition_epoch)
         change.new_isr_with_epochs = [isrs.BrokerState(each, self._identities[each].epoch) for each in isr]
         topic = isrs.TopicData(topic_id=topic_id, partitions=[change])
-        return await self._ask(isrs.AlterPartitionRequestData(leader.id, leader.epoch, [topic]))
+        return await self._send_request(isrs.AlterPartitionRequestData(leader.id, leader.epoch, [topic]))
 
     async def _directory(self, name, number):
         topic_id, _, leader = self._led(name, number)
         topic = directories.TopicData(topic_id, [directories.PartitionData(number)])
         directory = directories.DirectoryData(leader.directory, [topic])
-        return await self._ask(directories.AssignReplicasToDirsRequestData(leader.id, leader.epoch, [directory]))
+        return await self._send_request(
+            directories.AssignReplicasToDirsRequestData(leader.id, leader.epoch, [directory])
+        )
 
     async def _token(self, action):
         """Create, renew or expire a delegation token.
@@ -202,10 +204,10 @@ class Cluster:
             request = request_class(key)(token_hmac(SECRET, oldest), -1)
         frame = encode_request(RequestHeaderData(key, 2, 1, "story"), request)
         principal = b"\0\0" + DefaultPrincipalData("User", "alice", False).encode(0)
-        response = await self._ask(request_class(ApiKey.ENVELOPE)(frame, principal, bytes([127, 0, 0, 1])))
+        response = await self._send_request(request_class(ApiKey.ENVELOPE)(frame, principal, bytes([127, 0, 0, 1])))
         return decode_response(bytes(response.response_data), key, 2).body
 
-    async def _ask(self, request):
+    async def _send_request(self, request):
         async with connected_to_leader([self._controller.address], TIMEOUT_S) as (node, _):
             return await node.ask(request, response_class(request.API_KEY))
 
@@ -271,7 +273,7 @@ class Cluster:
         To detect the end, change the marker topic and wait for that change to reach ZooKeeper and the brokers.
         """
         epoch, replicas = self._marker.partition_epoch + 1, list(self._marker.replicas[::-1])
-        assert not error_codes(plain(await self._ask(admin.reassign(MARKER, 0, replicas))))
+        assert not error_codes(plain(await self._send_request(admin.reassign(MARKER, 0, replicas))))
 
         def is_marker(request, fields=("zk_version", "partition_epoch")):
             states = [
