@@ -154,7 +154,7 @@ def an_election_is_held_in_the_same_epoch(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(1)
-def a_leader_leads_on_after_a_restart(patch: pytest.MonkeyPatch) -> None:
+def a_restarted_leader_keeps_its_epoch(patch: pytest.MonkeyPatch) -> None:
     """Let a restarted leader keep its epoch, and send records before they are flushed.
 
     Sending early is safe only if a node never leads the same epoch again.
@@ -214,7 +214,7 @@ def the_high_watermark_falls(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(9)
-def a_follower_asks_on_before_it_has_flushed(patch: pytest.MonkeyPatch) -> None:
+def a_follower_fetches_before_it_has_flushed(patch: pytest.MonkeyPatch) -> None:
     """Let a follower fetch before it has flushed, although its fetch offset promises that the records are on disk."""
 
     patch.setattr(Process, "_append", _append_at_once)
@@ -222,7 +222,7 @@ def a_follower_asks_on_before_it_has_flushed(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(1)
-def a_client_gets_its_answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
+def a_write_is_acknowledged_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     usual = Process._append
 
     def append(self: Any, records: Any) -> Any:
@@ -246,12 +246,12 @@ def a_follower_commits_all_that_it_has(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(1)
-def the_leader_compares_no_logs(patch: pytest.MonkeyPatch) -> None:
+def the_leader_detects_no_divergence(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(node, "fetch_verdict", lambda *_: Valid())
 
 
 @mutant(37)
-def a_log_is_cut_where_the_leader_says_whatever_the_epoch(patch: pytest.MonkeyPatch) -> None:
+def truncation_ignores_the_followers_own_epochs(patch: pytest.MonkeyPatch) -> None:
     class AsTheLeader:
         def __init__(self, log: Any) -> None:
             self._log = log
@@ -275,7 +275,7 @@ def a_log_is_cut_where_the_leader_says_whatever_the_epoch(patch: pytest.MonkeyPa
 
 
 @mutant(10)
-def a_later_epoch_is_not_heard(patch: pytest.MonkeyPatch) -> None:
+def a_higher_epoch_in_a_response_is_ignored(patch: pytest.MonkeyPatch) -> None:
     usual = RaftNode._on_common_response
 
     def learn(self: Any, voter_id: int, error: int, leader_id: int, epoch: int, endpoints: Any) -> bool:
@@ -303,7 +303,7 @@ def votes_of_earlier_elections_count(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(3)
-def a_leader_that_steps_down_serves_on(patch: pytest.MonkeyPatch) -> None:
+def a_deposed_leader_stays_active(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftNode, "_become_unattached", _without(LeaderChanged, RaftNode._become_unattached))
     patch.setattr(RaftNode, "_become_follower", _without(LeaderChanged, RaftNode._become_follower))
 
@@ -414,7 +414,7 @@ def a_candidate_votes_for_others_too(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(15)
-def a_follower_wants_an_election_whoever_leads(patch: pytest.MonkeyPatch) -> None:
+def a_follower_with_a_live_leader_grants_pre_votes(patch: pytest.MonkeyPatch) -> None:
     usual = RaftNode._on_vote
 
     def on_vote(self: Any, event: Any, request: Any) -> Any:
@@ -470,7 +470,7 @@ def a_removed_leader_stays(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(120)
-def who_is_no_voter_stands_for_election(patch: pytest.MonkeyPatch) -> None:
+def an_observer_becomes_a_candidate(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftNode, "_can_be_candidate", True)
 
 
@@ -489,7 +489,7 @@ def a_leader_keeps_counting_the_voters_that_elected_it(patch: pytest.MonkeyPatch
 
 
 @mutant(1339)
-def who_once_heard_a_leader_wants_no_election(patch: pytest.MonkeyPatch) -> None:
+def a_former_follower_keeps_rejecting_pre_votes(patch: pytest.MonkeyPatch) -> None:
     """Make a node that has ever fetched from a leader reject pre-votes until it starts a pre-vote itself."""
     transition, on_timeout, grant_vote = RaftNode._transition, RaftNode._on_timeout, RaftNode._grant_vote
 
