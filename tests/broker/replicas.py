@@ -55,7 +55,10 @@ class Host:
 
 
 class Broker:
-    """One of the brokers 0, 1 and 2, each in its own rack and in epoch 7. Broker 1 leads both partitions of topic t."""
+    """Broker 0, 1 or 2 of a test cluster in which broker 1 leads both partitions of topic `t`.
+
+    Each broker is in its own rack and has broker epoch 7.
+    """
 
     def __init__(self, broker_id=1, isr=(1, 0)):
         self.time_s, self.state = 100, BrokerState(broker_id, "cluster", ("", 0), release="3.9")
@@ -101,7 +104,7 @@ def replica(host, *, leader=1, isr=(1, 2, 3), epochs=(), min_isr=1):
 
 
 def change(partition, **fields):
-    """Give a replica its next state from the metadata."""
+    """Apply `fields` to a replica's partition state and bump the partition epoch, as a metadata update would."""
     partition.update(replace(partition.state, partition_epoch=partition.state.partition_epoch + 1, **fields))
 
 

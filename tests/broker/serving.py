@@ -14,7 +14,10 @@ DEADLINE_S = 30
 
 
 class Serving:
-    """A controller `c` and its `brokers` by id. `send` fits the helpers in tests/client_libraries/raw_records.py."""
+    """A running controller (`c`) and its client-serving `brokers`, keyed by id.
+
+    `send` has the signature that the helpers in tests/client_libraries/raw_records.py expect.
+    """
 
     def __init__(self, c, brokers):
         self.c, self.brokers = c, brokers

@@ -47,7 +47,7 @@ def address(text: str) -> tuple[str, int]:
 
 
 def ask(port: int, key: ApiKey, version: int, request: Message) -> Message:
-    """Send one request as a controller would, and return the answer."""
+    """Send one request to the broker at `port` as a controller would, and return the response."""
     header = RequestHeaderData(request_api_key=key, request_api_version=version, correlation_id=7, client_id="c")
     data = frame.encode_request(header, request)
     with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as connection, connection.makefile("rb") as reader:
@@ -177,7 +177,6 @@ def test_requests_to_zookeeper_brokers_are_applied() -> None:
 
 
 async def test_a_broker_reconnects_after_an_undecodable_response_from_the_controller(nursery) -> None:
-    """The broker keeps running and reconnects."""
     connections, again = count(1), trio.Event()
 
     async def respond_with_nonsense(stream) -> None:

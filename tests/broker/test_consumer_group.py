@@ -121,7 +121,7 @@ class Driver:
 @pytest.mark.parametrize("release", [each for each in RELEASES if each.has_new_group_coordinator], ids=str)
 @pytest.mark.parametrize("seed", range(4))
 def test_no_partition_has_two_readers_and_the_group_settles(release, seed):
-    """The run includes lost responses, failed writes, new coordinators, and changes of members and topics."""
+    """The random steps include lost responses, failed writes, coordinator failovers, and member and topic changes."""
     rng, driver = Random(seed), Driver(release, assignment_interval_ms=str(1000 * release.batches_assignments))
     driver.beat("m0")
     for _ in range(300):

@@ -242,7 +242,7 @@ def test_idle_partitions_are_not_read_again_unless_their_follower_is_outside_the
 
 
 def session_of(broker, fetcher, *topics):
-    """Return a session with partition 0 of each topic, which is a name or an id."""
+    """Return a fetch session that contains partition 0 of each of `topics`, given by name or by topic id."""
     session, wanted = FetchSession(broker.replicas, fetcher), [FetchPartition(0, partition_max_bytes=99)]
     for each in topics:
         topic = FetchTopic(each, partitions=wanted) if isinstance(each, str) else FetchTopic("", each, wanted)
@@ -427,7 +427,7 @@ def test_a_sessions_request_history_is_merged_at_100_entries_plus_two_per_partit
     consumer, everything = Client(alone), dict.fromkeys(range(partitions), 0)
     consumer.begin(everything)
     lengths = [consumer.begin({0: 0}).content.length for _ in range(200)]
-    kept = (100 + partitions + 1) // 2  # A request counts as one listing more than it has.
+    kept = (100 + partitions + 1) // 2  # A request counts as its partitions plus one.
     assert (lengths.index(1), lengths.index(1, kept + 1)) == (kept, 2 * kept + 1)
 
 

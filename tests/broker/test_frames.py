@@ -27,9 +27,12 @@ OWN: Final = {
     "brokerEpoch",
     "currentMetadataOffset",
 }
-"""Fields that differ from cluster to cluster."""
+"""Request fields that the comparison ignores because their values differ from cluster to cluster."""
 DIFFERENT: Final = {"maxBytes", "cordonedLogDirs"}
-"""Ignored fields: Kafka 4.4 fetches less at once, and lists cordoned directories from its second heartbeat on."""
+"""Request fields that the comparison ignores because a Kafka 4.4 broker sets them differently.
+
+That broker has a smaller fetch size, and lists cordoned directories from its second heartbeat on.
+"""
 
 
 def without_own(value: Any) -> Any:

@@ -1,4 +1,4 @@
-"""No request ends a broker or makes a handler fail, and a fault rule can reject every request."""
+"""Tests that fuzzed requests crash no broker or handler, and that fault rules can inject errors into each API."""
 
 import logging
 import random
@@ -41,7 +41,10 @@ HAS_NO_PLACE = [("DESCRIBE_LOG_DIRS", version) for version in range(3)]
 """The APIs and versions whose responses have no field for an injected error, in Kafka as in pykraft."""
 
 fixed_batch = partial(batch, timestamps_ms=[1_700_000_000_000] * 2)
-"""Builds a batch with fixed timestamps. The clock would change its size, and so all later random numbers."""
+"""Builds a record batch with fixed timestamps, so that the fuzz tests are reproducible.
+
+With the current time, the batch size could vary, which would change all later random numbers.
+"""
 
 
 @cache
@@ -170,7 +173,7 @@ def test_damaged_batches_with_a_valid_crc_leave_the_broker_working(caplog):
 
 
 def with_one_entry(kind):
-    """Return a message whose lists have one entry, where an error can be placed."""
+    """Return a `kind` message with one entry in each list, so that the response has entries to carry an error code."""
     value = kind()
     for name, field in field_types(kind).items():
         field = field.__args__[0] if isinstance(field, types.UnionType) else field

@@ -13,7 +13,10 @@ from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, write
 
 
 class Controller:
-    """A stub controller that fails one request with each of `errors` and then accepts. `seen` logs times and ISRs."""
+    """A stub controller that returns each of `errors` once and then accepts AlterPartition requests.
+
+    `seen` records the time and the proposed ISR of each request.
+    """
 
     def __init__(self, *errors):
         self.errors, self.seen = list(errors), []

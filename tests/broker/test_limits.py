@@ -30,7 +30,7 @@ def delete_records(cluster, topic):
 
 
 def change(cluster, request):
-    """Send a request to the controller, and wait until broker 1 has its records."""
+    """Send a request to the controller, and wait until broker 1 has fetched the resulting metadata records."""
     cluster.brokers[1].ask(request)
     offset = cluster.c.read(lambda image: image.offset)
     cluster.brokers[1].wait(lambda each: each.fetched_offset > offset, DEADLINE_S)

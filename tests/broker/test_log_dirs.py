@@ -1,4 +1,4 @@
-"""Which log directory gets a replica, what the failure of one does, and what the controller is told."""
+"""Tests of a broker's log directories: replica placement, directory failures, and reports to the controller."""
 
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock

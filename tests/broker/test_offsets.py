@@ -49,7 +49,7 @@ EVENTS = st.lists(
 
 @given(EVENTS)
 def test_the_committed_offset_is_the_last_one_outside_aborted_and_open_transactions(events):
-    """Compaction keeps the same record, so a coordinator that loads a compacted log has the same offsets."""
+    """Compaction also keeps that last commit, so a coordinator that loads a compacted log gets the same offsets."""
     entries = [
         (Marker if isinstance(each[0], int) else commit)(position, *each) for position, each in enumerate(events)
     ]

@@ -24,7 +24,10 @@ def log_of(*batches):
 
 
 def check(log, batch):
-    """Return the error of a batch, the offset at which it is already stored, or None if it is the next."""
+    """Check a batch against the log's producer state.
+
+    Return the error name if the batch is rejected, its original offset if it is a duplicate, and otherwise None.
+    """
     header = read_header(batch)
     return error_of(log.producers.check, header, "t") or getattr(log.producers.check(header, "t"), "base_offset", None)
 

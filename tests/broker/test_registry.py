@@ -1,4 +1,4 @@
-"""The broker's handlers are imported on demand, so a table says which exist."""
+"""Tests that the broker imports its API handlers lazily, and that its table of handler modules is correct."""
 
 import pkgutil
 import subprocess

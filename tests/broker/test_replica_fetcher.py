@@ -23,7 +23,7 @@ def registration(port):
 
 
 class Link:
-    """Broker 0, and its connections to broker 1, which responds only when the test says so."""
+    """A follower (broker 0) with fake connections to its leader (broker 1). Tests supply responses with `respond`."""
 
     versions = "known"
 

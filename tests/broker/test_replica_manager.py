@@ -26,7 +26,7 @@ FIRST, SECOND = TopicPartition(TOPIC_ID, 0), TopicPartition(TOPIC_ID, 1)
 
 
 def respond(session, session_id=4, **fields):
-    """Give a follower the leader's response, which has `fields` for partition 0."""
+    """Pass a Fetch response to a follower's fetch session. `fields` are the response fields for partition 0."""
     topics = [FetchableTopicResponse("t", partitions=[PartitionData(0, **fields)])] if fields else []
     return session.on_response(FetchResponseData(session_id=session_id, responses=topics))
 
@@ -49,7 +49,7 @@ def follower():
 
 @pytest.fixture
 def session(follower):
-    """The follower's session, whose first Fetch is under way."""
+    """The follower's fetch session with broker 1, waiting for the response to its first Fetch."""
     assert listed(follower.replicas.sessions[1]) == (0, [(0, 0), (1, 0)], [])
     return follower.replicas.sessions[1]
 

@@ -12,7 +12,7 @@ from pykraft.simulator.transactions.tasks import spawn
 
 
 def test_a_commit_whose_write_has_failed_is_not_aborted_later():
-    """A new coordinator that has the commit record but not the abort record would send contradictory markers."""
+    """A later abort could cause contradictory markers, since a new coordinator might load only the commit record."""
     cluster = FaultyCluster(World(1), "3.9.1", brokers_config("3.9.1", 10_000), 2, lambda index: None)
     coordinators, producer_ids, errors = {}, count(), []
     for each in cluster.brokers.values():

@@ -1,6 +1,7 @@
-"""What coordinators respond while their partitions cannot commit. Kafka 3.9.1 and 4.4.0 gave the expected values.
+"""Tests of the coordinators' responses while writes to their internal topics cannot be committed.
 
-The themes `frozen_follower` and `too_few_replicas` of tests/wire compare generated requests in the same states.
+The expected values come from Kafka 3.9.1 and 4.4.0. In tests/wire, `frozen_follower` and `too_few_replicas` compare the
+responses to generated requests under the same conditions.
 """
 
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -28,7 +29,10 @@ class Client:
         self.side = side
 
     def send(self, key, version, **fields):
-        """Send a request and return its first error name, or None. Without an active fault, retry after a timeout."""
+        """Send a request and return the name of the first error in the response, or None.
+
+        Unless a fault is active, retry while the coordinator is unavailable or the request times out.
+        """
 
         def is_final():
             self.response = self.side.exchange(message(key, **fields), version)
@@ -115,7 +119,10 @@ def test_repeated_failures_to_write_a_producer_fence_bump_the_epoch_only_once():
 
 
 def test_an_internal_topic_is_not_compacted_while_an_absent_replica_may_diverge(monkeypatch):
-    """After a compaction, broker 4 would miss the start of broker 2's epoch and let broker 1 keep a divergent write."""
+    """Compaction could remove the first record of a leader epoch, which is needed to detect divergence.
+
+    Broker 4 would then not learn where broker 2's epoch began, and as leader would let broker 1 keep a divergent write.
+    """
     monkeypatch.setattr("pykraft.broker.replication.partition.INTERNAL_SEGMENT_BYTES_MAX", 1000)
     offsets = "__consumer_offsets"
     with (
