@@ -1,4 +1,4 @@
-"""A controller without a server: one image, its operations, and a clock that moves when told to."""
+"""A test harness that runs controller operations on one metadata image, with a manual clock and no server."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ class Cluster:
         return BrokerRegistrationRequestData(**(fields | changes))
 
     def register(self, broker_id: int, **changes: Any) -> int:
-        """Register a broker, which stays fenced; gives its epoch."""
+        """Register a broker without unfencing it, and return its broker epoch."""
         request = self.registration(broker_id, **changes)
         return self.run(lambda ctx: register_broker(ctx, request)).broker_epoch
 
@@ -158,7 +158,7 @@ class Cluster:
         return self.run(lambda ctx: process_broker_heartbeat(ctx, request))
 
     def expire(self, *broker_ids: int) -> None:
-        """Let the session of these brokers end and fence them; the others keep sending heartbeats."""
+        """Expire the sessions of `broker_ids` and fence those brokers. The other brokers keep sending heartbeats."""
         self.monotonic_ms += SESSION_MS + 1
         for broker in list(self.image.brokers.values()):
             if broker.id not in broker_ids:

@@ -378,7 +378,7 @@ def test_matching_many_acl_filters_at_once_equals_matching_each_separately(seed:
 
 
 def test_filters_are_not_compared_with_each_acl() -> None:
-    """The 3 000 filters are indexed by their three combinations of fields, so an ACL needs only three lookups."""
+    """Filters are indexed by which fields they set. These 3,000 form three groups, so an ACL needs three lookups."""
     matches = AclMatches(())
     for number in range(1_000):
         matches.add(AclFilter(2, f"t{number}", LITERAL, None, None, ANY, ANY))

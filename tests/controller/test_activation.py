@@ -42,7 +42,7 @@ ABORT = AbortTransactionRecord(reason="Controller failover")
 
 
 def controller(version: MetadataVersion, migration: bool, *log: Any) -> Cluster:
-    """A controller of this configuration that has loaded this log."""
+    """Return a controller that has loaded the records in `log` and has not been activated yet."""
     cluster = Cluster(version, migration=migration)
     cluster.image = MetadataImage()
     cluster.apply([ApiMessageAndVersion(record, 0) for record in log])

@@ -1,4 +1,4 @@
-"""AssignReplicasToDirs."""
+"""Tests of how the controller handles AssignReplicasToDirs requests."""
 
 from __future__ import annotations
 

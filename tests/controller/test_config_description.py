@@ -187,7 +187,10 @@ def test_broker_retention_hours_are_described_as_topic_retention_ms(cluster: Clu
 
 
 def test_a_new_topic_inherits_cluster_wide_static_and_default_configs(cluster: Cluster) -> None:
-    """Unlike DescribeConfigs, CreateTopics leaves values unnormalized and reports the source of settings in hours."""
+    """Unlike DescribeConfigs, CreateTopics does not normalize config values.
+
+    It also reports `retention.ms` as a static config if the value comes from a static `log.retention.hours`.
+    """
     put(cluster, BROKER, "", log_cleanup_policy="compact", log_flush_interval_messages=" 5 ")
     described = describe_topic_configs(cluster.image, cluster.config, {"segment.ms": " 8 "})
     shown = {found.name: (found.value, found.config_source) for found in described}

@@ -1,4 +1,7 @@
-"""CPU time limits for operations. The best of a few runs must stay below ten times the time on a slow core."""
+"""Tests of the CPU cost of controller operations.
+
+A timed test takes the fastest of a few runs. Its limit is ten times what the operation needs on a slow core.
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ def elr_cluster(*broker_ids: int) -> Cluster:
 
 
 def back(cluster: Cluster, broker_id: int, *, clean: bool = False) -> None:
-    """Register a broker anew and unfence it."""
+    """Register a broker again and unfence it, as after a restart. `clean` means that its shutdown was clean."""
     before = cluster.image.brokers.get(broker_id)
     previous = before.epoch if clean and before is not None else -1
     cluster.register(broker_id, features=FEATURES, previous_broker_epoch=previous)

@@ -1,6 +1,6 @@
-"""Error messages begin with Kafka's: people search for them, and tests of applications match them.
+"""Tests that error messages begin with Kafka's text, which users search for and application tests match.
 
-`tests/with_kafka/kafka/test_admin_differential.py` compares thousands of them with Kafka's own.
+`tests/with_kafka/kafka/test_admin_differential.py` compares thousands of messages with Kafka's own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""UpdateFeatures: which levels may be set, from where, and who has to support them."""
+"""Tests of UpdateFeatures: which upgrades and downgrades are allowed, and which nodes must support the new level."""
 
 from __future__ import annotations
 

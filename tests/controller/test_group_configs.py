@@ -1,4 +1,4 @@
-"""Configs of groups: which a release knows, what they may be, who may change and see them."""
+"""Tests of group configs: the keys that each release supports, value validation, and authorization."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ def test_altering_and_describing_need_permission_on_the_group() -> None:
 
 
 def test_broker_configs_are_shown_as_synonyms_from_4_3_on() -> None:
-    """As on a Kafka 4.4.0 controller, internal configs are shown only if they are set."""
+    """Also checks that an internal group config is described only if it is set, as on a Kafka 4.4.0 controller."""
     cluster = Cluster(MetadataVersion.IBP_4_4_IV2, group_share_session_timeout_ms=46_000)
     assert alter(cluster, "g", ("share.session.timeout.ms", "47000")) is ErrorCode.NONE
     found = {each.name: [(s.name, s.value) for s in each.synonyms] for each in describe(cluster, "g").configs}

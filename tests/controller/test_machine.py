@@ -108,7 +108,7 @@ class Watched(Cluster):
 
 
 class Machine(RuleBasedStateMachine):
-    """Brokers come, go and misbehave while topics come, change and go, in and out of transactions."""
+    """A Hypothesis state machine of random broker and topic operations, inside and outside metadata transactions."""
 
     def __init__(self) -> None:
         super().__init__()

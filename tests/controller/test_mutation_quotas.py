@@ -35,7 +35,7 @@ THROTTLED = ErrorCode.THROTTLING_QUOTA_EXCEEDED
 
 
 class Harness:
-    """Quotas that follow an image, and a clock that moves when told to."""
+    """Controller mutation quotas that are updated from a metadata image, with a manual clock (`now_ms`)."""
 
     def __init__(self) -> None:
         self.image = MetadataImage()

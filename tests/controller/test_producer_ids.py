@@ -1,4 +1,4 @@
-"""AllocateProducerIds: blocks follow one another and go to brokers of the right epoch only."""
+"""Tests of AllocateProducerIds: blocks are consecutive, and a request needs the current broker epoch."""
 
 from __future__ import annotations
 

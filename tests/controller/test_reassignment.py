@@ -237,7 +237,7 @@ def test_reducing_the_replica_set_completes_only_when_the_remaining_replicas_are
 
 
 def test_a_reassignment_that_adds_every_replica_cannot_be_cancelled() -> None:
-    """Source: PartitionReassignmentRevert.java. Even an unclean election would find no replica."""
+    """Cancelling would leave no replica, even for an unclean election (Kafka's PartitionReassignmentRevert.java)."""
     cluster = ready(configs={"unclean.leader.election.enable": "true"})
     damage = PartitionChangeRecord(0, cluster.image.topics_by_name["a"].id, adding_replicas=[1, 2, 3])
     cluster.apply([ApiMessageAndVersion(damage, 1)])

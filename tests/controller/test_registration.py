@@ -313,7 +313,10 @@ def test_c1_old_versions_cannot_encode_is_migrating_zk_broker() -> None:
 def test_c63_a_zookeeper_broker_must_register_the_inter_broker_listener(
     release: str, migrating: bool, listener: str, expected: ErrorCode
 ) -> None:
-    """KAFKA-16468: earlier releases accept such a broker, and the migration then waits before claiming ZooKeeper."""
+    """Releases before 3.9 accept a broker without that listener (KAFKA-16468).
+
+    The migration then waits instead of taking over the controller role in ZooKeeper.
+    """
     cluster = Cluster(migration=True, state=ZkMigrationState.MIGRATION, inter_broker_listener_name="INTERNAL")
     request = cluster.registration(1, is_migrating_zk_broker=migrating, listeners=[Listener(listener, "h", 1, 0)])
     assert answer(cluster, request, release) is expected

@@ -384,7 +384,7 @@ def test_release_4_0_applies_all_feature_updates_or_none() -> None:
 
 
 def test_the_lab_migrates_brokers_at_the_last_metadata_version_of_their_release() -> None:
-    """The lab does not import the controller, so it keeps its own copy of the metadata versions."""
+    """`pykraft.lab` does not import the controller, so it has its own table of metadata versions, which must match."""
     last = {str(release): release.metadata_versions[-1].text for release in RELEASES if release.has_zookeeper}
     assert last == lab_releases.METADATA_VERSIONS
 

@@ -144,7 +144,7 @@ OPERATIONS: dict[str, Callable[[OperationContext, Any], ControllerResult[Any]]] 
 def test_no_time_slice_does_a_quarter_of_the_work_of_a_large_request(
     monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    """Work is counted in function calls. A single pass over all entries, such as a Counter, is a small share of it."""
+    """Work is counted in function calls. The limit leaves room for one cheap pass over all entries in a time slice."""
     monkeypatch.setattr(large_requests, "REQUEST_BYTES", 50_000)
     monkeypatch.setattr(large_requests, "PARTITIONS_NAMED_MAX", 5_000)
     monkeypatch.setattr(time_slices, "TIME_SLICE_US", 200)

@@ -1,4 +1,4 @@
-"""Delegation tokens: who may ask, how long they live, and the records that are written."""
+"""Tests of delegation tokens: who may request them, their lifetimes, and the records that are written."""
 
 from __future__ import annotations
 

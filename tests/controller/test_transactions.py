@@ -1,4 +1,4 @@
-"""Aborting a transaction keeps what brokers did while it was open."""
+"""Tests that aborting a metadata transaction keeps the broker changes made while the transaction was open."""
 
 from __future__ import annotations
 
