@@ -52,7 +52,7 @@ class Client:
     async def ask(self, request: Any, version: int | None = None) -> Any:
         """Send a request and return its response.
 
-        The default version is the highest that the node (or else 3.9) offers.
+        `version` defaults to the highest that the node supports, or to Kafka 3.9's if the node's versions are unknown.
         """
         key = ApiKey(request.API_KEY)
         if version is None:

@@ -1,9 +1,10 @@
-"""Plays a seed's faults on a quorum of real servers, and checks that it recovers and that its images are right.
+"""Injects seeded random faults into a quorum, and checks that it recovers and that its metadata images match the log.
 
-The nodes are those of `run_node`, with their listeners, handlers and files. They share one event loop and its virtual
-clock. The work of their threads is done in that loop, between random delays, so that a seed repeats its story.
+The nodes are real servers started by `run_node`, with listeners, handlers and files. They share one event loop and its
+virtual clock. Work that normally runs in threads runs in that loop, between random delays, so each seed is
+reproducible.
 
-A story can begin with a migration from an in-memory ZooKeeper, whose copy is interrupted by failovers.
+A simulation can begin with a migration from an in-memory ZooKeeper, in which failovers interrupt the metadata copy.
 """
 
 import os
@@ -132,7 +133,7 @@ class Wire(Gate):
 
 
 class Voter:
-    """A node id with its address and disk. `node` is None unless it runs."""
+    """One controller of the simulated quorum, with its port and data directory. `node` is None while it is stopped."""
 
     def __init__(self, story, node_id, directory):
         self.id, self.port, self.directory = node_id, free_port(), directory / str(node_id)
@@ -235,7 +236,7 @@ class Story:
         self._attempted = 0
         self._is_in_transaction = self._is_paused = False
         self._published = {}
-        """By offset, the first node that published an image there, and that image's contents."""
+        """Maps each offset to (node id, image contents) for the first image that was published at that offset."""
         self._epoch_offsets = {}
         """For each leader epoch, the offset of its first record, which is committed."""
         self._failure = self._nursery = None
@@ -286,10 +287,10 @@ class Story:
 
     @property
     def chunk_s(self):
-        """The delay per snapshot chunk.
+        """The delay before each FetchSnapshot request is delivered.
 
-        It is 0 while the run pauses its writes and waits for all voters to catch up. While others commit, log retention
-        would overtake a slow download.
+        It is 0 while the simulation pauses its writes and waits for all voters to catch up. The other voters still
+        commit then, so log retention would make the snapshot obsolete before a slow download ended.
         """
         return 0 if self._is_paused else self._chunk_s
 
@@ -375,9 +376,9 @@ class Story:
         await self._make_needed(behind)
 
     async def _lose_disk(self):
-        """Restart a static follower with an empty disk.
+        """Restart a follower with an empty disk, if the quorum is static.
 
-        It could then vote twice, so the disk is wiped only if all other voters have its epoch and its records.
+        A wiped voter could vote twice, so the disk is wiped only if all other voters have its epoch and its records.
         """
         await self._heal()
         await self._require_commit()
@@ -442,7 +443,7 @@ class Story:
         return self._leader is not None and self._leader.migration_state is MigrationDriverState.DUAL_WRITE
 
     async def _register_broker(self):
-        """Register the broker of ZooKeeper's topics. It stays fenced, so no request is sent to it."""
+        """Register the ZooKeeper-mode broker that hosts the migrated topics. It stays fenced and gets no requests."""
         listener = BrokerEndpoint("PLAINTEXT", HOST, free_port(), 0)
         record = RegisterBrokerRecord(broker_id=ZK_BROKER_ID, is_migrating_zk_broker=True, end_points=[listener])
         result = ControllerResult(None, [ApiMessageAndVersion(record, 3)])
@@ -468,7 +469,10 @@ class Story:
         await trio.sleep(2)
 
     async def delay_copy(self, message):
-        """Delay a ZooKeeper read of the migration, or the leader change that cancels it, as a long image read would."""
+        """Delay a ZooKeeper read or a leader change event while the migration copies metadata.
+
+        A leader change cancels the copy. On a real node, a long read of the metadata image can cause such a delay.
+        """
         while self._is_zookeeper_slow:  # noqa: ASYNC110  The clock is virtual.
             await trio.sleep(POLL_S)
         await trio.sleep(self.rng.uniform(0, 2 if isinstance(message, LeaderChanged) else 0.4))
@@ -535,7 +539,7 @@ class Story:
         self._is_paused = False
 
     def _is_overwritten(self, offset, epoch):
-        """Return whether a later leader has committed another record in the place of this one."""
+        """Return whether the leader of an epoch after `epoch` has committed a different record at `offset`."""
         return any(later > epoch and start <= offset for later, start in self._epoch_offsets.items())
 
     def _compare_with_others(self, voter, image, _):

@@ -28,9 +28,10 @@ def register(epoch=5, port=5):
 
 
 class Cluster:
-    """Broker 1, which has topics t and u, and responds while `is_responding` is set.
+    """`BrokerChannels` connected to a fake broker 1, in a cluster with the topics `t` and `u`.
 
-    `attempts` also has the requests without a response. `respond` can return another response, or raise.
+    The broker responds only while `is_responding` is set. `attempts` records every request, even one without a
+    response. A test can set `respond` to a function that returns a custom response or raises.
     """
 
     def __init__(self, like_kafka):
@@ -65,7 +66,10 @@ class Cluster:
         return self.image, self.image.take_delta(), 6
 
     async def sent(self):
-        """Return the requests since the last call, such as `S U1`: each API's initial, and its type if it has one."""
+        """Return a summary of the requests that the broker has received since the last call, such as `S U1`.
+
+        S is StopReplica, U is UpdateMetadata and L is LeaderAndIsr. A digit is the value of the request's `type` field.
+        """
         await wait_all_tasks_blocked()
         requests, self.received = self.received, []
         return " ".join(

@@ -1,4 +1,4 @@
-"""ApiVersions is answered as each release of Kafka does, and every API has a handler."""
+"""Tests that ApiVersions responses match those of each Kafka release, and that every API has a handler."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Authorization in a running node: what each API needs, where a response has the refusal, when new ACLs apply."""
+"""Tests of authorization in a running node: the permission and error response of each API, and when new ACLs apply."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ SERVE_EVERYONE = {
 MAY_CLOSE = {ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.DESCRIBE_ACLS}
 """The APIs that may close the connection, because random requests can hold enum codes that Kafka does not parse."""
 DRAWS = 4
-"""The number of random requests in the highest version. One is too few: an empty request has no field for an error."""
+"""How many extra random requests are sent in each API's highest version.
+
+Several are needed because a request may have no entries, and its response then has no field for an error code.
+"""
 TOPIC = CreateTopicsRequestData(
     topics=[CreatableTopic(name="orders", num_partitions=1, replication_factor=1)], timeout_ms=10_000
 )

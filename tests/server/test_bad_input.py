@@ -135,7 +135,7 @@ async def test_connections_beyond_the_per_ip_limit_are_closed(
 
 
 async def set_limit(client: Client, name: str, value: str | None) -> None:
-    """Change a config of all nodes while they run."""
+    """Set a cluster-wide dynamic broker config, or delete it if `value` is None."""
     change = AlterableConfig(name, SET if value is not None else DELETE, value)
     resource = AlterConfigsResource(ResourceType.BROKER, "", [change])
     (changed,) = (await client.ask(IncrementalAlterConfigsRequestData([resource]))).responses

@@ -1,4 +1,4 @@
-"""Channels over real sockets: what a broker receives, in which order, and what happens when it disconnects."""
+"""Tests of the controller's requests to ZooKeeper-mode brokers over real sockets: content, order and reconnection."""
 
 from __future__ import annotations
 
@@ -35,9 +35,11 @@ ANSWERS: dict[ApiKey, type[Any]] = {
 
 
 class Broker:
-    """Answers control requests; with `silent`, or after `silent_after` of them, it closes the connection instead.
+    """A fake ZooKeeper-mode broker that records control requests in `received` and responds to them.
 
-    `received` leaves out the topic ids that follow a FULL UpdateMetadata, which `test_broker_recovery.py` checks.
+    It closes the connection instead if `silent` is set, or once it has recorded `silent_after` requests. `received`
+    omits the incremental UpdateMetadata that follows a FULL one to deliver topic ids; `test_broker_recovery.py` checks
+    that request.
     """
 
     def __init__(self) -> None:
@@ -269,7 +271,7 @@ async def test_c59_brokers_are_reached_on_their_inter_broker_listener(caplog: py
 async def test_c41_c42_a_returning_broker_gets_missed_deletions_first(
     away: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Brokers before 3.6.1 do not conclude from a FULL request without a topic that the topic was deleted."""
+    """Deletions must be sent explicitly, because brokers before 3.6.1 keep a topic that a FULL request omits."""
     async with running() as cluster:
         broker = cluster.broker
         cluster.channels.publish_full(cluster.image, 6)
@@ -309,7 +311,7 @@ async def test_c41_c42_a_returning_broker_gets_missed_deletions_first(
 
 
 async def test_an_acknowledged_stop_replica_is_not_resent_after_the_topic_is_recreated() -> None:
-    """StopReplica has no topic id: it would delete the newer topic."""
+    """StopReplica identifies a topic only by name, so resending the request would delete the recreated topic."""
     async with running() as cluster:
         broker = cluster.broker
         cluster.channels.publish_full(cluster.image, 6)

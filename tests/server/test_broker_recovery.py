@@ -218,7 +218,7 @@ async def test_a_returning_broker_that_may_have_no_metadata_gets_it_before_topic
 async def test_a_repeated_or_missed_deletion_adds_and_removes_a_partition_to_clear_the_topic_id(
     nursery, autojump_clock
 ):
-    """Otherwise Kafka's broker would keep the topic id of a deleted topic for which it has no partitions."""
+    """A Kafka broker that has no partitions of the deleted topic would keep its topic id after a plain deletion."""
 
     def lose_the_response(request):
         if request.API_KEY == ApiKey.UPDATE_METADATA:
@@ -244,7 +244,7 @@ async def test_a_repeated_or_missed_deletion_adds_and_removes_a_partition_to_cle
 
 @pytest.mark.parametrize("is_zk_broker", [True, False])
 async def test_the_replicas_of_a_broker_are_no_longer_offline_once_it_is_unfenced(nursery, is_zk_broker):
-    """The update must be sent explicitly, since the partitions do not change until the broker has caught up."""
+    """Unfencing must itself trigger an UpdateMetadata, since no partition changes until the broker has caught up."""
 
     def offline():
         updates = (each for each in cluster.attempts if each.API_KEY == ApiKey.UPDATE_METADATA)

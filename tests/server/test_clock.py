@@ -16,7 +16,7 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture
 def host(monkeypatch):
-    """The nodes see the host's clock `ahead_ms` later than it is."""
+    """Patch the nodes' system clock. Setting `ahead_ms` on the returned object puts it that far ahead of real time."""
     host = SimpleNamespace(ahead_ms=0, monotonic=real_time.monotonic)
     host.time = lambda: real_time.time() + host.ahead_ms / 1000
     monkeypatch.setattr(clock, "real_time", host)

@@ -101,11 +101,11 @@ async def test_a_restart_writes_a_voters_record_only_if_the_address_changed(tmp_
 
 @pytest.mark.integration
 async def test_a_new_log_names_the_voters_unless_they_are_configured(tmp_path: Path) -> None:
-    """Brokers that only know controller.quorum.bootstrap.servers find the controller in the log, and nowhere else."""
+    """Brokers configured with only controller.quorum.bootstrap.servers need the log's voters to find the controller."""
     cases: tuple[tuple[dict[str, Any], int], ...] = (({}, 1), (STATIC, 0), ({"release": "3.8"}, 0))
     for number, (options, level) in enumerate(cases):
         directory = tmp_path / str(number)
-        # What the log says stays.
+        # A restart keeps the kraft.version of the log.
         for again in (options, {"release": options.get("release", "3.9")}):
             async with trio.open_nursery() as nursery:
                 node = await serve_controller(nursery, data_directory=directory, **again)
@@ -151,7 +151,7 @@ async def test_snapshots_begin_with_the_voters(tmp_path: Path, monkeypatch: pyte
 
 
 def standalone(directory: Path, *voters: int) -> None:
-    """A directory as `kafka-storage format --standalone` (or --initial-controllers) leaves it."""
+    """Format `directory` for `voters`, as `kafka-storage format --standalone` or `--initial-controllers` does."""
     write_meta_properties(directory, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 1, RECORDED_DIRECTORY, version=1))
     record = VotersRecord(
         voters=[
@@ -262,7 +262,7 @@ async def test_a_running_static_quorum_is_upgraded_to_kraft_version_1(
 
 
 class KilledWriter(RecordedMetadata):
-    """Refuses every change."""
+    """A metadata writer that rejects every write, to simulate a controller that is killed before it appends."""
 
     def __init__(self) -> None:
         super().__init__(MetadataImage())

@@ -24,7 +24,7 @@ TOPIC = CreateTopicsRequestData(
 
 
 async def forward(client: Client, inner: Any, version: int, **changes: Any) -> tuple[ErrorCode, Any]:
-    """The Envelope's error and the inner response, None when there is none."""
+    """Send `inner` in an Envelope. Return the Envelope's error code and the inner response (None if absent)."""
     response = await client.ask(envelope(inner, version, **changes), 0)
     code = ErrorCode(response.error_code)
     if response.response_data is None:

@@ -1,4 +1,4 @@
-"""Events on stdout, the log on stderr: lines in order; a reader that stalls or closes them blocks nothing."""
+"""Tests of events on stdout and logs on stderr: lines stay in order, and a stalled or closed pipe blocks nothing."""
 
 from __future__ import annotations
 

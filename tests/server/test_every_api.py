@@ -1,4 +1,4 @@
-"""Every API in every version with random values: each request is answered, without an unexpected error."""
+"""Sends random requests in every API and version, and checks that they are handled without an unexpected error."""
 
 from __future__ import annotations
 

@@ -203,7 +203,7 @@ async def test_an_append_completes_waiting_fetches_in_limited_groups(nursery: tr
     async def ask(replica_id: int) -> None:
         request = fetch(node, end_offset, replica_state=ReplicaState(replica_id=replica_id), max_wait_ms=60_000)
         answer: Any = None
-        while answer is None or not partition(answer).records:  # the first answer has only the high watermark
+        while answer is None or not partition(answer).records:  # the first response has only the high watermark
             answer = await node.services.quorum.ask(request, 17, "CONTROLLER")
         answered.append(polls.count)
 

@@ -20,7 +20,7 @@ from tests.server.voters import join, start
 
 
 class Spoiled:
-    """An interceptor that changes the records in answers to a Fetch."""
+    """An interceptor that applies `spoil` to the records in Fetch responses. `times` counts the actual changes."""
 
     def __init__(self, spoil: Callable[[bytes], bytes]) -> None:
         self.times = 0

@@ -1,4 +1,4 @@
-"""A new node begins a cluster, joins one or refuses to start; a node with a log keeps the voters of that log."""
+"""Tests whether a new node bootstraps a cluster, joins one or fails, and that an existing log determines the voters."""
 
 import shutil
 import socket
@@ -92,7 +92,7 @@ class Run:
 
 @asynccontextmanager
 async def cluster(folder, addresses):
-    """Yield a function that starts a node as the command would."""
+    """Yield a function that starts a node in this process, given its id and `pykraft controller` arguments."""
 
     async def serve(run, config, settings):
         with run.scope:

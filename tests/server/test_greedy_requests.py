@@ -1,4 +1,4 @@
-"""Requests whose answers would be much larger than they are, or could not be sent."""
+"""Tests of small requests that could exhaust the controller's resources, for example with huge or unread responses."""
 
 from __future__ import annotations
 

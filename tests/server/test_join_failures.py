@@ -1,4 +1,4 @@
-"""Brokers that cannot join are reported, with the reason and what to do, once in a while and not at every attempt."""
+"""Tests that a broker that cannot join the cluster is reported, with the cause and a remedy, at a limited rate."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def read(refusals: JoinFailureReporter, node: int) -> None:
 async def test_a_broker_that_fetches_but_never_registers_is_reported(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    """This happens if the broker's controller.quorum.voters has a wrong node id. It may exit after one Fetch."""
+    """A wrong node id in a broker's controller.quorum.voters causes this. Such a broker may exit after one Fetch."""
 
     async def unregistered(nodes: frozenset[int]) -> frozenset[int]:
         return nodes - {6}
@@ -83,7 +83,7 @@ async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump
 async def test_a_broker_whose_registration_an_interceptor_drops_is_not_reported(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The broker has found the controller, so its controller.quorum.voters is correct."""
+    """Even a dropped registration shows that the broker's controller.quorum.voters points to this controller."""
     monkeypatch.setattr(module, "REGISTRATION_MS_MAX", 0)
 
     async def drop(message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:

@@ -1,4 +1,4 @@
-"""Under the launcher, a setting that the file omits has the default of Kafka's KafkaConfig."""
+"""Tests that unset properties get KafkaConfig's defaults when pykraft is launched in place of a Kafka controller."""
 
 from pathlib import Path
 

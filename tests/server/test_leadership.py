@@ -164,7 +164,7 @@ async def test_an_acl_that_an_open_transaction_removes_is_granted_after_its_abor
 
 @pytest.fixture
 def applied(monkeypatch):
-    """The number of records that the loader has applied in each step."""
+    """Return a list that collects the number of records in each of the image loader's `apply_values` calls."""
     counts, apply_values = [], image_loader.apply_values
 
     def counting(image, values, *rest):

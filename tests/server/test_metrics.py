@@ -58,7 +58,10 @@ async def get(address: str, path: str) -> tuple[int, str]:
 
 
 async def read(address: str) -> dict[tuple[str, str], float]:
-    """Scrape the metrics. Return the values by metric name and `request` or `current_state` label (or "")."""
+    """Scrape the metrics, and return their values keyed by (metric name, label value).
+
+    The label is `request` or `current_state`. For a metric with neither, the label value is the empty string.
+    """
     status, text = await get(address, "/metrics")
     assert status == 200
     return {
@@ -90,7 +93,7 @@ async def test_metrics_report_controller_gauges_and_request_counts(nursery: trio
 
 
 async def test_unsupported_request_versions_add_no_label_values(nursery: trio.Nursery, tmp_path: Path) -> None:
-    """ApiVersions is answered whatever its version."""
+    """ApiVersions gets a response in any version, so a client could otherwise create many `version` label values."""
     node, address = await measured(nursery, tmp_path)
     async with connected(node) as client:
         for version in range(50, 60):

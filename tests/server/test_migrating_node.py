@@ -45,7 +45,7 @@ HELLO = ApiVersionsRequestData(client_software_name="a", client_software_version
 
 
 class Port(FakeZooKeeperPort):
-    """A fake port with the other methods of KazooPort that the node calls."""
+    """A fake ZooKeeper client that replaces `KazooPort`, including its `run` and `first_connect` methods."""
 
     server: FakeZooKeeper
     refused: trio.Event
@@ -180,7 +180,7 @@ async def test_c14_only_broker_and_controller_registrations_change_in_pre_migrat
 async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
-    """KAFKA-15441: otherwise a copy that takes longer than a broker session would fence every broker."""
+    """KAFKA-15441: if heartbeats had to wait, a copy longer than the session timeout would fence every broker."""
     make(zookeeper, {
         "/controller_epoch": "3", "/brokers/ids/1": "{}", "/admin/delete_topics": None,
         "/brokers/topics/t": '{"version":3,"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[1]}}',
@@ -191,7 +191,7 @@ async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
     async with connected(node) as client:
         registered = await client.ask(registration(node, 1, is_migrating_zk_broker=True, features=levels(21, 21)))
         with trio.fail_after(60):
-            while not await node.writer.read(lambda image: image.in_transaction):  # noqa: ASYNC110  no event tells
+            while not await node.writer.read(lambda image: image.in_transaction):  # noqa: ASYNC110  no event to await
                 await trio.sleep(0.01)
         unfenced = await heartbeat(client, 1, registered.broker_epoch, node)
         assert (unfenced.error_code, unfenced.is_fenced) == (ErrorCode.NONE, False)
@@ -280,7 +280,7 @@ async def test_a_node_with_cluster_id_serves_while_zookeeper_has_none(
         port = zookeeper.connect()
         assert await get_data(port, "/migration") is None
         await put_cluster_id(zookeeper)
-        while await get_data(port, "/migration") is None:  # noqa: ASYNC110  no event tells
+        while await get_data(port, "/migration") is None:  # noqa: ASYNC110  no event to await
             await trio.sleep(0.01)
 
 

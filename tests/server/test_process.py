@@ -42,7 +42,7 @@ def as_node(running: Running) -> Node:
 
 
 async def create_until_gone(running: Running, prefix: str, acknowledged: list[str], kill_at: int) -> None:
-    """Create topics one after the other until the controller is gone; kill it when `kill_at` are acknowledged."""
+    """Create topics until the connection breaks, and kill the controller once `acknowledged` has `kill_at` names."""
     number = 0
     try:
         async with connected(running.ready["listener"]) as client:
@@ -154,7 +154,7 @@ def test_an_unread_stderr_does_not_block_the_controller(tmp_path: Path) -> None:
 
 
 def refused(caplog: pytest.LogCaptureFixture, directory: Path, *arguments: str) -> str:
-    """Run the command in this process; it has to exit with 2 and one line, which is returned."""
+    """Run `pykraft controller` in this process, assert exit code 2, and return its single CRITICAL log message."""
     caplog.clear()
     assert main(["controller", "--data", str(directory), *arguments]) == 2
     (record,) = [record for record in caplog.records if record.levelname == "CRITICAL"]

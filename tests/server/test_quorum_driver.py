@@ -44,7 +44,7 @@ class Nobody:
 
 
 async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> None:
-    """Otherwise the node could grant the unstored vote on a retry, and vote for another candidate after a restart."""
+    """If the node kept running, it could grant the unstored vote on a retry and vote differently after a restart."""
 
     def refuse(operation: DiskOperation, perform: Callable[[], None]) -> None:
         if operation.step is DiskStep.REPLACE:
@@ -78,7 +78,7 @@ async def test_a_vote_that_cannot_be_stored_ends_the_node(tmp_path: Path) -> Non
 
 
 class HeldFlush(Gate):
-    """Holds the report of an append until `release` is set."""
+    """A `Gate` that delays the notification that an append has been flushed until `release` is set."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -155,7 +155,10 @@ async def test_records_that_are_read_after_a_leader_change_are_not_sent(
 
 
 async def test_an_append_that_ends_after_a_leader_change_is_not_taken_for_committed(tmp_path: Path) -> None:
-    """The new leader has committed another record at that offset, and responds to a Fetch from before the append."""
+    """While the append is still being written, the new leader commits a different record at the same offset.
+
+    The node then receives the response to a Fetch that it sent before the append finished.
+    """
     is_writing, may_write, fetch_offsets = threading.Event(), threading.Event(), []
 
     def batch(epoch: int) -> bytes:

@@ -1,4 +1,4 @@
-"""A quorum of real servers commits whenever a majority can talk, and each leader's image is that of its log."""
+"""Tests that a quorum of real servers commits while a majority is connected, and that its images match the log."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
@@ -84,7 +84,7 @@ def a_deposed_leader_keeps_its_image(patch):
     ],
 )
 def test_the_simulation_detects_each_injected_bug(mistake, error, first_seed, tmp_path, monkeypatch):
-    """`first_seed` currently detects the bug. More seeds are tried, since code changes alter what each seed does."""
+    """`first_seed` is known to expose the bug. Later seeds are a fallback, as code changes alter what a seed does."""
     mistake(monkeypatch)
 
     def search():

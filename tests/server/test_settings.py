@@ -1,4 +1,4 @@
-"""Bind addresses that collide are reported by name."""
+"""Tests of the check that two options do not bind the same address and port."""
 
 import pytest
 

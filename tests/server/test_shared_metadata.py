@@ -36,7 +36,7 @@ def register(broker_id, epoch=5):
 
 
 class Cluster:
-    """Fake brokers that accept all requests, unless in `silent`.
+    """`BrokerChannels` connected to fake brokers, which respond to every request unless their id is in `silent`.
 
     `builders` lists the threads that built full metadata.
     """

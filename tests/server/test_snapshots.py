@@ -178,7 +178,7 @@ async def test_a_snapshot_is_abandoned_when_leadership_changes(tmp_path: Path, m
 
 
 async def test_a_snapshot_is_abandoned_when_a_takeover_drops_configs_from_the_image(tmp_path, nursery):
-    """The standby has applied the first record of its own epoch before it takes over, so the epoch stays the same."""
+    """The image's epoch does not reveal this takeover: the standby has already applied the new epoch's first record."""
     standby = Keeper(tmp_path / "standby")
     loader = ImageLoader(standby.log, Release(4, 4), [])
     await nursery.start(standby.writer.run)

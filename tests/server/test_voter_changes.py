@@ -201,7 +201,7 @@ async def test_a_voter_with_another_disk_takes_the_place_of_the_old_one(tmp_path
 async def test_add_raft_voter_responds_before_the_commit_if_ack_when_committed_is_false(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Kafka's auto-joining controllers need this, because they do not fetch while they wait for the response."""
+    """Kafka's auto-joining controllers need the early response, because they do not fetch while they wait for it."""
     monkeypatch.setattr(voter_changes, "announcement", lambda *_, **__: None)
     first = await start(nursery, tmp_path, 1, release="4.2", metadata_max_idle_interval_ms=0, **STEADY)
     options = {"controller_quorum_bootstrap_servers": first.address, "controller_quorum_auto_join_enable": True}

@@ -527,7 +527,10 @@ async def test_a_long_read_in_a_thread_does_not_block_other_reads(harness: Harne
 
 
 async def test_an_inline_operation_without_records_skips_the_queue(harness: Harness, nursery: trio.Nursery) -> None:
-    """An operation is still queued if it depends on uncommitted changes or has records, which are written once."""
+    """An operation is still queued if it depends on uncommitted changes or produces records.
+
+    An operation with records runs twice, inline and then from the queue, but its records are written only once.
+    """
     writer = await harness.start(nursery)
     calls: list[list[str]] = []
 
@@ -559,7 +562,7 @@ async def test_an_inline_operation_without_records_skips_the_queue(harness: Harn
 async def test_only_potentially_slow_operations_run_in_a_thread(
     harness: Harness, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The cluster counts as large here. An inline operation runs once, on the event loop."""
+    """A patched threshold makes the image count as large. Inline operations still run on the event loop."""
     monkeypatch.setattr(writer_module, "SMALL_IMAGE_PARTITIONS_MAX", -1)
     writer = await harness.start(nursery)
     ran: dict[str, list[threading.Thread]] = {"short": [], "long": []}

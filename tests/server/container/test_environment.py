@@ -33,7 +33,7 @@ SASL_SSL = BITNAMI | {
 
 @pytest.fixture
 def start(tmp_path):
-    """Return a function that configures a controller in an image whose root is tmp_path."""
+    """Return a function that builds a controller's config from container variables, with `tmp_path` as the root."""
     return lambda variables, *words: configure(
         parse(["controller", "--env", *words]), variables | {ROOT: str(tmp_path)}
     )
