@@ -66,7 +66,7 @@ def message(text, header="n,,"):
 
 
 def cases():
-    """Yield the name, the settings, the key set, the client's message and the principal."""
+    """Yield each test case as (name, listener settings, public keys, client message, expected principal or None)."""
     one = [public_key("ec")]
     for prefix in ("", LISTENER, OWN):
         settings = {prefix + AUDIENCE: "kafka, other", prefix + ISSUER: "me"}

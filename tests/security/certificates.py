@@ -14,7 +14,7 @@ from cryptography.x509 import load_pem_x509_certificate
 HOST = "127.0.0.1"
 LONG_AGO = datetime(2001, 1, 1, tzinfo=UTC)
 STORES = Path(__file__).parent / "stores"
-"""The directory of key stores that its make.sh has created with keytool. Their CA is not `authority()`."""
+"""The directory of key stores that stores/make.sh created with keytool. They use a different CA than `authority()`."""
 STORE_PASSWORD, KEY_PASSWORD = "store-secret", "key-secret"
 
 
@@ -32,7 +32,7 @@ def client_certificate(name: str, *, expired: bool = False) -> trustme.LeafCert:
 
 
 def key_file(folder: Path, *names: str) -> Path:
-    """A PEM file with a new private key and its certificate for `names`, as ssl.keystore.location takes it."""
+    """Write a PEM file for ssl.keystore.location with a new key and a certificate for `names`, and return its path."""
     path = folder / f"{'-'.join(names) or 'server'}.pem"
     authority().issue_cert(*(names or (HOST, "localhost"))).private_key_and_cert_chain_pem.write_to_path(path)
     return path
@@ -46,7 +46,7 @@ def trust_file(folder: Path) -> Path:
 
 
 def pkcs12_file(folder: Path, password: str) -> Path:
-    """A PKCS12 file with a new private key and its certificate for this machine."""
+    """Write a PKCS12 file with a new private key and a certificate for localhost, and return its path."""
     issued = authority().issue_cert(HOST, "localhost")
     certificate = load_pem_x509_certificate(issued.cert_chain_pems[0].bytes())
     key = load_pem_private_key(issued.private_key_pem.bytes(), None)

@@ -149,7 +149,8 @@ listener.name.internal.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.se
 def cp_ansible(folder, port):
     """Return a properties file in cp-ansible's style.
 
-    It has sorted keys, Confluent's settings, and JKS stores given twice, whose passwords come from a file.
+    It has sorted keys and Confluent's settings. Its JKS stores are configured both with and without the listener
+    prefix, and their passwords come from a file.
     """
     secrets = folder / "secrets.properties"
     secrets.write_text(properties_text({"store": STORE_PASSWORD, "key": KEY_PASSWORD, "node": "tu\\\\lip"}))

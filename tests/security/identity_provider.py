@@ -26,7 +26,7 @@ class IdentityProvider:
         self.url = keys.as_uri()
 
     def token(self, user: str, *, key_id: str = KEY_ID, **claims: Any) -> str:
-        """A token that holds for ten minutes, unless `claims` say otherwise."""
+        """Return a signed JWT for `user` that is valid for ten minutes. `claims` override the default claims."""
         now_s = int(time.time())
         content = {"sub": user, "aud": "kafka", "scope": "all", "iat": now_s, "exp": now_s + LIFETIME_S, **claims}
         return jwt.encode(content, self._key, ALGORITHM, {"kid": key_id})

@@ -12,7 +12,7 @@ ADMINS, ALICES = "secret-of-admin", "secret of alice, ü"
 
 
 def sasl(protocol: str = "SASL_PLAINTEXT", **settings: Any) -> dict[str, Any]:
-    """The settings of a listener that admin can log in to."""
+    """Return controller settings for a SASL listener on which the super user `admin` can log in with PLAIN."""
     return {
         "listener_security_protocol_map": f"CONTROLLER:{protocol}",
         "sasl_enabled_mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",

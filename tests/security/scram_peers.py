@@ -1,4 +1,4 @@
-"""A SCRAM server with one user, and a client by RFC 5802 whose messages a test can vary."""
+"""A SCRAM server with one user, and an RFC 5802 client whose messages a test can modify."""
 
 import hashlib
 import hmac
@@ -28,7 +28,10 @@ def server_of(mechanism, user, password, salt):
 
 
 def exchange(send, mechanism, password, header="n,,", bare="n=ann,r=abc", final="c=biws,r={}", proof_bytes=64):
-    """Authenticate through `send`, which returns the server's response. Return whether the server proved itself."""
+    """Run the client side of a SCRAM exchange, and return whether the server's final signature is valid.
+
+    `send` delivers a message to the server and returns the response.
+    """
     challenge = send(header + bare)
     fields = dict(each.split("=", 1) for each in challenge.split(","))
     client, stored, server = _keys(mechanism, password, b64decode(fields["s"]))
@@ -56,4 +59,4 @@ VARIATIONS = [
     ({"proof_bytes": 5}, False),
     ({"proof_bytes": 0}, False),
 ]
-"""Arguments of `exchange` for the user ann, and whether Kafka accepts the client."""
+"""Variants of the user ann's SCRAM messages, as (keyword arguments for `exchange`, whether Kafka accepts them)."""

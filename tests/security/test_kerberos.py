@@ -41,7 +41,7 @@ def with_cache(cache):
 
 
 def authenticate(kdc, security, *, host="localhost", service="kafka", offer=b"\x01\0\0\0"):
-    """Play the server of RFC 4752, and return the client's principal without its realm."""
+    """Act as the server in a SASL GSSAPI handshake (RFC 4752), and return the client's principal without its realm."""
     import gssapi
 
     keytab = {"keytab": str(kdc.directory / f"{service}_localhost.keytab")}

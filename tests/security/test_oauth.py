@@ -71,7 +71,7 @@ async def test_an_unreadable_key_set_leaves_the_current_keys_in_place(
 
 @pytest.mark.integration
 def test_tokens_are_validated_as_in_kafka(tmp_path):
-    """tests/with_kafka/oracle/test_security.py holds Kafka to the same cases."""
+    """tests/with_kafka/oracle/test_security.py runs the same cases against Kafka."""
     for name, settings, keys, text, principal in bearer_cases.cases():
         assert principal_of(bearer_cases.listener_settings(tmp_path, settings, keys), text) == principal, name
 
@@ -109,7 +109,10 @@ def test_the_allow_unverified_settings_control_the_audience_and_issuer_checks(tm
 
 @contextmanager
 def https_provider(name):
-    """Serve one key with a certificate for `name`. /busy fails once, and /moved redirects to HTTP. Yield the URL."""
+    """Run an HTTPS server that serves a JWKS with one key, and yield its URL.
+
+    The server's certificate is for the host `name`. /busy returns 503 once, and /moved redirects to plain HTTP.
+    """
     busy = [503]
 
     class Handler(BaseHTTPRequestHandler):

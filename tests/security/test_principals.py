@@ -1,4 +1,7 @@
-"""Mapping rules are Java's regular expressions. tests/with_kafka/oracle compares generated ones with Java's engine."""
+"""Tests of principal mapping rules, which use Java's regex syntax.
+
+tests/with_kafka/oracle compares the results for generated rules with those of Java's regex engine.
+"""
 
 import pytest
 

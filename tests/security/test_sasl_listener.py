@@ -112,7 +112,7 @@ async def test_each_mechanism_gives_its_users_their_rights(
 async def test_a_failed_login_is_explained_in_the_log_but_not_to_the_client(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture, settings: dict[str, str], told: str, reason: str
 ) -> None:
-    """The client's error gives no hint for guessing. The controller's log has the reason, but no password."""
+    """The client cannot tell a wrong user from a wrong password. The log has the reason, but no password."""
     caplog.set_level(logging.DEBUG)
     node = await serve_controller(nursery, **sasl())
     await add_alice(node)

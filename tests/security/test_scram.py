@@ -1,4 +1,4 @@
-"""SCRAM as Kafka has it. tests/with_kafka/oracle/test_security.py runs Kafka's classes against the same cases."""
+"""Tests that SCRAM behaves as in Kafka. tests/with_kafka/oracle/test_security.py runs the same cases against Kafka."""
 
 import pytest
 

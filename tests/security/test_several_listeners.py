@@ -1,4 +1,4 @@
-"""A controller with two listeners: brokers have TLS, and an administrator on the machine a plaintext port."""
+"""Tests of a controller with two listeners: TLS for brokers, and plaintext for a local administrator."""
 
 from __future__ import annotations
 

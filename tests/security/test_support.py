@@ -1,4 +1,4 @@
-"""The table of security settings is complete, and says what the code does."""
+"""Tests that the table of supported and unsupported security settings is complete and matches the code's behavior."""
 
 import pytest
 

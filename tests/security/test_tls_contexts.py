@@ -31,7 +31,10 @@ def view(settings):
 
 
 def handshake(server, client=None):
-    """Return the server's side of a connection. `client` is a context or settings; by default the server's."""
+    """Run a TLS handshake in memory with the settings `server`, and return the server's `SSLObject`.
+
+    `client` is an `SSLContext` or a dict of settings. By default the client uses the server's settings.
+    """
     if not isinstance(client, ssl.SSLContext):
         client = client_context(view(client or server))
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()

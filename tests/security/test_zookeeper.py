@@ -48,7 +48,7 @@ def test_the_digest_login_is_read_from_the_client_section_of_the_jaas_file(login
 
 @pytest.mark.parametrize("sets_acl", [True, False])
 def test_a_command_passes_zookeeper_set_acl_to_its_connection(monkeypatch: pytest.MonkeyPatch, sets_acl: bool) -> None:
-    """The znodes need ACLs, because the agents of a migration restart nodes when a znode says so."""
+    """The znodes that commands create need ACLs, because their content can make migration agents restart nodes."""
     used: list[ZooKeeperConfig] = []
     monkeypatch.setattr(kazoo_port, "open_zookeeper", lambda config, on_slow: used.append(config))
     survey.zookeeper("zk:2181", ZooKeeperSecurity(sets_acl=sets_acl))
