@@ -1,4 +1,4 @@
-"""A browser for the tests of the pages, which fails them when a page reports an error."""
+"""Browser fixtures for the web UI tests. A test fails if a page has a JavaScript or console error."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ Serve: TypeAlias = Callable[..., str]
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """Headless Chromium. It ends with the module, since Playwright's event loop keeps other tests from running one."""
+    """Yield a headless Chromium.
+
+    The fixture is module-scoped because other tests cannot start an event loop while Playwright's is running.
+    """
     if browser_path() is None:
         pytest.skip("there is no Chromium: tools/setup installs it, or apt-get install chromium")
     with sync_playwright() as playwright:
@@ -42,7 +45,10 @@ def serve() -> Iterator[Serve]:
 
 @pytest.fixture
 def open_page(browser: Browser, serve: Serve) -> Iterator[Open]:
-    """Opens a link. Arguments are those of a browser's context, such as `viewport`."""
+    """Yield a function that opens a URL in a new browser context, with context options such as `viewport`.
+
+    The test fails at teardown if a page had a JavaScript or console error.
+    """
     errors: list[str] = []
     with ExitStack() as stack:
 

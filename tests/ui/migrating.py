@@ -1,4 +1,4 @@
-"""A cluster in dual write, and somebody who writes to its ZooKeeper."""
+"""Helpers for UI tests that start a cluster in dual-write mode and modify its znodes directly."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.zookeeper.fixture_trees import texts
 
 
 def write(cluster: MigratingCluster, path: str, text: str) -> None:
-    """Change ZooKeeper behind the controller's back."""
+    """Set the data of the znode at `path` directly, bypassing the controller."""
     assert isinstance(cluster.zookeeper, FakeZooKeeper)
     results = cluster.zookeeper.tree.multi([SetData(path, text.encode(), ANY_VERSION)], 0, ())
     assert failed_index(results) is None
@@ -30,7 +30,7 @@ def in_dual_write() -> Iterator[MigratingCluster]:
 
 @contextmanager
 def migration_page() -> Iterator[str]:
-    """The link to a controller's page; a config of a topic differs in ZooKeeper."""
+    """Yield the UI URL of a dual-write controller whose log differs from ZooKeeper in one topic's config."""
     with in_dual_write() as cluster:
         for name in ("orders", "payments"):
             cluster.create(name)

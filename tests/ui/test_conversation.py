@@ -82,7 +82,7 @@ def shown(requests, **query):
 
 
 def rows(html):
-    """The mark and the API of each row."""
+    """Return (prefix symbol, API name) for each row in the HTML of the request list."""
     return re.findall(r'class="api" title="\w+"><span class="quiet">(.)</span> (\w+)', html)
 
 

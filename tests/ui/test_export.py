@@ -1,4 +1,4 @@
-"""A page in a file, as a colleague without pykraft opens it."""
+"""Tests of UI pages that are exported to a standalone HTML file, which a browser can open without pykraft."""
 
 from __future__ import annotations
 

@@ -93,7 +93,7 @@ def page(controller: Controller, open_page: Open) -> Iterator[Page]:
 
 
 def field(page: Page, name: str) -> str:
-    """The value of a field of the chosen request."""
+    """Return the value that the UI shows for the field `name` of the selected request."""
     row = page.locator(".fields tr", has=page.get_by_role("rowheader", name=name, exact=True)).first
     return row.locator("td").first.inner_text()
 

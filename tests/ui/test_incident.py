@@ -1,4 +1,4 @@
-"""The cluster's page in an incident."""
+"""Tests of how the UI's cluster page presents an incident, such as offline partitions or fenced brokers."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""The pages of a running controller, and who may see them."""
+"""Tests of a running controller's web UI and its access control."""
 
 from __future__ import annotations
 
