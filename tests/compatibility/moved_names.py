@@ -1,6 +1,6 @@
-"""A pytest plugin that gives the last release's tests the internal names that have been renamed since.
+"""A pytest plugin that adds aliases for renamed internal names, so that the last release's tests can import them.
 
-It imports late, since pytest has to load pykraft's own plugin before the package.
+pykraft is imported only when the session starts, because pytest must load pykraft's own plugin before the package.
 """
 
 import sys
@@ -37,7 +37,7 @@ RENAMED = {
     "pykraft.ui.beside": "pykraft.ui.page_process",
     "pykraft.ui.beside:dealt_with": "pykraft.ui.page_process:completed_requests",
 }
-"""Today's name for each former one, as `MODULE` or `MODULE:NAME`."""
+"""Maps each former internal name to its current name. Both have the form `MODULE` or `MODULE:NAME`."""
 
 
 def pytest_sessionstart():

@@ -1,4 +1,4 @@
-"""A pytest plugin for the tests of a release: it skips those in the release's list in left_out/."""
+"""A pytest plugin that skips the tests of an earlier release that are listed in that release's file in left_out/."""
 
 from pathlib import Path
 

@@ -60,7 +60,7 @@ every_release = since("0.1.0")
 
 @pytest.fixture
 def stored(request, tmp_path):
-    """A copy of the samples of one release."""
+    """Return a temporary copy of the sample files that one earlier release wrote."""
     return Path(shutil.copytree(DATA / "released" / request.param, tmp_path / "stored"))
 
 
@@ -331,7 +331,7 @@ def test_a_stored_endpoint_conformance_report_loads_without_loss(stored):
 @pytest.mark.integration
 @since("0.4.0")
 def test_stored_known_failures_of_an_endpoint_still_apply(stored):
-    """Without the known failures the same run exits with 1, as the listing of the public API records."""
+    """Without --known-failures, this conformance run exits with 1. The public API listing records that exit code."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
 

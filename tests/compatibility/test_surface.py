@@ -1,4 +1,4 @@
-"""Today's public surface includes that of every release. The listings are in released/, one directory a release."""
+"""Tests that the current public API includes that of every release, as listed in its directory under released/."""
 
 import re
 import subprocess
@@ -30,7 +30,7 @@ MOVED_FIELDS = {
     "messages.txn_offset_commit_response.TxnOffsetCommitResponseTopic",
     "messages.write_share_group_state_request.PartitionData",
 }
-"""The classes whose fields are in another order in 9c3c5b1 than in f04b79b. The order of 9c3c5b1 stays."""
+"""Message classes whose field order changed between the releases f04b79b and 9c3c5b1. The later order is kept."""
 
 NO_BREAKS = {
     # Both arguments were internal objects, so only `controller()` could call it.
@@ -39,12 +39,15 @@ NO_BREAKS = {
     "pykraft log bisect",
     "pykraft log bisect #2",
 }
-"""Entries that differ from release f04b79b in a way that no program can notice."""
+"""Public API entries that differ from release f04b79b in a way that cannot break a user's program."""
 
 NOW_NONE = dict.fromkeys(
     ["pykraft.testing.cluster", "pykraft.testing.async_cluster"], ("brokers=3", "release='3.9-IV0'")
 ) | {"pykraft.testing.kafka_migration": ("brokers=2",)}
-"""Released default values that are now spelled None, so that a function can detect whether the caller gave them."""
+"""By function, the released parameter defaults that are None in the current signature.
+
+None stands for the same value, but lets the function detect whether the caller passed the argument.
+"""
 
 
 @pytest.mark.integration
@@ -95,6 +98,6 @@ def test_every_release_has_api_listings_and_stored_samples(directory):
 
 
 def test_every_finding_code_that_users_can_accept_is_used_by_a_check():
-    """An unused code could mean that a check has moved to a new one, which the public API listing would not show."""
+    """An unused finding code may mean that a check switched codes, a break that the public API listing cannot show."""
     paths = [path for package in ("migration_tools", "rehearsal") for path in ROOT.glob(f"pykraft/{package}/**/*.py")]
     assert {name for path in paths for name in re.findall(r"\bCode\.(\w+)", path.read_text())} == {*Code.__members__}

@@ -1,4 +1,4 @@
-"""`tools/test upgrade` finds a known break, and every release has frozen tests."""
+"""Tests that `tools/test upgrade` detects a known breaking change, and that every release has its tests in frozen/."""
 
 import re
 import subprocess

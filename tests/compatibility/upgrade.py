@@ -28,7 +28,11 @@ PLUGIN_FILES = "tests/compatibility/moved_names.py", "tests/compatibility/skip_l
 
 
 def assemble(directory, release, package_commit):
-    """Write the files of a release, with the package of a commit or else of this checkout, and with frozen tests."""
+    """Unpack `release` into `directory`, replacing its pykraft package with the version under test.
+
+    The package comes from `package_commit`, or from this checkout if that is None. The tests in frozen/, the pytest
+    plugins and the list of excluded tests are copied too.
+    """
     unpack(release.commit, directory, ".", ":!pykraft")
     if package_commit is None:
         shutil.copytree(ROOT / "pykraft", directory / "pykraft", ignore=shutil.ignore_patterns("__pycache__"))
@@ -47,7 +51,7 @@ def assemble(directory, release, package_commit):
 
 
 def count_tests(report):
-    """Return the numbers of tests that have run, were skipped and were left out, from pytest's JUnit report."""
+    """Return the (run, skipped, excluded) test counts of a JUnit report. Excluded tests are those in left_out/."""
     cases = ET.parse(report).findall(".//testcase") if report.exists() else []
     reasons = [skip.get("message", "") for case in cases for skip in case.findall("skipped")]
     left_out = sum(reason.startswith(LEFT_OUT_PREFIX) for reason in reasons)
