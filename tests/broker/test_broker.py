@@ -99,7 +99,7 @@ def test_a_broker_that_fetches_gets_the_whole_log() -> None:
 
 
 @pytest.mark.integration
-def test_a_silent_broker_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_broker_that_stops_sending_heartbeats_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maintenance, "FENCING_CHECK_INTERVAL_MS_MAX", 10)
     with pykraft.testing.controller(broker_session_timeout_ms=500) as controller:
         broker = SimulatedBroker(0, controller.cluster_id, address(controller.address))
@@ -154,7 +154,7 @@ def test_a_broker_with_a_wrong_cluster_id_fails_with_inconsistent_cluster_id() -
             until(lambda: broker.failure is not None, "the broker has failed")
 
 
-def test_requests_to_zookeeper_brokers_are_applied() -> None:
+def test_a_zookeeper_mode_broker_applies_leader_and_isr_update_metadata_and_stop_replica() -> None:
     broker = SimulatedBroker(1, "cluster", ("127.0.0.1", 9), kind="zookeeper")
     states = [LeaderAndIsrPartitionState(partition_index=each, leader=1, isr=[1]) for each in (0, 1)]
     topic = LeaderAndIsrTopicState(topic_name="orders", topic_id=b"0123456789abcdef", partition_states=states)

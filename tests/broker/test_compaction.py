@@ -106,13 +106,13 @@ def test_a_record_within_min_compaction_lag_is_kept_and_replaces_no_older_record
 
 
 @pytest.mark.parametrize(("commits", "kept"), [(True, [(1, 1), (2, 1)]), (False, [(0, 1), (1, 0), (2, 1)])])
-def test_compaction_lets_only_committed_records_replace_others_and_keeps_a_producers_last_batch(commits, kept):
+def test_a_transactional_record_replaces_an_older_one_in_compaction_only_if_committed(commits, kept):
     log = log_of("a")
     assert compacted(log, 100, keyed(b"a", producer=(4, 0))) == [(0, 1), (1, 1)]
     assert compacted(log, 100, encode_marker(Marker(4, 0, commits, 0), 1)) == compacted(log, 999) == kept
 
 
-def test_compaction_removes_a_transaction_marker_after_its_records_but_keeps_the_last_ones_header():
+def test_compaction_removes_expired_markers_but_keeps_a_producers_last_as_an_empty_batch():
     log, markers = log_of(""), [encode_marker(Marker(4, epoch, False, 0), 1) for epoch in (0, 1)]
     assert compacted(log, 100, keyed(b"a", producer=(4, 0)), *markers, keyed(b"b")) == [(1, 1), (2, 1), (3, 1)]
     assert compacted(log, 200) == compacted(log, 209) == [(1, 1), (2, 0), (3, 1)]
@@ -138,7 +138,7 @@ def test_compacted_segments_are_merged_up_to_segment_bytes():
 
 
 @pytest.mark.parametrize("codec", Compression)
-def test_a_cleaned_batch_keeps_its_codec_and_an_empty_one_has_none(codec):
+def test_a_compacted_batch_keeps_its_compression_codec_unless_it_becomes_empty(codec):
     log, body = log_of(""), compress(codec, record(0, b"v", b"a") + record(1, None, b"a", 5))
     compacted(log, 100, batch_of(body, 2, 50, attributes=codec))
     [header] = log.headers(0, 2)

@@ -120,7 +120,7 @@ class Driver:
 
 @pytest.mark.parametrize("release", [each for each in RELEASES if each.has_new_group_coordinator], ids=str)
 @pytest.mark.parametrize("seed", range(4))
-def test_no_partition_has_two_readers_and_the_group_settles(release, seed):
+def test_a_partition_never_has_two_owners_and_the_group_stabilizes_after_random_faults(release, seed):
     """The random steps include lost responses, failed writes, coordinator failovers, and member and topic changes."""
     rng, driver = Random(seed), Driver(release, assignment_interval_ms=str(1000 * release.batches_assignments))
     driver.beat("m0")
@@ -150,7 +150,7 @@ def test_no_partition_has_two_readers_and_the_group_settles(release, seed):
     assert (driver.group.phase, sum(map(len, driver.owned.values()))) == (Phase.STABLE, sum(sizes))
 
 
-def test_a_member_is_removed_when_its_session_ends_also_after_a_static_leave():
+def test_the_session_timeout_removes_silent_members_and_static_members_that_left_temporarily():
     driver = Driver()
     driver.beat("silent")
     driver.wait(1)

@@ -109,7 +109,7 @@ def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(alone, min_bytes, wri
     assert (session.is_ready, bool(woken), session.presence.is_waiting) == (True, writes > 0, writes == 0)
 
 
-def test_an_unknown_partition_is_listed_last_and_completes_a_followers_fetch_but_not_a_consumers(alone):
+def test_an_unknown_partition_ends_the_fetch_wait_for_a_follower_but_not_for_a_consumer(alone):
     assert [Client(alone, each).begin({9: 0, 0: 0}).is_ready for each in (CONSUMER, FOLLOWER)] == [False, True]
     assert Client(alone).begin({9: 0}).is_ready
     results = [(each.partition_index, each.high_watermark) for each in Client(alone).fetch({9: 0, 1: 5, 0: 0})]
@@ -216,7 +216,7 @@ def test_a_snapshot_of_a_sessions_partitions_is_unaffected_by_later_requests_and
 
 
 @pytest.mark.parametrize(("fetcher", "counts"), [(FOLLOWER, True), (CONSUMER, False)])
-def test_only_what_followers_read_counts_against_the_leaders_throttle(alone, fetcher, counts):
+def test_follower_fetches_count_against_the_leader_throttle_but_consumer_fetches_do_not(alone, fetcher, counts):
     alone.apply(
         ConfigRecord(ResourceType.BROKER, "1", "leader.replication.throttled.rate", "50"),
         ConfigRecord(ResourceType.TOPIC, "t", "leader.replication.throttled.replicas", "*"),
@@ -276,7 +276,7 @@ def test_a_fetch_response_has_one_entry_per_topic(alone, version, topics):
     assert [each.topic or each.topic_id for each in fetch_response(0, session.finish(0)).responses] == topics
 
 
-def test_unchanged_partitions_are_returned_on_request_and_reauthorized_when_access_changes(alone):
+def test_unchanged_partitions_appear_in_full_responses_and_are_reauthorized_when_access_changes(alone):
     session, checked = session_of(alone, CONSUMER, "t"), []
     assert [errors_of(session), errors_of(session), errors_of(session, is_complete=True)] == [["NONE"], [], ["NONE"]]
     for access in (None, "changed", "changed"):
@@ -329,7 +329,7 @@ def test_a_restarted_follower_replaces_only_its_own_session(alone):
     assert list(cache.sessions) == [each.id for each in clients[1:]]
 
 
-def test_a_topic_with_the_producers_compression_is_served_to_old_consumers(alone):
+def test_a_topic_with_compression_type_producer_can_be_fetched_with_version_9(alone):
     write(alone[0])
     assert sizes(Client(alone, Fetcher(9)).fetch({0: 0})) == [(0, SIZE)]
 
@@ -353,7 +353,7 @@ def test_a_higher_log_start_offset_completes_a_followers_fetch_but_not_a_consume
 
 
 @pytest.mark.parametrize("follower_id", [-1, 0, 2])
-def test_the_throttle_counts_the_response_and_the_records_of_each_follower(alone, follower_id):
+def test_the_leader_throttle_counts_response_overhead_and_throttled_records_sent_to_followers(alone, follower_id):
     write(alone[0]), write(alone[1])
     alone[0].is_leader_throttled = True
     Client(alone, Fetcher(12, follower_id)).fetch({0: 0, 1: 0})
@@ -418,12 +418,12 @@ def test_a_consumer_beyond_the_high_watermark_waits_and_gets_nothing():
     assert (sizes(consumer.fetch({0: 1})), consumer.session.is_ready) == ([(0, 0)], False)
 
 
-def test_fetch_version_5_gets_offset_out_of_range_unchanged(alone):
+def test_a_version_5_fetch_beyond_the_log_end_gets_offset_out_of_range(alone):
     assert error_name(Client(alone, Fetcher(5)).fetch({0: 9})[0].error_code) == "OFFSET_OUT_OF_RANGE"
 
 
 @pytest.mark.parametrize("partitions", [1, 2, 3, 27])
-def test_a_sessions_request_history_is_merged_at_100_entries_plus_two_per_partition(alone, partitions):
+def test_a_fetch_session_merges_its_request_history_when_the_history_exceeds_its_size_limit(alone, partitions):
     consumer, everything = Client(alone), dict.fromkeys(range(partitions), 0)
     consumer.begin(everything)
     lengths = [consumer.begin({0: 0}).content.length for _ in range(200)]

@@ -117,7 +117,7 @@ def test_a_member_without_heartbeats_expires_unless_it_is_waiting_in_join_group(
     assert (driver.group.state, driver.group.deadline_s) == (EMPTY, math.inf)
 
 
-def test_a_static_member_outlasts_a_rebalance_that_it_does_not_join():
+def test_a_static_member_stays_in_the_group_even_if_it_misses_a_rebalance():
     driver = Driver(delay_s=1)
     (static, dynamic), _ = driver.make_stable("one", None)
     waiting = driver.join(dynamic, protocols=("range", "sticky"))

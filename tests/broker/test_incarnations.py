@@ -82,7 +82,7 @@ def test_a_restart_does_not_erase_an_unreported_failure(caplog):
     assert not broker.fenced
 
 
-def test_a_broker_that_cannot_start_says_why():
+def test_starting_a_broker_twice_or_on_a_busy_port_raises_an_error_with_the_reason():
     with controller() as c, socket.create_server(("127.0.0.1", 0)) as taken:
         with pytest.raises(SimulatedBrokerError, match="in use"), running([broker_of(c, port=taken.getsockname()[1])]):
             pass

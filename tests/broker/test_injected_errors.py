@@ -127,7 +127,7 @@ def test_an_injected_error_affects_only_the_partition_that_the_rule_selects(clie
     assert errors(*names) == [0, 0, 0, E.UNKNOWN_TOPIC_OR_PARTITION]
 
 
-def test_a_topic_is_selected_by_name_where_requests_have_its_id(client):
+def test_a_fault_rule_for_a_topic_name_matches_requests_that_use_the_topic_id(client):
     topic, mark = client.topic(), client.c.mark()
     request = produce_request("", batch(b"a"))
     request.topic_data[0].topic_id = client.c.read(lambda image: image.topics_by_name[topic].id)
@@ -165,7 +165,7 @@ def test_an_error_that_kafka_never_returns_gets_a_warning(client, caplog):
     assert ["never returns NOT_COORDINATOR" in each for each in caplog.messages] == [True]
 
 
-def test_a_topic_or_partition_filter_that_a_rule_cannot_apply_is_refused(client):
+def test_a_fault_rule_with_an_inapplicable_topic_or_partition_filter_raises_fault_error(client):
     for api, options in (
         ("Produce", {"partition": 0}),
         ("JoinGroup", {"topic": "t"}),

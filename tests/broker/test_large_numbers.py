@@ -119,7 +119,7 @@ def test_duplicate_batches_are_detected_with_large_sequence_numbers():
 
 
 @pytest.mark.parametrize(("epoch", "is_current"), [(0, False), (1, True), (2, False)])
-def test_a_pending_transaction_verification_survives_only_the_marker_that_began_its_epoch(epoch, is_current):
+def test_a_marker_invalidates_a_pending_transaction_verification_unless_their_epochs_match(epoch, is_current):
     log = log_of(data(0))
     for sequence in (7, 5):
         waiting = log.producers.begin_verification(large(4), large(epoch), sequence, bumps_epoch=True)
@@ -182,7 +182,7 @@ def test_a_compressed_batch_with_300_consecutive_offsets_is_valid():
     assert error_of(validate, given, LogConfig(), "t-0", 5) is None
 
 
-def test_the_committed_records_are_counted_from_any_offset_between_aborted_transactions():
+def test_count_committed_skips_aborted_and_open_transactions_from_any_start_offset():
     abort, commit = (encode_marker(Marker(large(4), large(0), each, 0), 1) for each in (False, True))
     log = log_of(data(0), abort, data(1, 2), commit, data(3), abort, data(4), commit, data(5))
     assert [count_committed(log, START + each) for each in range(12)] == [3, 3, 3, 2, 1, 1, 1, 1, 0, 0, 0, 0]

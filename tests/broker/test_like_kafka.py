@@ -64,7 +64,7 @@ def test_only_kafka_3_refuses_zstd_to_old_consumers(release, errors):
         assert fetch(broker, "t", version=10).error_code == 0
 
 
-def test_a_broker_without_a_replica_refuses_to_delete_internal_records():
+def test_delete_records_on_an_internal_topic_gets_invalid_topic_even_from_a_non_replica():
     with serving(2) as brokers:
         brokers.create_topic("__consumer_offsets", replicas=(2,))
         wanted = [{"name": "__consumer_offsets", "partitions": [{"partition_index": each} for each in (0, 1)]}]

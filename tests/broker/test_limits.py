@@ -69,7 +69,7 @@ def test_a_topic_config_overrides_dynamic_and_static_broker_configs_at_once():
 
 
 @pytest.mark.integration
-def test_acls_decide_who_writes_reads_and_deletes():
+def test_produce_fetch_and_delete_records_each_require_their_topic_acl():
     def allow(operation):
         change(cluster, CreateAclsRequestData([AclCreation(2, "t", 3, "User:ANONYMOUS", "*", operation, 3)]))
         results = list_offset(cluster, "t", -1), produce(cluster, "t", batch(b"a")), fetch(cluster, "t")

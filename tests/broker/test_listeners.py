@@ -117,7 +117,7 @@ def test_after_sasl_handshake_version_0_sasl_messages_have_no_request_header(c):
         assert len(client.metadata().brokers) == 2
 
 
-def test_a_rule_rejects_an_authentication_and_the_journal_has_no_password(c):
+def test_a_fault_rule_can_fail_sasl_authentication_and_recorded_requests_omit_the_password(c):
     mark = c.mark()
     c.on("SaslAuthenticate", error="SASL_AUTHENTICATION_FAILED")
     with Client(c) as first, Client(c) as second:
@@ -147,7 +147,7 @@ def test_the_expire_sessions_fault_limits_sasl_sessions_only_while_it_is_active(
         assert after.log_in().session_lifetime_ms == 0
 
 
-def test_sessions_expire_on_demand_unless_the_client_authenticates_again(c):
+def test_expire_sessions_disconnects_sasl_clients_that_do_not_reauthenticate(c):
     with Client(c, broker=2) as late, Client(c, broker=2) as punctual, Client(c, "PLAINTEXT", 2) as plain:
         assert [each.log_in().session_lifetime_ms for each in (late, punctual)] == [0, 0]
         plain.metadata()
@@ -198,7 +198,7 @@ def test_a_producer_whose_quota_is_almost_zero_gets_the_longest_throttle_time():
         assert client.produce("t").throttle_time_ms == 2**31 - 1
 
 
-def test_connections_above_the_rate_of_their_address_are_closed_but_not_those_of_brokers():
+def test_the_per_ip_connection_rate_quota_closes_client_connections_but_exempts_brokers():
     def is_served():
         with Client(c, "PLAINTEXT") as client:
             try:
@@ -250,7 +250,7 @@ def test_brokers_replicate_through_a_secured_listener_also_after_a_restart(secur
         c.wait(lambda image: len(image.topics_by_name["t"].partitions[0].isr) == 2, WAIT_S)
 
 
-def test_a_follower_authenticates_again_on_its_connection():
+def test_a_follower_reauthenticates_its_sasl_connection_to_the_leader():
     with cluster(
         2,
         listeners="SASL_PLAINTEXT://:0",
@@ -286,7 +286,7 @@ def test_a_restarted_broker_keeps_its_ports_and_an_added_broker_gets_all_listene
             assert client.log_in().error_code == 0
 
 
-def test_with_a_validator_oauthbearer_takes_only_signed_tokens(tmp_path):
+def test_oauthbearer_rejects_unsigned_tokens_if_a_jwks_validator_is_configured(tmp_path):
     given = bearer_cases.listener_settings(tmp_path, {}, [bearer_cases.public_key("ec")])
     settings = {key.replace(".controller.", ".sasl_plaintext."): value for key, value in given.items()}
     with cluster(1, listeners="SASL_PLAINTEXT://:0", **settings, **PATIENT) as c:

@@ -128,13 +128,13 @@ def test_a_batch_exactly_at_the_size_or_timestamp_limits_is_accepted(second_offs
 @pytest.mark.parametrize(
     ("attributes", "has_log_append_time", "deltas_ms"), [(0, False, [0, 300]), (0x08, False, [0, 0]), (0, True, [7, 7])]
 )
-def test_a_batch_that_is_compressed_anew_gets_consecutive_offsets(attributes, has_log_append_time, deltas_ms):
+def test_a_recompressed_batch_gets_consecutive_offsets(attributes, has_log_append_time, deltas_ms):
     config = LogConfig(has_log_append_time=has_log_append_time, **TO_GZIP)
     stored = decode_records(validate(batch(WITH_GAP, 2, attributes, producer=(0, 0, 0)), config, "t-0", NOW_MS + 7))
     assert stored == [(0, NOW_MS + deltas_ms[0], None, b"a"), (1, NOW_MS + deltas_ms[1], None, b"b")]
 
 
-def test_a_produce_request_has_exactly_one_whole_batch_of_format_2():
+def test_produced_records_must_contain_exactly_one_complete_batch_with_magic_2():
     one, zstd = batch(TWO, 2, 0x10), batch(TWO, 2, 4)
     for cut in range(len(one)):
         assert [only_batch(one + one[:cut], 7)] == list(split_batches(one + one[:cut])) == [one]
@@ -200,7 +200,7 @@ def test_concatenated_gzip_members_are_limited_in_total_size_and_in_number(monke
     assert errors == [None, "MESSAGE_TOO_LARGE", "MESSAGE_TOO_LARGE", None]
 
 
-def test_snappy_is_framed_in_blocks_of_32_kib_as_javas():
+def test_snappy_compression_uses_javas_framing_with_32_kib_blocks():
     data, sizes = compression.compress(Compression.SNAPPY, bytes(70_000)), []
     header, rest = data[:16], data[16:]
     while rest:
@@ -257,7 +257,7 @@ def test_renumbering_records_handles_offset_and_timestamp_varints_of_any_length(
         (-(2**63) + 1, [-9], 2**63 - 8),
     ],
 )
-def test_timestamps_are_added_as_in_java_and_the_largest_is_at_least_minus_1(base_ms, deltas_ms, largest_ms):
+def test_timestamp_deltas_overflow_as_in_java_and_max_timestamp_is_at_least_minus_1(base_ms, deltas_ms, largest_ms):
     records = b"".join(record(at, b"v", delta_ms=each) for at, each in enumerate(deltas_ms))
     stored = validate(batch_of(records, len(deltas_ms), base_ms), LogConfig(), "t-0", NOW_MS)
     assert read_header(stored).max_timestamp_ms == largest_ms
@@ -318,7 +318,7 @@ def test_other_attribute_bits_are_not_mistaken_for_the_log_append_time_flag(attr
 
 
 @pytest.mark.parametrize("delta_ms", [-(2**31) + 1, -300, 300, 2**31 - 1])
-def test_the_fast_record_scan_reports_only_timestamps_that_a_record_has(delta_ms):
+def test_the_fast_record_scan_returns_a_records_exact_timestamp_delta_or_no_result(delta_ms):
     assert summarize(record(0, b"v", delta_ms=delta_ms), 1) in (None, (delta_ms, delta_ms, True))
 
 
@@ -344,7 +344,7 @@ def test_a_batch_that_decompresses_to_over_256_mib_gets_message_too_large():
 @pytest.mark.parametrize("codec", Compression)
 @pytest.mark.parametrize("target", Compression)
 @pytest.mark.parametrize("attributes", [0, 0x40])
-def test_records_without_a_producer_are_readable_in_the_topics_codec(codec, target, attributes):
+def test_converting_a_non_idempotent_batch_to_the_topics_codec_preserves_its_records(codec, target, attributes):
     data = batch(compression.compress(codec, TWO), 2, codec | attributes)
     assert decode_records(validate(data, LogConfig(compression=target), "t-0", NOW_MS)) == decode_records(data)
 

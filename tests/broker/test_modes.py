@@ -7,7 +7,7 @@ from pykraft.testing import SimulatedBroker, controller, kafka_cluster, simulate
 
 @pytest.mark.parametrize("option", ["kind", "mode"])
 @pytest.mark.parametrize(("mode", "is_migrating"), [("zk", True), ("zookeeper", True), ("kraft", False)])
-def test_simulated_brokers_register_in_their_mode(option, mode, is_migrating):
+def test_a_simulated_broker_sets_is_migrating_zk_broker_only_in_zookeeper_mode(option, mode, is_migrating):
     with controller() as c, simulated_brokers(c, wait=False, **{option: mode}):
         assert c.wait_request("BrokerRegistration").message.is_migrating_zk_broker is is_migrating
 

@@ -12,7 +12,7 @@ REJECTED, JOINED = "d", "h"
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "at_first"), [("3.9.1", "Empty"), ("4.4.0", "Dead")])
-def test_the_group_of_a_rejected_commit_shows_after_the_next_write_in_kafka_4(release, at_first):
+def test_kafka_4_lists_a_group_created_by_a_rejected_offset_commit_only_after_the_next_write(release, at_first):
     def listed():
         return {each.group_id for each in side.exchange(message(K.LIST_GROUPS), 4).groups}
 

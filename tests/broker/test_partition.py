@@ -21,7 +21,7 @@ def host():
     return Host()
 
 
-def test_a_follower_joins_the_isr_only_with_all_records_before_the_leaders_epoch(host):
+def test_a_follower_joins_the_isr_only_after_reaching_the_leader_epoch_start_offset(host):
     leader = replica(host, isr=(1, 2), epochs=[3, 3])  # The previous leader may have committed both.
     fetch(host, leader, 3, 1)
     assert (leader.log.high_watermark, leader.is_committing, leader.proposed) == (0, True, None)
@@ -29,7 +29,7 @@ def test_a_follower_joins_the_isr_only_with_all_records_before_the_leaders_epoch
     assert leader.proposed == {1: -1, 2: -1, 3: 7}
 
 
-def test_a_follower_joins_the_isr_only_at_the_high_watermark_and_unfenced(host):
+def test_a_follower_joins_the_isr_only_if_it_is_unfenced_and_has_reached_the_high_watermark(host):
     leader = replica(host, isr=(1,))
     write(leader, 2)
     host.fenced.add(3)
@@ -162,7 +162,7 @@ def test_only_committed_records_can_be_deleted(host):
     ("epoch", "offset", "expected"),
     [(0, 2, None), (0, 3, (0, 2)), (1, 0, (0, 2)), (1, 2, (0, 2)), (3, 3, None), (3, 9, (3, 3)), (-1, 3, None)],
 )
-def test_the_leader_says_where_a_followers_log_diverges(host, epoch, offset, expected):
+def test_the_leader_returns_the_diverging_epoch_and_end_offset_for_a_diverged_follower(host, epoch, offset, expected):
     wanted = FetchPartition(0, fetch_offset=offset, last_fetched_epoch=epoch)
     assert replica(host, epochs=[0, 0, 3]).divergence(wanted) == (expected and EpochEndOffset(*expected))
 
@@ -174,7 +174,9 @@ def test_the_divergence_check_raises_offset_out_of_range_for_an_unknown_epoch_or
 
 
 @pytest.mark.parametrize(("epoch", "end_offset", "kept"), [(1, 0, 0), (1, 1, 1), (1, 3, 2), (0, 3, 0), (4, 3, 3)])
-def test_a_follower_truncates_to_the_earlier_end_of_the_common_epoch(host, epoch, end_offset, kept):
+def test_a_diverged_follower_truncates_to_the_lower_of_its_own_and_the_leaders_epoch_end_offset(
+    host, epoch, end_offset, kept
+):
     follower = replica(host, leader=2, epochs=[1, 1, 3, 3])
     assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(epoch, end_offset)))
     assert follower.log.end_offset == kept
@@ -268,7 +270,7 @@ def test_a_lagging_follower_schedules_an_isr_check_after_half_the_lag_time(host)
     assert host.checks == [107 + LAG_S / 2]
 
 
-def test_a_follower_that_never_reaches_the_leaders_earlier_end_falls_out_of_sync(host):
+def test_a_follower_that_keeps_fetching_but_never_catches_up_falls_out_of_sync(host):
     leader = replica(host, isr=(1, 2))
     for offset in range(4):
         write(leader, 3)
@@ -296,7 +298,7 @@ def test_a_duplicate_batch_gets_its_original_offsets_unless_a_coordinator_writes
     assert leader.append_marker(Marker(4, 1, True, 0)) == 6
 
 
-def test_the_records_of_a_topic_that_is_only_compacted_cannot_be_deleted(host):
+def test_delete_records_on_a_compact_only_topic_gets_policy_violation(host):
     leader = replica(host)
     leader.configure(LogConfig(allows_deletion=False))
     assert error_of(leader.delete_records, 0) == "POLICY_VIOLATION"

@@ -43,7 +43,7 @@ def connection_of(*, has_sasl):
 @pytest.mark.parametrize(
     ("has_sasl", "session_ms", "times_s"), [(False, 0, []), (True, 0, [10]), (True, 100_000, [10, 95, 180])]
 )
-async def test_a_broker_authenticates_again_after_85_percent_of_its_session(
+async def test_a_broker_reauthenticates_after_85_percent_of_the_sasl_session_lifetime(
     autojump_clock, monkeypatch, has_sasl, session_ms, times_s
 ):
     async def log_in(connection, security, host, address):

@@ -123,7 +123,7 @@ def test_unrelated_attribute_bits_are_not_read_as_the_transactional_or_control_f
     assert (check(log_of(data(0)), other), check(log_of(other), idempotent(2))) == ("INVALID_TXN_STATE", None)
 
 
-def test_the_last_sequence_of_a_producer_wraps_around_and_a_new_epoch_has_none():
+def test_last_sequence_wraps_around_and_is_minus_1_in_a_new_producer_epoch():
     logs = log_of(data(7, count=3)), log_of(data(2**31 - 1, count=3)), log_of(encode_marker(Marker(0, 1, True, 0), 0))
     assert [each.producers.by_id[0].last_sequence for each in logs] == [9, 1, -1]
 

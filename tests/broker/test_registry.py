@@ -15,7 +15,7 @@ def test_handled_apis_maps_each_api_to_the_module_that_registers_its_handler():
     assert registered == table
 
 
-def test_a_cluster_starts_without_the_handlers_that_it_has_not_used():
+def test_starting_a_cluster_does_not_import_unused_api_handlers():
     program = (
         "import sys, pykraft.testing\n"
         "with pykraft.testing.cluster():\n"

@@ -86,7 +86,7 @@ async def test_a_follower_sends_its_broker_epoch_and_reuses_its_connection(autoj
     assert (sender.replica_id, sender.replica_epoch, link.last(), link.offered) == (0, 7, (1, {0: 1}), [None])
 
 
-async def test_a_fetch_without_a_response_is_given_up_30_seconds_after_its_wait(autojump_clock, link):
+async def test_a_follower_reconnects_if_a_fetch_gets_no_response_within_max_wait_plus_30_seconds(autojump_clock, link):
     await link.respond()
     await trio.sleep(45)
     assert link.connected_s == pytest.approx([0, link.requests[1].max_wait_ms / 1000 + 30.01])
@@ -146,7 +146,7 @@ async def test_a_paused_broker_has_no_connection_and_resumes_with_a_new_session(
     assert (link.connected_s, link.last()) == ([0, 100], (0, {0: 0, 1: 0}))
 
 
-async def test_a_response_that_arrives_with_the_pause_is_not_appended(autojump_clock, link):
+async def test_a_fetch_response_that_arrives_just_as_replication_is_paused_is_discarded(autojump_clock, link):
     topics = [FetchableTopicResponse("t", partitions=[PartitionData(0, records=batch())])]
     link._responses.send_nowait(FetchResponseData(responses=topics))
     link.fetcher.is_enabled = False

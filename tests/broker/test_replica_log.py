@@ -186,7 +186,7 @@ def test_count_committed_includes_only_committed_and_non_transactional_records()
 
 
 @pytest.mark.parametrize(("size", "producers"), [(0, [4]), (1, [4, 5]), (9999, [4, 5])])
-def test_aborted_transactions_are_listed_up_to_one_index_interval_behind_a_read(size, producers):
+def test_aborted_transactions_are_listed_up_to_one_index_interval_past_the_end_of_a_read(size, producers):
     overhead = len(transactional(4, value=bytes(4000))) - 4000
     first = transactional(4, value=bytes(4096 - overhead))
     log = appended(log_of(1), first, transactional(5), marker(4), marker(5))
@@ -212,7 +212,7 @@ def test_splitting_a_segment_leaves_the_other_segments_unchanged():
 
 
 @pytest.mark.parametrize(("ratio", "due"), [(0.33, 3), (0.34, None)])
-def test_the_dirty_ratio_is_the_dirty_part_of_the_closed_segments(ratio, due):
+def test_the_dirty_ratio_for_compaction_excludes_the_active_segment(ratio, due):
     log = log_of(1, 1, 1, 1, segment_bytes=SIZE)
     log.segments.cleaned_offset = 2
     assert due_offset(log, LogConfig(min_dirty_ratio=ratio), 100) == due

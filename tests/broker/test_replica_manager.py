@@ -77,7 +77,7 @@ def test_a_response_of_an_earlier_leader_epoch_is_dropped(follower, session, lea
     assert follower[0].log.end_offset == 0
 
 
-def test_a_failed_partition_waits_twice_as_long_each_time_and_holds_up_no_other(follower, session):
+def test_a_partition_with_fetch_errors_backs_off_exponentially_without_blocking_others(follower, session):
     for backoff_s in (0.01, 0.02, 0.04):
         assert respond(session, error_code=ErrorCode.UNKNOWN_LEADER_EPOCH) == []
         assert listed(session)[1:] == ([], [0])
@@ -87,7 +87,7 @@ def test_a_failed_partition_waits_twice_as_long_each_time_and_holds_up_no_other(
     assert session.settings.next_backoff_s(0.9) == 1
 
 
-def test_a_follower_that_is_out_of_range_continues_at_the_leaders_start(follower, session):
+def test_after_offset_out_of_range_a_follower_fetches_from_the_leaders_log_start_offset(follower, session):
     assert respond(session, error_code=ErrorCode.OFFSET_OUT_OF_RANGE) == [FIRST]
     session.on_start_offset(FIRST, 5, 10)
     follower.time_s += 1
@@ -134,7 +134,7 @@ def test_a_moved_replica_and_a_deleted_topic_free_their_records():
     )
 
 
-def test_a_topics_config_overrides_the_brokers_at_once():
+def test_a_new_topic_config_immediately_overrides_the_broker_default():
     broker = Broker()
     for kind, name, value in ((ResourceType.BROKER, "", 3), (ResourceType.TOPIC, "t", 2)):
         broker.apply(ConfigRecord(kind, name, "min.insync.replicas", str(value)))
@@ -184,7 +184,9 @@ def test_an_unknown_or_failed_partition_in_a_fetch_response_does_not_block_the_n
 
 
 @pytest.mark.parametrize(("timeout_s", "results"), [(0, [LATE, LATE]), (1.5, [OK, LATE]), (9, [OK, OK])])
-async def test_a_write_waits_for_each_of_its_partitions_until_the_timeout(nursery, autojump_clock, timeout_s, results):
+async def test_wait_for_commits_waits_until_all_partitions_commit_or_the_timeout_expires(
+    nursery, autojump_clock, timeout_s, results
+):
     async def replicate():
         for index in range(2):
             await trio.sleep(1)
@@ -209,7 +211,7 @@ def test_the_session_epoch_of_a_follower_wraps_around_to_1(session):
     assert [respond(session) or listed(session)[0] for _ in range(3)] == [2**31 - 1, 1, 2]
 
 
-def test_a_success_resets_the_backoff_and_each_partition_has_its_own(follower, session):
+def test_the_fetch_backoff_is_per_partition_and_resets_after_a_success(follower, session):
     for index, error, delay_s in (0, 6, 0.01), (0, 6, 0.02), (1, 6, 0.01), (0, 0, math.inf), (0, 6, 0.01):
         topic = FetchableTopicResponse("t", partitions=[PartitionData(index, error)])
         session.on_response(FetchResponseData(session_id=4, responses=[topic]))
@@ -218,7 +220,7 @@ def test_a_success_resets_the_backoff_and_each_partition_has_its_own(follower, s
         session.next_request()
 
 
-def test_a_throttled_follower_leaves_its_partition_out_for_a_tenth_of_a_second(follower, session):
+def test_a_follower_omits_a_throttled_partition_from_its_fetches_for_100_ms(follower, session):
     follower.apply(
         ConfigRecord(ResourceType.BROKER, "0", "follower.replication.throttled.rate", "1"),
         ConfigRecord(ResourceType.TOPIC, "t", "follower.replication.throttled.replicas", "0:0"),

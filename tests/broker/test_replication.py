@@ -89,7 +89,7 @@ def test_writes_and_new_topics_do_not_touch_idle_partitions(target, monkeypatch)
     assert max(sum(len(topic.partitions) for topic in each.topics) for each in sent) <= 2
 
 
-def test_the_return_of_a_broker_examines_each_partition_only_a_few_times(target, monkeypatch):
+def test_each_partition_is_read_a_bounded_number_of_times_while_a_restarted_broker_catches_up(target, monkeypatch):
     c, partitions, examined = target.handle, 600, Counter()
     c.create_topic("t", partitions=partitions, replication_factor=3)
     c.broker(3).shut_down(DEADLINE_S)
@@ -134,7 +134,7 @@ def test_an_isr_proposal_keeps_the_broker_epoch_in_which_the_leader_saw_the_foll
     assert [(each.broker_id, each.broker_epoch) for each in members] == [(1, 10), (2, 20)]
 
 
-def test_a_follower_that_has_missed_a_deletion_continues_at_the_leaders_start(target):
+def test_a_follower_that_was_down_during_retention_resumes_at_the_leaders_log_start_offset(target):
     c, topic = target.handle, target.create_topic(assignment=[[1, 2]], configs={"retention.bytes": 0})
     c.broker(2).shut_down(DEADLINE_S)
     c.produce(topic, b"deleted")

@@ -95,11 +95,11 @@ def test_list_offsets_version_0_returns_old_style_offsets(timestamp, count, offs
 
 
 @pytest.mark.parametrize("key", [K.METADATA, K.DESCRIBE_CLUSTER])
-def test_any_broker_may_be_named_as_the_controller(c, key):
+def test_metadata_and_describe_cluster_may_report_any_broker_as_the_controller(c, key):
     assert named_controllers(c, key) == {1, 2, 3}
 
 
-def test_librdkafka_gets_a_controller_to_which_it_is_connected(c):
+def test_a_broker_reports_itself_as_the_controller_to_librdkafka(c):
     admin = AdminClient({"bootstrap.servers": c.bootstrap_servers})
     for _ in range(20):
         metadata = admin.list_topics(timeout=60)
@@ -152,7 +152,7 @@ def test_a_killed_broker_is_not_reported_as_the_controller_even_before_it_is_fen
         assert named_controllers(c) == {1, 3}
 
 
-def test_a_broker_with_a_rule_for_admin_requests_reports_itself_as_the_controller(c):
+def test_a_broker_with_a_fault_rule_for_admin_requests_reports_itself_as_the_controller(c):
     with rule(c, "CreateTopics", 1):
         assert named_controllers(c) == {1}
 

@@ -27,7 +27,7 @@ def test_a_frame_larger_than_the_buffers_arrives_whole_and_a_closed_peer_is_noti
     trio.run(main)
 
 
-def test_sends_in_a_row_let_other_tasks_run():
+def test_consecutive_sends_yield_to_the_event_loop():
     async def main():
         one, other = connected()
         async with one, other:

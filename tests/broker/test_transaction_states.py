@@ -37,7 +37,7 @@ def test_init_producer_id_at_the_maximum_epoch_returns_a_new_id_also_on_retry(ne
     assert error_of(rotated.add, LAST, PARTITIONS, 0, 6) is E.INVALID_PRODUCER_ID_MAPPING
 
 
-def test_ending_a_v2_transaction_at_the_maximum_epoch_keeps_the_old_id_only_for_its_markers(next_id):
+def test_ending_a_v2_transaction_at_the_maximum_epoch_rotates_the_producer_id_after_the_markers(next_id):
     prepared = ongoing().end(LAST, 2, 6, next_id, commits=True)
     assert ((prepared.producer_id, prepared.epoch), prepared.next_producer) == ((1, 32767), (2, 0))
     assert error_of(prepared.end, LAST, 2, 6, next_id, commits=True) is E.CONCURRENT_TRANSACTIONS
@@ -71,7 +71,7 @@ def test_the_transaction_log_record_version_follows_the_transaction_feature_leve
     assert decode_record(key, value) == ("t", ongoing())
 
 
-def test_a_transactional_id_with_a_record_above_the_high_watermark_is_still_loading(next_id):
+def test_a_transactional_id_with_an_unreplicated_record_gets_coordinator_load_in_progress(next_id):
     states = [("a", ongoing()), ("b", ongoing()), ("a", ongoing().end(LAST, 0, 6, next_id, commits=True))]
     table = TransactionTable([Record(at, 0, *encode_record(*each, 0)) for at, each in enumerate(states)], 2)
     assert table.verified("b", LAST) == PARTITIONS
