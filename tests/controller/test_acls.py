@@ -110,7 +110,7 @@ def test_a_successful_create_acls_result_has_an_empty_error_message(cluster: Clu
     assert [(result.error_code, result.error_message) for result in created.results] == [(0, "")]
 
 
-def test_two_phase_commit_can_be_allowed_since_4_1() -> None:
+def test_release_4_1_accepts_acls_for_the_two_phase_commit_operation() -> None:
     cluster = Cluster(MetadataVersion.IBP_4_1_IV1, authorizer_class_name=AUTHORIZER)
     assert create(cluster, acl(operation=15), acl(operation=16)) == [NONE, BAD_REQUEST]
     assert delete(cluster, one_filter(operation=15)) == [(NONE, ["t"])]
@@ -126,7 +126,9 @@ def test_two_phase_commit_can_be_allowed_since_4_1() -> None:
         {"resource_pattern_type": MATCH},
     ],
 )
-def test_a_filter_only_code_in_create_acls_fails_the_whole_request(cluster: Cluster, fields: dict[str, Any]) -> None:
+def test_an_acl_with_the_enum_value_any_or_match_fails_the_whole_create_acls_request(
+    cluster: Cluster, fields: dict[str, Any]
+) -> None:
     with pytest.raises(ApiError) as refused:
         create(cluster, acl("other"), acl(**fields))
     assert refused.value.code is SERVER_ERROR
@@ -377,7 +379,7 @@ def test_matching_many_acl_filters_at_once_equals_matching_each_separately(seed:
     assert set(matches.ids()) == {acl_id for each in filters for acl_id, one in acls.items() if each.matches(one)}
 
 
-def test_filters_are_not_compared_with_each_acl() -> None:
+def test_acl_filters_are_indexed_by_the_combination_of_fields_that_they_set() -> None:
     """Filters are indexed by which fields they set. These 3,000 form three groups, so an ACL needs three lookups."""
     matches = AclMatches(())
     for number in range(1_000):

@@ -109,7 +109,7 @@ def test_c50_activation_on_an_existing_log_writes_only_the_needed_migration_stat
     assert activate(controller(version, migration, *log)) == (records, True)
 
 
-def test_a_migration_is_not_finalized_over_a_broker_in_zookeeper_mode_unless_forced() -> None:
+def test_finalizing_a_migration_requires_force_while_a_broker_is_in_zookeeper_mode() -> None:
     """Finalizing cannot be undone, and Kafka does it without checking the brokers."""
     brokers = [
         ApiMessageAndVersion(RegisterBrokerRecord(broker_id=id_, is_migrating_zk_broker=id_ == 1), 3) for id_ in (0, 1)

@@ -112,7 +112,7 @@ def test_the_first_failed_check_determines_the_error_code(
     [(1, [1, 2], E.INVALID_REQUEST), (0, [1], E.INVALID_REQUEST), (1, [1], E.NONE)],
     ids=["more than the leader", "recovered cannot recover", "still recovering"],
 )
-def test_recovering_is_accepted_only_from_a_still_recovering_leader_alone_in_the_isr(
+def test_state_recovering_is_rejected_if_the_leader_has_recovered_or_the_isr_has_other_members(
     version: int, stored: int, isr: list[int], code: ErrorCode
 ) -> None:
     cluster = ready()
@@ -129,7 +129,7 @@ def test_an_unknown_recovery_state_is_refused() -> None:
 
 @pytest.mark.parametrize("why", ["fenced", "shutting down", "unregistered", "registered again"])
 @pytest.mark.parametrize("version", [0, 1, 2, 3])
-def test_replicas_that_are_not_up_cannot_be_in_sync(why: str, version: int) -> None:
+def test_adding_an_inactive_broker_or_a_stale_broker_epoch_to_the_isr_is_rejected(why: str, version: int) -> None:
     cluster = ready()
     epoch = cluster.image.brokers[3].epoch
     if why == "fenced":

@@ -328,7 +328,7 @@ def test_the_request_can_select_keys_and_omit_synonyms(cluster: Cluster) -> None
     assert len(describe(cluster, TOPIC, "t", []).configs) == 36
 
 
-def test_an_invalid_value_in_the_log_is_described_as_it_is(cluster: Cluster) -> None:
+def test_describe_configs_returns_an_invalid_stored_value_unchanged(cluster: Cluster) -> None:
     put(cluster, TOPIC, "t", retention_ms="a week")
     assert value_of(entry(cluster, TOPIC, "t", "retention.ms")) == ("a week", OWN)
 

@@ -368,7 +368,7 @@ def test_an_unknown_config_is_secret_but_a_log_level_is_not() -> None:
         ((GROUP, "g"), ("consumer.session.timeout.ms", "\U0001d7d30000"), "consumer.heartbeat.interval.ms"),
     ],
 )
-def test_an_invalid_config_in_the_log_stops_no_other_change(cluster, resource, stored, other):
+def test_an_invalid_stored_config_does_not_block_changes_to_other_keys(cluster, resource, stored, other):
     cluster.stand_for("4.1")
     key, value = stored
     assert incremental(cluster, (*resource, [(key, SET, value)]))[0][2] == BAD_CONFIG

@@ -80,7 +80,7 @@ def test_before_3_7_controllers_do_not_register() -> None:
         (MetadataVersion.IBP_4_4_IV1, 3000, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_controllers_are_unregistered_from_4_4_iv2_on(
+def test_unregister_controller_is_supported_from_metadata_version_4_4_iv2_on(
     version: MetadataVersion, controller_id: int, code: ErrorCode
 ) -> None:
     cluster = Cluster(version)

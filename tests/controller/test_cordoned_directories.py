@@ -95,7 +95,7 @@ def configure(cluster: Cluster, value: str | None, *, forwarded: bool, operation
     return ErrorCode(answer.error_code)
 
 
-def test_only_a_forwarded_request_may_cordon_another_directory(cluster: Cluster) -> None:
+def test_only_a_forwarded_request_may_add_directories_to_cordoned_log_dirs(cluster: Cluster) -> None:
     assert configure(cluster, "/a", forwarded=False) is ErrorCode.INVALID_CONFIG
     assert configure(cluster, "/a, /b", forwarded=True) is ErrorCode.NONE
     assert configure(cluster, "/b,/c", forwarded=False) is ErrorCode.INVALID_CONFIG

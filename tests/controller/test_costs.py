@@ -43,7 +43,7 @@ def test_creating_1_000_partitions_takes_30_ms_at_most() -> None:
 
 
 @pytest.mark.integration
-def test_fencing_costs_in_proportion_to_the_broker_s_partitions() -> None:
+def test_the_cpu_time_of_fencing_grows_linearly_with_the_brokers_partitions() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
     costs = []

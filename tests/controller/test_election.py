@@ -67,7 +67,7 @@ def test_an_election_for_all_partitions_omits_those_that_need_none() -> None:
     assert elect(cluster, PREFERRED, TopicPartitions("a", [0])) == {("a", 0): E.ELECTION_NOT_NEEDED}
 
 
-def test_a_preferred_replica_that_is_in_sync_again_takes_over() -> None:
+def test_a_preferred_election_elects_the_preferred_replica_once_it_is_back_in_the_isr() -> None:
     cluster = Cluster()
     cluster.start(1, 2)
     cluster.create("a", [1, 2])
@@ -88,7 +88,7 @@ def from_two_to_one(cluster: Cluster) -> None:
             cluster.apply([ApiMessageAndVersion(record, 1)])
 
 
-def test_an_unknown_election_type_refuses_the_request() -> None:
+def test_an_unknown_election_type_gets_invalid_request() -> None:
     with pytest.raises(ApiError) as caught:
         elect(Cluster(), 2)
     assert caught.value.code is E.INVALID_REQUEST

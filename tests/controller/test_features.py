@@ -96,7 +96,7 @@ def test_metadata_version_cannot_change_during_a_migration(state: ZkMigrationSta
     assert answers == [(KRAFT_VERSION, NONE), (FEATURE_NAME, code)]
 
 
-def test_every_broker_must_support_a_level_fenced_ones_too() -> None:
+def test_a_feature_upgrade_requires_support_from_every_broker_including_fenced_ones() -> None:
     cluster = Cluster(V34)
     cluster.start(1)
     cluster.register(2, features=[Feature(FEATURE_NAME, 1, 11)])

@@ -59,7 +59,7 @@ def test_a_heartbeat_with_a_stale_epoch_is_refused(broker_id: int, epoch: int) -
         assert caught.value.code is ErrorCode.STALE_BROKER_EPOCH
 
 
-def test_the_end_of_a_session_moves_leaders_and_shrinks_isrs() -> None:
+def test_an_expired_session_fences_the_broker_moves_its_leaderships_and_shrinks_isrs() -> None:
     cluster = three_brokers()
 
     cluster.expire(1)
@@ -69,7 +69,7 @@ def test_the_end_of_a_session_moves_leaders_and_shrinks_isrs() -> None:
     assert shape(cluster, "single") == [(-1, (1,))], "the last in-sync replica stays in the ISR"
 
 
-def test_a_leader_from_zookeeper_that_dies_before_it_is_unfenced_is_replaced() -> None:
+def test_a_migrated_partition_gets_a_new_leader_if_its_leader_dies_while_still_fenced() -> None:
     """Migrated brokers keep their leaderships from ZooKeeper, but are fenced until they have read the migrated log."""
     cluster = Cluster()
     for broker_id in (1, 2):
@@ -91,7 +91,7 @@ def test_a_leader_from_zookeeper_that_dies_before_it_is_unfenced_is_replaced() -
     assert not cluster.run(replace_silent_leaders)
 
 
-def test_partition_changes_come_before_the_fencing() -> None:
+def test_partition_change_records_are_written_before_the_record_that_fences_the_broker() -> None:
     cluster = three_brokers()
     cluster.heartbeat(1, fence=True)
     assert [type(m) for m in cluster.messages] == [PartitionChangeRecord] * 4 + [BrokerRegistrationChangeRecord]
@@ -162,7 +162,7 @@ def test_release_3_8_does_not_elect_an_unclean_leader_when_a_broker_is_unfenced(
     assert shape(cluster, "unclean") == [(-1, (2,))]
 
 
-def test_fencing_changes_identical_partitions_alike_unless_their_election_configs_differ() -> None:
+def test_fencing_applies_each_topics_unclean_election_config_to_otherwise_identical_partitions() -> None:
     cluster = three_brokers()
     unclean = "unclean.leader.election.enable"
     for name, configs in (("a1", {}), ("unclean", {unclean: "true"}), ("a2", {}), ("kept", {"retention.ms": "1"})):
@@ -190,7 +190,7 @@ def test_fencing_changes_identical_partitions_alike_unless_their_election_config
         (V.IBP_3_3_IV2, BrokerRegistrationChangeRecord, BrokerRegistrationChangeRecord),
     ],
 )
-def test_how_fencing_is_written_depends_on_the_metadata_version(
+def test_the_record_type_for_fencing_depends_on_the_metadata_version(
     version: MetadataVersion, fence: type, unfence: type
 ) -> None:
     cluster = Cluster(version)
@@ -345,7 +345,7 @@ def test_a_heartbeat_that_fences_a_broker_and_fails_a_directory_bumps_the_partit
     assert cluster.image.brokers[1].directories == (directory_of(1, 1),)
 
 
-def test_before_3_7_iv2_lost_directories_are_not_written() -> None:
+def test_an_offline_log_directory_writes_no_record_before_metadata_version_3_7_iv2() -> None:
     cluster = Cluster(V.IBP_3_7_IV1)
     cluster.start(1)
     cluster.heartbeat(1, offline=[directory_of(1)])
@@ -388,7 +388,7 @@ def test_unfencing_elects_leaders_for_many_partitions_in_time_slices(monkeypatch
     assert shape(cluster, "many") == [(1, (1,)), (-1, (2,))] * 9
 
 
-def test_a_heartbeat_is_a_plain_renewal_only_if_uncommitted_changes_cannot_affect_it() -> None:
+def test_is_renewal_is_false_if_the_broker_has_uncommitted_changes_or_requests_a_state_change() -> None:
     cluster = three_brokers()
 
     def is_renewal(*, want_fence: bool = False, want_shut_down: bool = False) -> bool:
@@ -421,7 +421,7 @@ def fenced_leader(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return cluster
 
 
-def test_a_fenced_leader_keeps_its_many_partitions_through_its_heartbeats(fenced_leader: Cluster) -> None:
+def test_a_fenced_broker_that_sends_heartbeats_keeps_its_migrated_leaderships(fenced_leader: Cluster) -> None:
     assert fenced_leader.heartbeat(1, fence=True).is_fenced
     assert not fenced_leader.heartbeat(1).is_fenced
     assert shape(fenced_leader, "many") == [(1, (1, 2))] * 10
@@ -467,7 +467,7 @@ def test_a_fenced_follower_leaves_many_isrs_in_time_slices(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("at_once", [4, 100])
-def test_fencing_ends_although_damaged_isrs_name_the_broker_twice(
+def test_fencing_terminates_even_if_corrupt_isrs_list_the_broker_twice(
     monkeypatch: pytest.MonkeyPatch, at_once: int
 ) -> None:
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", at_once)

@@ -132,7 +132,7 @@ def test_a_transition_missing_from_the_table_raises_and_changes_nothing(monkeypa
     assert not heartbeats.is_shutting_down(1)
 
 
-def test_a_controlled_shutdown_keeps_its_first_offset_and_ends_with_fencing() -> None:
+def test_the_controlled_shutdown_offset_is_set_once_and_cleared_by_fencing() -> None:
     heartbeats = manager(1, 2)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=5), 0)
     heartbeats.apply(SessionRenewed(1, fenced=False, metadata_offset=0, shutdown_offset=9), 0)

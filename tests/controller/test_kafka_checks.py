@@ -82,7 +82,7 @@ def test_conflicting_settings_get_a_warning_unless_warnings_are_off(caplog, chan
     assert [named in message for message in caplog.messages if "would reject" in message] == ([True] if named else [])
 
 
-def test_a_controller_needs_the_name_of_its_listener():
+def test_empty_controller_listener_names_is_a_config_error():
     with pytest.raises(ConfigError, match=r"controller\.listener\.names"):
         ControllerConfig.from_properties({"controller.listener.names": ""})
 
@@ -100,7 +100,7 @@ def test_one_error_names_all_read_only_configs_in_a_dynamic_update():
 
 
 @pytest.mark.parametrize("key", ["group.consumer.session.timeout.ms", "remote.log.storage.system.enable"])
-def test_an_unresolved_value_is_refused_at_the_start_if_a_request_would_need_it(tmp_path, key):
+def test_an_unresolvable_config_provider_reference_fails_startup_only_for_a_needed_setting(tmp_path, key):
     unresolved = f"${{file:{tmp_path}/missing:key}}"
     properties = VALID | {
         "config.providers": "file",
@@ -124,6 +124,6 @@ def test_missing_listeners_get_no_warning_because_they_have_a_default():
     assert list(kafka_rejection_reasons(config, DEFAULT_RELEASE)) == []
 
 
-def test_an_unknown_validator_of_a_new_release_is_not_skipped():
+def test_an_unknown_config_validator_raises_not_implemented_error():
     with pytest.raises(NotImplementedError, match="PowerOfTwo"):
         validator("PowerOfTwo", DEFAULT_RELEASE)

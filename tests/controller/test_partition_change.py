@@ -108,7 +108,7 @@ def test_a_fenced_broker_and_one_that_shuts_down_cannot_lead() -> None:
         (V.IBP_3_9_IV0, True, True),
     ],
 )
-def test_c29_a_shrinking_isr_starts_a_leader_epoch_only_where_brokers_need_it(
+def test_c29_an_isr_shrink_bumps_the_leader_epoch_only_before_3_6_or_during_a_migration(
     version: MetadataVersion, migration: bool, bumps: bool
 ) -> None:
     cluster = Cluster(version, migration=migration, state=ZkMigrationState.MIGRATION)
@@ -184,7 +184,7 @@ def test_a_new_replica_gets_its_brokers_only_directory_or_else_stays_unassigned(
 
 
 @pytest.mark.parametrize("version", [V.IBP_3_6_IV2, V.IBP_3_7_IV1])
-def test_before_3_7_iv2_there_are_no_directories(version: MetadataVersion) -> None:
+def test_a_partition_change_has_no_directories_before_metadata_version_3_7_iv2(version: MetadataVersion) -> None:
     assert change(state((1,), (1,)), cluster=cluster_of(1, 2, version=version), replicas=(1, 2)) == {"replicas": [1, 2]}
 
 

@@ -166,7 +166,7 @@ def test_added_and_removed_replicas_are_listed_in_ascending_order() -> None:
     assert shape(cluster.partition("a")) == ((1,), (), ())
 
 
-def test_a_new_target_among_the_current_replicas_keeps_adding_replicas() -> None:
+def test_retargeting_a_reassignment_to_existing_replicas_keeps_the_adding_replicas_list() -> None:
     cluster = ready([1, 2])
     move(cluster, [3, 4])
     assert shape(cluster.partition("a")) == ((3, 4, 1, 2), (3, 4), (1, 2))
@@ -174,7 +174,7 @@ def test_a_new_target_among_the_current_replicas_keeps_adding_replicas() -> None
     assert shape(cluster.partition("a")) == ((1, 4, 2, 3), (3, 4), (2, 3))
 
 
-def test_a_new_target_with_all_current_replicas_keeps_removing_replicas() -> None:
+def test_retargeting_a_reassignment_to_all_existing_replicas_keeps_the_removing_replicas_list() -> None:
     cluster = ready([1, 2])
     move(cluster, [2, 3])
     assert shape(cluster.partition("a")) == ((2, 3, 1), (3,), (1,))

@@ -200,7 +200,9 @@ def test_the_first_failed_check_determines_the_error_code(
         ([directory_of(1), directory_of(1, 1)], NONE),
     ],
 )
-def test_c45_log_directories_are_checked(directories: list[bytes], expected: ErrorCode) -> None:
+def test_c45_a_registration_with_missing_reserved_or_duplicate_directory_ids_is_rejected(
+    directories: list[bytes], expected: ErrorCode
+) -> None:
     cluster = Cluster()
     cluster.start(2)
     assert answer(cluster, cluster.registration(1, log_dirs=directories)) is expected
@@ -333,7 +335,7 @@ def test_c70_a_newer_broker_registers_with_the_controller_of_an_older_release(re
 
 
 @pytest.mark.parametrize(("release", "expected"), [("3.4", NONE), ("3.5", NOT_REGISTERED), ("3.9", NOT_REGISTERED)])
-def test_c14_since_3_5_brokers_in_kraft_mode_wait_for_the_migration(release: str, expected: ErrorCode) -> None:
+def test_c14_kraft_brokers_cannot_register_in_pre_migration_from_3_5_on(release: str, expected: ErrorCode) -> None:
     cluster = Cluster(F34, migration=True, state=ZkMigrationState.PRE_MIGRATION)
     assert answer(cluster, cluster.registration(1), release) is expected
 
@@ -349,7 +351,7 @@ def test_an_unknown_security_protocol_is_refused() -> None:
     assert answer(cluster, cluster.registration(1, listeners=[Listener("A", "a", 1, 9)])) is INVALID
 
 
-def test_a_broker_in_kraft_mode_replaces_its_registration_in_zookeeper_mode() -> None:
+def test_registering_again_in_kraft_mode_clears_is_migrating_zk_broker() -> None:
     cluster = Cluster(migration=True, state=ZkMigrationState.MIGRATION)
     cluster.register(1, is_migrating_zk_broker=True)
     assert cluster.image.brokers[1].is_migrating_zk_broker

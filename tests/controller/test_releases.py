@@ -126,7 +126,7 @@ OTHER_PROPERTIES = {"apis", "features", "metadata_versions", "migration_version_
 """The properties of `Release` that are not booleans. test_api_versions.py checks the first three."""
 
 
-def test_the_flags_of_every_release_match_the_table() -> None:
+def test_the_boolean_properties_of_every_release_have_the_expected_values() -> None:
     names = [name for name, value in vars(Release).items() if isinstance(value, property)]
     assert set(names) >= OTHER_PROPERTIES
     rows = [" " * 39 + "".join(f"{release!s:>5}" for release in RELEASES)]
@@ -383,7 +383,7 @@ def test_release_4_0_applies_all_feature_updates_or_none() -> None:
         assert failed.value.code is ErrorCode.INVALID_UPDATE_VERSION
 
 
-def test_the_lab_migrates_brokers_at_the_last_metadata_version_of_their_release() -> None:
+def test_the_lab_package_lists_the_latest_metadata_version_of_each_zookeeper_release() -> None:
     """`pykraft.lab` does not import the controller, so it has its own table of metadata versions, which must match."""
     last = {str(release): release.metadata_versions[-1].text for release in RELEASES if release.has_zookeeper}
     assert last == lab_releases.METADATA_VERSIONS

@@ -123,7 +123,7 @@ def test_a_token_for_another_owner_is_renewable_by_the_owner_and_not_the_request
     assert renew(cluster, answer.hmac, Requester(principal="Service:z:1", forwarded=True))[0] is NONE
 
 
-def test_an_owner_without_a_type_fails(cluster: Cluster) -> None:
+def test_a_token_owner_without_a_principal_type_gets_unknown_server_error(cluster: Cluster) -> None:
     assert create(cluster, owner=(None, None)).principal_name == "alice"
     with pytest.raises(ApiError) as refused:
         create(cluster, owner=(None, "z"))

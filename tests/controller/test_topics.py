@@ -228,7 +228,7 @@ def test_exceeding_the_record_limit_fails_the_whole_request() -> None:
         assert caught.value.code is E.POLICY_VIOLATION
 
 
-def test_too_many_partitions_in_all_refuse_a_request_with_the_message_of_kafka() -> None:
+def test_create_topics_with_too_many_partitions_in_total_fails_with_kafkas_message() -> None:
     """A Kafka test compares the complete message. Partitions of topics that already exist count towards the limit."""
     wanted = [topic("old", 5_000), topic("x", 5_001)]
     with pytest.raises(TooManyRecordsError) as caught:
@@ -353,7 +353,7 @@ def test_create_partitions_takes_the_replication_factor_from_the_same_partition_
     assert grow(cluster, CreatePartitionsTopic("old", 4, placed([1, 2]))) == {"old": E.NONE}
 
 
-def test_adding_partitions_needs_brokers_that_are_up() -> None:
+def test_create_partitions_gets_invalid_replication_factor_if_all_brokers_are_fenced() -> None:
     cluster = ready()
     cluster.expire(1, 2, 3)
     assert grow(cluster, CreatePartitionsTopic("a.b", 2, None)) == {"a.b": E.INVALID_REPLICATION_FACTOR}
@@ -368,7 +368,7 @@ def test_a_duplicate_topic_in_create_partitions_gets_a_single_error() -> None:
     }
 
 
-def test_too_many_new_partitions_refuse_the_request() -> None:
+def test_create_partitions_with_too_many_new_partitions_fails_the_whole_request() -> None:
     cluster = ready()
     with pytest.raises(TooManyRecordsError):
         grow(cluster, CreatePartitionsTopic("old", 2_000_000_000, None))
@@ -386,7 +386,7 @@ def test_release_4_4_accepts_exactly_the_maximum_number_of_additional_partitions
     assert len(cluster.image.topics_by_name["t"].partitions) == 3
 
 
-def test_each_colliding_name_of_a_request_is_rejected() -> None:
+def test_create_topics_rejects_only_the_name_that_collides_with_an_existing_topic() -> None:
     cluster = Cluster()
     cluster.start(1)
     cluster.create("a.b", [1])
