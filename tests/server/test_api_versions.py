@@ -192,7 +192,9 @@ async def test_a_too_new_request_gets_a_v0_error_with_the_supported_version_rang
 
 
 @pytest.mark.parametrize(("name", "version"), [("", "1"), ("a b", "1"), ("-a", "1"), ("a", "1.")])
-async def test_software_names_outside_the_pattern_are_refused(node: Node, name: str, version: str) -> None:
+async def test_a_malformed_client_software_name_or_version_gets_invalid_request(
+    node: Node, name: str, version: str
+) -> None:
     async with connected(node) as client:
         request = ApiVersionsRequestData(client_software_name=name, client_software_version=version)
         assert (await client.ask(request, 3)).error_code == ErrorCode.INVALID_REQUEST

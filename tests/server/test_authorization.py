@@ -120,7 +120,9 @@ async def test_unauthorized_requests_get_cluster_authorization_failed_and_change
         assert await node.writer.read(lambda image: (image.brokers, image.client_quotas, image.scram)) == ({}, {}, {})
 
 
-async def test_the_principal_and_host_are_those_of_the_envelope(nursery: trio.Nursery) -> None:
+async def test_a_forwarded_request_is_authorized_with_the_principal_and_host_in_its_envelope(
+    nursery: trio.Nursery,
+) -> None:
     node = await serve(nursery, super_users="User:ANONYMOUS")
     async with connected(node) as client:
         await register(client, node)

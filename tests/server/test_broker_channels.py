@@ -334,7 +334,7 @@ async def test_an_acknowledged_stop_replica_is_not_resent_after_the_topic_is_rec
         assert [key for key, _ in broker.received[5:]] == [ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR]
 
 
-async def test_a_broker_that_was_in_kraft_mode_meanwhile_gets_no_earlier_deletion() -> None:
+async def test_a_brokers_missed_deletions_are_discarded_when_it_registers_in_kraft_mode() -> None:
     async with running() as cluster:
         broker = cluster.broker
         cluster.channels.publish_full(cluster.image, 6)

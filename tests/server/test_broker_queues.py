@@ -15,7 +15,7 @@ from tests.server.channels import is_sending
 from tests.server.scripted_broker import SHRINK, register, started
 
 
-async def test_held_requests_are_sent_or_dropped_in_order(nursery):
+async def test_held_back_changes_are_sent_in_order_on_release_unless_marked_as_lost(nursery):
     cluster = await started(nursery, like_kafka=True)
     for each in (SHRINK, RemoveTopicRecord(topic_id=topic_id(2)), SHRINK):
         cluster.channels.hold_delta(*cluster.commit(each))
@@ -26,7 +26,7 @@ async def test_held_requests_are_sent_or_dropped_in_order(nursery):
     assert not is_sending(cluster.channels)
 
 
-async def test_like_kafka_full_requests_are_built_at_once_and_not_sent_to_new_channels(nursery):
+async def test_in_like_kafka_mode_full_metadata_is_built_eagerly_and_not_sent_to_new_channels(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.publish_full(cluster.image, 6)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
@@ -60,7 +60,9 @@ async def test_a_broker_that_registers_with_a_new_epoch_or_address_gets_a_new_ch
 
 
 @pytest.mark.parametrize("epoch", [6, 8])
-async def test_a_channel_sends_nothing_to_another_incarnation_than_its_own(nursery, autojump_clock, epoch):
+async def test_a_channel_sends_nothing_while_its_broker_is_registered_with_a_different_epoch(
+    nursery, autojump_clock, epoch
+):
     cluster = await started(nursery)
     cluster.channels.publish_delta(*cluster.commit(register(7)))
     cluster.commit(register(epoch))
@@ -136,7 +138,7 @@ async def test_no_pending_deletions_are_kept_for_a_kraft_broker(nursery):
     assert [len(list(cluster.channels.undeleted_replicas(cluster.image, broker_id))) for broker_id in (0, 1)] == [0, 1]
 
 
-async def test_a_held_change_is_not_sent_before_the_full_metadata_that_replace_it(nursery, monkeypatch):
+async def test_held_back_changes_are_replaced_by_full_metadata_after_a_queue_overflow(nursery, monkeypatch):
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 2)
     cluster = await started(nursery, like_kafka=True)
     for _ in range(3):  # The first fills the queue, and the second overflows it.

@@ -81,7 +81,9 @@ async def test_a_moved_replica_gets_stop_replica_even_if_another_change_follows_
     ],
     ids=["moved", "moved and deleted", "moved back", "recreated", "recreated twice"],
 )
-async def test_a_returning_broker_first_stops_the_replicas_that_are_not_its_own_any_more(nursery, changes, expected):
+async def test_a_returning_broker_first_gets_stop_replica_for_its_moved_and_deleted_replicas(
+    nursery, changes, expected
+):
     cluster = await started(nursery)
     publish(cluster, FENCE, *changes, register(6))
     sent = await cluster.sent()
@@ -99,7 +101,7 @@ async def test_a_change_included_in_full_metadata_is_not_sent_afterwards(nursery
 
 
 @pytest.mark.parametrize("limit", ["QUEUED_REQUESTS_MAX", "UNSENT_PARTS_MAX"])
-async def test_too_many_changes_do_not_discard_the_full_metadata_that_a_broker_is_getting(nursery, monkeypatch, limit):
+async def test_a_queue_overflow_does_not_restart_a_full_metadata_update_in_progress(nursery, monkeypatch, limit):
     """If each queue overflow restarted the full update, a broker under steady load would never get LeaderAndIsr."""
     cluster = await started(nursery)
     monkeypatch.setattr(broker_channels, limit, 4)
@@ -132,7 +134,9 @@ async def test_a_held_change_included_in_full_metadata_is_not_sent_afterwards(nu
         (StopReplicaResponseData(0, [StopReplicaPartitionError("t", 0, ErrorCode.FENCED_LEADER_EPOCH)]), False),
     ],
 )
-async def test_a_rejected_stop_replica_waits_for_the_next_full_metadata(nursery, response, is_kept):
+async def test_a_failed_stop_replica_is_resent_with_full_metadata_except_after_fenced_leader_epoch(
+    nursery, response, is_kept
+):
     cluster = await started(nursery)
     cluster.respond = lambda request: response if request.API_KEY == ApiKey.STOP_REPLICA else None
     publish(cluster, DELETE)
@@ -141,7 +145,7 @@ async def test_a_rejected_stop_replica_waits_for_the_next_full_metadata(nursery,
     assert await cluster.sent() == (f"S {FULL}" if is_kept else FULL)
 
 
-async def test_a_pending_stop_replica_is_forgotten_when_a_later_leader_and_isr_is_sent_without_a_response(nursery):
+async def test_a_rejected_stop_replica_is_not_resent_once_the_broker_may_have_the_recreated_topic(nursery):
     def respond(request):
         if request.API_KEY == ApiKey.LEADER_AND_ISR:
             raise trio.BrokenResourceError
@@ -205,7 +209,7 @@ async def test_a_rejected_full_update_metadata_is_not_repeated(nursery):
 
 
 @pytest.mark.parametrize(("later", "expected"), [([], "S U2 U1 U1 L2"), ([topic(3, "t")], "S U2 U1 L2")])
-async def test_a_returning_broker_that_may_have_no_metadata_gets_it_before_topic_deletions(nursery, later, expected):
+async def test_after_a_failover_a_returning_broker_gets_full_metadata_before_topic_deletions(nursery, later, expected):
     """A new controller cannot know whether a fenced broker has been sent metadata since its start."""
     cluster = await started(nursery)
     publish(cluster, FENCE)

@@ -27,7 +27,7 @@ def hours_ahead(time_ms):
     return round((time_ms - real_time.time_ms()) / HOUR_MS)
 
 
-async def test_only_the_wall_clock_follows_host_clock_jumps_and_only_forward(host):
+async def test_the_wall_clock_follows_only_forward_host_clock_jumps_and_timeouts_ignore_all_jumps(host):
     now_ms = clock.wall_clock()
     timeouts_ms = clock.without_pauses(now_ms)
     seen = []
@@ -37,7 +37,7 @@ async def test_only_the_wall_clock_follows_host_clock_jumps_and_only_forward(hos
     assert seen == [(5, 0), (5, 0), (6, 0)]
 
 
-async def test_a_mock_clock_ignores_the_host(host, autojump_clock):
+async def test_the_wall_clock_ignores_host_clock_jumps_under_a_mock_clock(host, autojump_clock):
     now_ms = clock.wall_clock()
     before_ms = now_ms()
     host.ahead_ms = HOUR_MS

@@ -200,7 +200,7 @@ async def test_a_401_names_the_authentication_scheme(connect):
     assert b"\r\nWWW-Authenticate: Bearer " in response
 
 
-async def test_a_target_in_absolute_form_gives_the_path_and_the_host(connect):
+async def test_an_absolute_url_in_the_request_line_sets_the_path_and_overrides_the_host_header(connect):
     async with connect() as stream:
         status, found = await ask(stream, "GET HTTP://localhost:1/brokers?id=2 HTTP/1.1\r\nHost: other.test\r\n\r\n")
         assert (status, found["path"], found["query"]) == (200, ["brokers"], {"id": "2"})

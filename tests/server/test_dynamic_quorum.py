@@ -100,7 +100,7 @@ async def test_a_restart_writes_a_voters_record_only_if_the_address_changed(tmp_
 
 
 @pytest.mark.integration
-async def test_a_new_log_names_the_voters_unless_they_are_configured(tmp_path: Path) -> None:
+async def test_a_new_log_uses_kraft_version_1_unless_voters_are_static_or_the_release_is_3_8(tmp_path: Path) -> None:
     """Brokers configured with only controller.quorum.bootstrap.servers need the log's voters to find the controller."""
     cases: tuple[tuple[dict[str, Any], int], ...] = (({}, 1), (STATIC, 0), ({"release": "3.8"}, 0))
     for number, (options, level) in enumerate(cases):
@@ -172,7 +172,9 @@ def standalone(directory: Path, *voters: int) -> None:
     )
 
 
-async def test_a_directory_formatted_standalone_is_taken_over(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_controller_starts_on_a_directory_from_kafka_storage_format_standalone(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     standalone(tmp_path, 1)
     node = await serve_controller(nursery, data_directory=tmp_path, **BOOTSTRAP)
     assert (await control_types(node))[0] == [LEADER_CHANGE, VERSION, VOTERS]

@@ -84,7 +84,7 @@ def test_a_reader_that_stalls_loses_events_but_does_not_block(
         drain.join(5)
 
 
-def test_a_reader_that_closes_stdout_does_no_harm(caplog: pytest.LogCaptureFixture) -> None:
+def test_emitting_events_to_a_closed_pipe_is_logged_and_does_not_raise(caplog: pytest.LogCaptureFixture) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     stream = os.fdopen(writing, "wb", buffering=0)
@@ -108,7 +108,7 @@ def logged(*messages: str) -> list[str]:
         return reader.readlines()
 
 
-def test_a_message_is_one_line_of_the_log_whatever_is_in_it() -> None:
+def test_newlines_and_control_characters_in_log_messages_are_escaped() -> None:
     forged, whole = logged("host a\n[2026-01-01] ERROR b\x1b[2J\u2028", "caf\u00e9 \udc80")
     assert forged.endswith(r"INFO host a\n[2026-01-01] ERROR b\x1b[2J\u2028 (pykraft)" + "\n")
     assert whole.endswith("INFO caf\u00e9 \\udc80 (pykraft)\n")

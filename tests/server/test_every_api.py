@@ -49,7 +49,9 @@ def random_request(key: ApiKey, version: int, rng: random.Random) -> Any:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(2))
-async def test_random_requests_are_answered(node: Node, caplog: pytest.LogCaptureFixture, seed: int) -> None:
+async def test_random_requests_in_every_api_version_are_handled_without_logging_an_error(
+    node: Node, caplog: pytest.LogCaptureFixture, seed: int
+) -> None:
     rng = random.Random(seed)
     topic = CreatableTopic(name="a", num_partitions=2, replication_factor=1)
     keys = [key for key in APIS if key not in RAFT] + sorted(RAFT)

@@ -102,7 +102,7 @@ async def test_a_fetch_without_new_records_returns_after_max_wait_ms(nursery: tr
         assert (answer.records, answer.high_watermark) == (b"", end)
 
 
-async def test_a_connection_that_waits_does_not_block_others(node: Node) -> None:
+async def test_a_waiting_fetch_does_not_block_other_connections(node: Node) -> None:
     async with connected(node) as waiting, connected(node) as other, trio.open_nursery() as nursery:
         nursery.start_soon(waiting.ask, fetch(node, node.log.end_offset, max_wait_ms=60_000))
         await trio.testing.wait_all_tasks_blocked()
@@ -150,7 +150,7 @@ async def test_fetch_snapshot_rejects_an_unknown_snapshot_topic_epoch_or_cluster
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-async def test_describe_quorum_knows_observers(node: Node, version: int) -> None:
+async def test_describe_quorum_lists_a_fetching_broker_as_an_observer(node: Node, version: int) -> None:
     request = DescribeQuorumRequestData(topics=[TopicData(topic_name=TOPIC, partitions=[PartitionData()])])
     async with connected(node) as client:
         await client.ask(fetch(node, 0))

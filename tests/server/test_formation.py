@@ -188,7 +188,7 @@ async def test_directory_and_flags_decide_whether_a_new_node_bootstraps_joins_or
     assert directory.exists() == bool(formatted)
 
 
-async def test_voters_of_a_file_that_differ_from_the_log_get_a_warning(tmp_path, caplog):
+async def test_configured_voters_that_differ_from_the_voters_in_the_log_get_a_warning(tmp_path, caplog):
     shutil.copytree(FORMATTED / "formatted-standalone-4.4.0", tmp_path / "data")
     setting = "--override=controller.quorum.voters=3000@a:1,2@b:1"
     assert await origin(tmp_path / "data", "--node-id=3000", "--release=4.4", setting) is Origin.LOG
@@ -204,7 +204,7 @@ def test_malformed_initial_controllers_are_a_config_error(text):
 
 
 @pytest.mark.integration
-async def test_nodes_with_one_shared_config_form_one_cluster_that_a_survivor_can_recover(
+async def test_nodes_sharing_a_config_form_one_quorum_and_force_standalone_recovers_it_from_one_node(
     tmp_path, addresses, impatient
 ):
     file = [SERVERS + ",".join(addresses.values()), AUTO_JOIN]
@@ -267,7 +267,9 @@ async def test_a_node_formatted_without_initial_controllers_becomes_an_observer(
 
 
 @pytest.mark.integration
-async def test_a_voter_of_another_cluster_is_named_and_floods_no_log(tmp_path, addresses, impatient, caplog):
+async def test_a_voter_with_a_different_cluster_id_is_reported_without_flooding_the_log(
+    tmp_path, addresses, impatient, caplog
+):
     static = f"--voters=1@{addresses[1]},2@{addresses[2]}"
     caplog.set_level("INFO")
     async with cluster(tmp_path, addresses) as start:

@@ -89,7 +89,7 @@ async def test_an_interceptor_sees_append_fsync_and_flush_in_order(node: Node) -
     assert seen[3] == LogFlushed(seen[3].end_offset)
 
 
-async def test_a_killed_node_answers_nothing_and_ends_at_once() -> None:
+async def test_a_node_killed_by_an_interceptor_stops_without_sending_a_response() -> None:
     async def kill(message: Any, deliver: Deliver) -> Any:
         if isinstance(message, DiskOperation):
             raise KilledError
@@ -192,7 +192,7 @@ async def test_a_zookeeper_pipeline_continues_after_an_error_but_not_after_sessi
     assert ([type(result) for result in results], port.session.status.sessions) == (outcomes, sessions)
 
 
-async def test_without_an_interceptor_transactions_are_in_flight_together() -> None:
+async def test_zookeeper_transactions_are_pipelined_if_there_is_no_interceptor() -> None:
     server = FakeZooKeeper(faults=[Fault(FaultKind.LOSE_BEFORE_APPLY)])
     results = await GatedPort(server.connect(), Gate()).multi_pipelined([[Create("/a")], [Create("/b")]])
     assert [type(result) for result in results] == [ConnectionLossError] * 2

@@ -62,7 +62,7 @@ def test_each_setting_has_the_default_of_the_release(release):
         (7, ["--override=log.dirs=kafka-logs"], "kafka-logs"),
     ],
 )
-def test_the_data_directory_defaults_to_kafkas_unless_the_former_default_has_this_nodes_data(
+def test_the_default_data_directory_is_kafka_logs_unless_pykraft_data_belongs_to_this_node(
     node_in_pykraft_data, arguments, expected
 ):
     format_directory("kafka-logs")
@@ -72,7 +72,7 @@ def test_the_data_directory_defaults_to_kafkas_unless_the_former_default_has_thi
 
 
 @pytest.mark.parametrize("argument", ["--data=pykraft-data", "--override=log.dirs=pykraft-data"])
-def test_a_named_directory_is_not_replaced_by_the_default(argument):
+def test_a_configured_data_directory_does_not_fall_back_to_the_default(argument):
     format_directory("kafka-logs")
     with pytest.raises(ConfigError, match="pykraft-data"):
         configure(argument)
@@ -83,7 +83,7 @@ def test_a_configured_max_connections_overrides_the_default():
     assert configure("--override=max.connections=5")[0].max_connections == 5
 
 
-def test_the_variables_of_an_images_entry_script_get_no_warning(caplog):
+def test_the_environment_variables_of_a_kafka_container_cause_no_warning(caplog):
     format_directory("kafka-logs")
     configure(environment={"CLUSTER_ID": "MkU3OEVBNTcwNTJENDM2Qg", "KAFKA_NODE_ID": "7"})
     assert caplog.records == []
@@ -123,7 +123,7 @@ def effects(config):
         ("4.4", {"sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.allow.unverified.issuer"}),
     ],
 )
-def test_writing_out_a_default_for_tls_oauth_or_ticket_renewal_changes_nothing(tmp_path, release, exceptions):
+def test_explicitly_setting_a_security_config_to_kafkas_default_changes_nothing(tmp_path, release, exceptions):
     format_directory("kafka-logs")
     trusted = trust_file(tmp_path)
     given = {

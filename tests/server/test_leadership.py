@@ -127,7 +127,7 @@ async def test_a_new_leader_forgets_the_acls_of_the_transaction_that_it_aborts(t
 
 
 @pytest.mark.parametrize("end", [AbortTransactionRecord, EndTransactionRecord])
-async def test_a_standby_that_starts_during_a_transaction_gets_its_acls_only_at_its_end(tmp_path, nursery, end):
+async def test_a_standby_started_mid_transaction_applies_the_transactions_acls_only_on_commit(tmp_path, nursery, end):
     voter = Voter(tmp_path)
     voter.fetch(BeginTransactionRecord(), GRANT)
     await voter.follow(nursery)
@@ -136,7 +136,7 @@ async def test_a_standby_that_starts_during_a_transaction_gets_its_acls_only_at_
     assert voter.is_granted == (end is EndTransactionRecord)
 
 
-async def test_a_standby_that_catches_up_while_it_becomes_the_leader_removes_an_acl_once(tmp_path, nursery, caplog):
+async def test_an_acl_removal_fetched_while_a_standby_becomes_leader_is_applied_only_once(tmp_path, nursery, caplog):
     voter = Voter(tmp_path)
     voter.fetch(GRANT)
     await voter.follow(nursery)
@@ -153,7 +153,7 @@ async def test_a_standby_that_catches_up_while_it_becomes_the_leader_removes_an_
     assert "failed" not in caplog.text
 
 
-async def test_an_acl_that_an_open_transaction_removes_is_granted_after_its_abort(tmp_path, nursery):
+async def test_an_acl_stays_in_effect_if_the_transaction_that_removes_it_is_aborted(tmp_path, nursery):
     voter = Voter(tmp_path)
     await voter.follow(nursery)
     voter.fetch(GRANT, BeginTransactionRecord(), RemoveAccessControlEntryRecord(id=GRANT.id))

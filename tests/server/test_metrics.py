@@ -104,7 +104,7 @@ async def test_unsupported_request_versions_add_no_label_values(nursery: trio.Nu
 
 
 @pytest.mark.integration
-async def test_the_quorum_has_its_metrics_under_the_names_of_both_exporters(nursery, tmp_path):
+async def test_raft_metrics_are_exported_with_both_the_raftmetrics_and_raft_metrics_prefixes(nursery, tmp_path):
     ports = dict(enumerate((free_port(), free_port()), 1))
     voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in ports.items())
     nodes = {}

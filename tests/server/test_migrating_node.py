@@ -177,7 +177,7 @@ async def test_c14_only_broker_and_controller_registrations_change_in_pre_migrat
         assert (await client.ask(other)).error_code == ErrorCode.NONE
 
 
-async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
+async def test_c37_heartbeats_are_served_while_metadata_is_copied_from_zookeeper(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     """KAFKA-15441: if heartbeats had to wait, a copy longer than the session timeout would fence every broker."""
@@ -201,7 +201,7 @@ async def test_c37_heartbeats_are_answered_while_the_copy_is_under_way(
 
 
 @pytest.mark.integration
-async def test_a_leader_that_dies_before_it_is_unfenced_is_replaced(
+async def test_a_migrated_partition_gets_a_new_leader_if_its_leader_dies_while_still_fenced(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper
 ) -> None:
     """Migrated brokers keep their leaderships from ZooKeeper, but are fenced until they have read the migrated log."""
@@ -255,7 +255,7 @@ def waits() -> Iterator[trio.Event]:
     session.log.removeHandler(warnings)
 
 
-async def test_a_node_without_cluster_id_waits_for_that_of_zookeeper(
+async def test_a_node_without_a_cluster_id_waits_until_zookeeper_has_one(
     nursery: trio.Nursery, zookeeper: FakeZooKeeper, waits: trio.Event
 ) -> None:
     async def first_broker() -> None:

@@ -82,7 +82,7 @@ async def test_a_leader_that_resigns_leads_again_and_has_lost_nothing(
     assert [event for event in events if event["event"] == "ready"] == events[:1]
 
 
-async def test_an_idle_log_gets_no_op_records(nursery: trio.Nursery) -> None:
+async def test_an_idle_controller_appends_noop_records(nursery: trio.Nursery) -> None:
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=20)
     async with connected(node) as client:
         end = node.log.end_offset
@@ -144,7 +144,7 @@ async def test_a_removed_topic_config_is_dropped_on_load_from_4_2_on(release: st
         assert (answer.error_code, configs) == (ErrorCode.INVALID_CONFIG, {"message.downconversion.enable": "true"})
 
 
-async def test_a_directory_of_kafkas_controller_is_taken_over(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_node_starts_on_the_data_directory_of_a_kafka_controller(nursery: trio.Nursery, tmp_path: Path) -> None:
     directory = tmp_path / "data"
     shutil.copytree(KAFKAS_DIRECTORY, directory)
     properties = (directory / "meta.properties").read_bytes()
@@ -172,7 +172,7 @@ BOOTSTRAP = [
 ]
 
 
-async def test_a_directory_formatted_for_kafka_begins_as_its_bootstrap_checkpoint_says(
+async def test_a_new_log_begins_with_the_records_of_kafkas_bootstrap_checkpoint(
     nursery: trio.Nursery, tmp_path: Path
 ) -> None:
     write_meta_properties(tmp_path, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 1, b"a directory's id"))
@@ -392,7 +392,7 @@ async def test_all_timers_fire_without_an_error(nursery: trio.Nursery, monkeypat
         await register(client, node)
 
 
-async def test_a_node_describes_the_properties_of_a_kafka_controller(node: Node) -> None:
+async def test_describe_configs_reports_the_static_configs_that_a_kafka_controller_would_have(node: Node) -> None:
     request = DescribeConfigsRequestData(
         resources=[DescribeConfigsResource(resource_type=ResourceType.BROKER, resource_name="1")]
     )

@@ -112,7 +112,7 @@ async def test_sigterm_shuts_down_cleanly_with_a_fetch_pending(tmp_path: Path) -
 
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")
-async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None:
+async def test_connections_cannot_use_up_the_file_descriptors_that_the_log_needs(tmp_path: Path) -> None:
     """The node needs new file descriptors here: each change rolls a segment, and handlers are imported lazily."""
     with controller(tmp_path, "--override", "metadata.log.segment.ms=1") as running:
         address = running.ready["listener"]
@@ -244,7 +244,7 @@ def test_an_invalid_configuration_fails_the_start_with_the_reason(
 
 
 @pytest.mark.parametrize("arguments", [["--listen", "here"], ["--override", "k"], ["--node-id", "x"], ["--no-such"]])
-def test_an_invalid_argument_exits_with_2_and_is_named(
+def test_an_invalid_option_exits_with_2_and_the_error_mentions_the_option(
     capsys: pytest.CaptureFixture[str], arguments: list[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:

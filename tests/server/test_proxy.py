@@ -72,7 +72,7 @@ async def test_controller_addresses_in_responses_are_replaced_by_the_proxys(nurs
         assert {f"{each.host}:{each.port}" for found in quorum.nodes for each in found.listeners} == {address}
 
 
-async def test_a_controller_that_is_not_proxied_is_reported(
+async def test_a_controller_address_without_a_proxy_route_is_logged_once(
     nursery: trio.Nursery, node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def onward(stream: trio.SocketStream) -> None:
@@ -166,7 +166,7 @@ def test_voter_addresses_are_rewritten_in_a_snapshot_fetched_in_chunks() -> None
     assert [batch.header.base_offset for batch in rest] == [2, 3]
 
 
-def test_damaged_batches_stay_as_they_are() -> None:
+def test_the_proxy_forwards_corrupt_batches_unchanged() -> None:
     voters = VotersRecord(voters=[Voter(voter_id=1, endpoints=[Endpoint("CONTROLLER", "c1", 9093)])]).encode(0)
     batches = [encode_control_batch([(6, voters)], base_offset=each, leader_epoch=1, timestamp_ms=7) for each in (0, 1)]
     damaged = batches[1][:-3] + b"???"

@@ -154,7 +154,7 @@ async def test_records_that_are_read_after_a_leader_change_are_not_sent(
         assert not (await driver.ask(fetch, 17, LISTENER)).responses[0].partitions[0].records
 
 
-async def test_an_append_that_ends_after_a_leader_change_is_not_taken_for_committed(tmp_path: Path) -> None:
+async def test_an_append_that_finishes_after_a_leader_change_is_not_treated_as_committed(tmp_path: Path) -> None:
     """While the append is still being written, the new leader commits a different record at the same offset.
 
     The node then receives the response to a Fetch that it sent before the append finished.

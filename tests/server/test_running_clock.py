@@ -19,7 +19,7 @@ def real(monkeypatch):
 
 
 @pytest.mark.parametrize(("slept_s", "counted_s"), [(0.5, 0.5), (2.05, 2.05), (30, 2 + LATENESS_S_MAX)])
-def test_oversleeping_counts_only_up_to_the_lateness_limit(real, slept_s, counted_s):
+def test_a_late_wakeup_advances_the_clock_by_at_most_the_timeout_plus_the_allowed_lateness(real, slept_s, counted_s):
     clock = RunningClock(stalls := Stalls())
     stalls.before_io_wait(2)
     real.now_s += slept_s
@@ -49,7 +49,7 @@ def test_a_finished_event_loop_does_not_pause_the_clock(real):
 
 
 @pytest.mark.integration
-def test_timestamps_go_on_during_a_pause_and_timeouts_do_not():
+def test_a_blocked_event_loop_pauses_the_timeout_clock_but_not_the_wall_clock():
     elapsed = []
 
     async def main():

@@ -110,7 +110,7 @@ async def test_large_metadata_is_built_in_a_thread_and_shared_by_brokers_that_re
 
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize(("unsent_max", "leaders"), [(2, [0, 0, 0, 1, 1]), (1, [0, 0, 0, 1, 1, 1])])
-async def test_a_change_during_the_build_follows_the_full_metadata_or_is_in_the_next(
+async def test_a_change_committed_while_full_metadata_is_being_built_still_reaches_the_broker(
     nursery, monkeypatch, unsent_max, leaders
 ):
     monkeypatch.setattr(broker_channels, "UNSENT_PARTS_MAX", unsent_max)
@@ -144,7 +144,7 @@ async def test_concurrent_large_requests_are_limited_and_unresponsive_brokers_bl
 
 
 @pytest.mark.parametrize("broker_id", [0, 2], ids=["with replicas", "without"])
-def test_a_request_with_encoded_topics_has_the_bytes_of_the_plain_request(monkeypatch, broker_id):
+def test_pre_encoding_the_topics_does_not_change_the_bytes_of_a_request(monkeypatch, broker_id):
     cluster, encoder = Cluster(monkeypatch), TopicEncoder()
     requests = cluster.propagator.full(cluster.image, [1, broker_id], 6)
     for request in (*requests[1], *requests[broker_id]):

@@ -301,7 +301,9 @@ async def ask_piece(client: Client, node: Node, snapshot: SnapshotId, position: 
     return (await client.ask(piece(node, snapshot, position, max_bytes))).topics[0].partitions[0]
 
 
-async def test_a_broker_behind_the_log_gets_the_snapshot_piece_by_piece(nursery: trio.Nursery) -> None:
+async def test_a_broker_fetching_from_offset_0_gets_a_snapshot_id_and_downloads_it_in_chunks(
+    nursery: trio.Nursery,
+) -> None:
     node = await serve_controller(nursery, metadata_log_max_record_bytes_between_snapshots=100)
     async with connected(node) as client:
         await register(client, node, 1)

@@ -46,7 +46,7 @@ async def forward(client: Client, inner: Any, version: int) -> Any:
     return decode_response(response.response_data, inner.API_KEY, version)[2]
 
 
-async def test_over_quota_new_api_versions_are_rejected_and_old_ones_get_a_throttle_time(node: Node) -> None:
+async def test_a_request_over_quota_is_rejected_in_new_api_versions_and_only_throttled_in_old_ones(node: Node) -> None:
     async with connected(node) as client:
         await register(client, node)
         await client.ask(quota(FOREVER))

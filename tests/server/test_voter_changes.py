@@ -107,7 +107,7 @@ async def test_a_new_broker_without_kraft_version_support_is_rejected_once_a_vot
 
 @pytest.mark.integration
 @pytest.mark.parametrize("removed_id", [1, 3], ids=["leader", "follower"])
-async def test_a_removed_voter_registers_before_it_stops(
+async def test_a_removed_voter_registers_support_for_every_feature_before_it_stops(
     removed_id: int, nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(standby, "LAST_REGISTRATION_TIMEOUT_S", DEADLINE_S)
@@ -179,7 +179,7 @@ async def test_a_removed_voter_with_auto_join_rejoins(nursery: trio.Nursery, tmp
 
 
 @pytest.mark.integration
-async def test_a_voter_with_another_disk_takes_the_place_of_the_old_one(tmp_path: Path) -> None:
+async def test_a_voter_that_rejoins_with_a_new_directory_id_replaces_its_old_voter_entry(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         first = await start(nursery, tmp_path, 1)
         await join(nursery, tmp_path, 2, first)

@@ -116,7 +116,7 @@ async def test_an_atomic_result_is_one_batch_and_a_non_atomic_one_can_be_split(
     assert await writer.write(writes(config("x"))) == harness.log.end_offset - 1
 
 
-async def test_changes_that_no_batch_can_hold_are_refused_with_their_size(
+async def test_records_too_large_for_one_batch_get_record_list_too_large(
     harness: Harness, nursery: trio.Nursery
 ) -> None:
     writer = await harness.start(nursery)
@@ -144,7 +144,7 @@ async def test_a_group_commit_over_the_size_limit_is_split_into_several_appends(
 
 
 @pytest.mark.defect("oops")
-async def test_an_operation_that_raises_leaves_everything_as_it_was(
+async def test_an_operation_that_raises_writes_nothing_and_later_writes_succeed(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     writer = await harness.start(nursery)

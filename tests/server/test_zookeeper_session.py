@@ -53,7 +53,7 @@ async def test_the_zookeeper_of_another_cluster_is_refused(tmp_path, wanted):
         await session_of(server).cluster_id(tmp_path, wanted)
 
 
-async def test_connecting_retries_every_second_and_reports_each_wait_once(nursery, autojump_clock):
+async def test_connect_retries_every_second_and_reports_each_reason_for_waiting_once(nursery, autojump_clock):
     async def start_broker():
         await trio.sleep(5.5)
         make(server, CLUSTER)

@@ -79,14 +79,14 @@ def test_apache_variables_are_ignored_in_a_bitnami_environment_and_vice_versa(st
     ]
 
 
-def test_the_default_cluster_id_is_only_for_a_new_cluster(start, tmp_path):
+def test_the_default_cluster_id_is_not_used_for_a_migration_or_a_formatted_directory(start, tmp_path):
     assert start({})[1].cluster_id is None
     assert start(APACHE, "--zookeeper=zookeeper:2181")[1].cluster_id is None
     format_directory(tmp_path / "data")
     assert start(APACHE)[1].cluster_id is None
 
 
-def test_options_come_before_variables_and_variables_before_the_file(start, tmp_path):
+def test_command_line_options_override_variables_which_override_the_properties_file(start, tmp_path):
     mount(tmp_path / "mnt/shared/config/server.properties", "num.partitions=2\nnode.id=2\nmax.connections=2\n")
     config, settings = start(
         {"KAFKA_NUM_PARTITIONS": "3", "KAFKA_NODE_ID": "3", "CLUSTER_ID": "a"}, "--node-id=4", "--c=b"
@@ -164,7 +164,9 @@ def test_unsupported_variable_values_are_a_config_error(start, variables, reason
         start(variables)
 
 
-def test_the_data_directory_follows_existing_data_then_log_dirs_then_mounts(start, tmp_path, monkeypatch):
+def test_the_data_directory_precedence_is_existing_data_then_log_dirs_then_a_mounted_volume(
+    start, tmp_path, monkeypatch
+):
     configured = {"KAFKA_LOG_DIRS": str(tmp_path / "logs")}
     assert start(configured)[1].data_directory == tmp_path / "logs"
     assert start({})[1].data_directory == tmp_path / "data"
@@ -190,7 +192,7 @@ async def test_a_busy_default_metrics_port_does_not_stop_the_controller(start, n
     assert not start({}, "--metrics=127.0.0.1:0")[1].metrics_are_optional
 
 
-def test_the_paths_of_the_image_do_not_apply_outside_it():
+def test_the_containers_default_host_and_data_directory_are_not_used_outside_a_container():
     config, settings = configure(parse(["controller", "--env"]), {"KAFKA_NODE_ID": "3"})
     assert (config.node_id, settings.host, settings.data_directory) == (3, "127.0.0.1", Path("pykraft-data"))
 
