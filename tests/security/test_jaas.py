@@ -51,7 +51,7 @@ def test_an_error_has_the_position_and_no_secret(text, reason):
     assert "tulip" not in str(refused.value)
 
 
-def test_generated_texts_are_parsed_or_refused():
+def test_random_jaas_texts_either_parse_or_raise_security_error():
     parsed = []
     for seed in range(300):
         with suppress(SecurityError):

@@ -74,7 +74,7 @@ def test_java_security_krb5_conf_selects_the_kerberos_configuration(kdc, monkeyp
     assert authenticate(kdc, security) == "bea"
 
 
-def test_an_expired_ticket_is_replaced_with_the_keytab(kdc):
+def test_the_client_logs_in_again_from_its_keytab_when_its_ticket_expires(kdc):
     security = client(with_keytab("cy", kdc.add("cy", "-maxlife", "3 seconds")))
     assert authenticate(kdc, security) == "cy"
     expired = time.time() + 3
@@ -83,7 +83,7 @@ def test_an_expired_ticket_is_replaced_with_the_keytab(kdc):
     assert kdc.logins("cy") == 2
 
 
-def test_a_failed_renewal_leaves_the_valid_ticket(kdc, caplog):
+def test_the_client_keeps_using_its_valid_ticket_if_renewal_fails(kdc, caplog):
     early = {"sasl_kerberos_ticket_renew_window_factor": 0, "sasl_kerberos_ticket_renew_jitter": 0}
     security = client(with_keytab("di", kdc.add("di")), **early)
     authenticate(kdc, security)
@@ -118,7 +118,7 @@ def test_a_ticket_cache_is_read_for_each_connection(kdc, tmp_path, monkeypatch):
     assert authenticate(kdc, client(with_keytab("gus", kdc.add("gus"), "useTicketCache=true"))) == "gus"
 
 
-def test_a_ticket_cache_is_renewed_without_connections(kdc, tmp_path):
+def test_a_ticket_cache_is_renewed_in_the_background(kdc, tmp_path):
     cache = tmp_path / "cache"
     kdc.run("kinit", "-k", "-t", kdc.add("hal"), "-c", cache, "-l", "1h", "-r", "1d", "hal")
     security = client(

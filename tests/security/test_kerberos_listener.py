@@ -46,7 +46,9 @@ def new_server(settings):
         ("admin/host", "other", "DEFAULT", HandshakeError),
     ],
 )
-async def test_a_ticket_for_this_service_gives_the_rights_of_its_user(nursery, keytabs, user, service, rules, expected):
+async def test_a_client_with_a_valid_service_ticket_is_authorized_as_its_mapped_principal(
+    nursery, keytabs, user, service, rules, expected
+):
     node = await serve_controller(nursery, **sasl(sasl_enabled_mechanisms="GSSAPI", **listener(keytabs, rules)))
     login = {"sasl.kerberos.service.name": service, "sasl.jaas.config": with_keytab(user, keytabs[user])}
     security = ClientSecurity.of_client({"security.protocol": "SASL_PLAINTEXT", **login})
@@ -69,7 +71,7 @@ def client_of_ann(keytabs):
     )
 
 
-def test_a_repeated_token_is_rejected_so_that_the_client_retries(keytabs, tmp_path, monkeypatch):
+def test_a_replayed_gssapi_token_gets_a_retriable_login_error(keytabs, tmp_path, monkeypatch):
     monkeypatch.setenv("KRB5RCACHENAME", f"file2:{tmp_path}/replays")
     token = client_of_ann(keytabs).step()
     new_server(listener(keytabs)).answer(token)
@@ -77,7 +79,7 @@ def test_a_repeated_token_is_rejected_so_that_the_client_retries(keytabs, tmp_pa
         new_server(listener(keytabs)).answer(token)
 
 
-def test_an_unusable_replay_cache_is_named(keytabs, tmp_path, monkeypatch):
+def test_an_unusable_replay_cache_fails_the_login_with_a_hint_about_krb5rcachedir(keytabs, tmp_path, monkeypatch):
     monkeypatch.setenv("KRB5RCACHENAME", f"file2:{tmp_path}/missing/replays")
     with pytest.raises(LoginError, match="KRB5RCACHEDIR"):
         new_server(listener(keytabs)).answer(client_of_ann(keytabs).step())

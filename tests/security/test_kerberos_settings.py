@@ -111,7 +111,7 @@ def test_the_zookeeper_server_principal_is_derived_from_the_settings_and_dns(fil
     assert zookeeper(files, more).login.server("alias", "10.0.0.1") == expected
 
 
-def test_zookeepers_principal_needs_a_host(files):
+def test_a_zookeeper_server_principal_without_a_host_is_rejected(files):
     with pytest.raises(SecurityError, match="write SERVICE/HOST"):
         zookeeper(files, {"server.principal": "zk"})
 

@@ -137,7 +137,7 @@ def https_provider(name):
 
 
 @pytest.mark.integration
-def test_keys_over_https_use_the_truststore_of_the_jaas_line(tmp_path, monkeypatch):
+def test_an_https_jwks_endpoint_is_verified_with_the_truststore_in_sasl_jaas_config(tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", HOST)
     trusting = f'ssl.truststore.type=PEM ssl.truststore.location="{trust_file(tmp_path)}"'
 

@@ -75,7 +75,7 @@ async def add_alice(node: Node) -> None:
 
 
 @pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SSL"])
-async def test_each_mechanism_gives_its_users_their_rights(
+async def test_plain_and_scram_clients_are_authorized_as_the_user_that_logged_in(
     nursery: trio.Nursery, tmp_path: Path, protocol: str
 ) -> None:
     keys = {"ssl_keystore_type": "PEM", "ssl_keystore_location": key_file(tmp_path)} if "SSL" in protocol else {}
@@ -124,7 +124,7 @@ async def test_a_failed_login_is_explained_in_the_log_but_not_to_the_client(
     assert ADMINS not in caplog.text
 
 
-async def test_a_mechanism_that_is_not_enabled_is_rejected_with_the_enabled_ones(
+async def test_a_disabled_sasl_mechanism_gets_an_error_that_lists_the_enabled_mechanisms(
     nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await serve_controller(nursery, **sasl(sasl_enabled_mechanisms="PLAIN"))

@@ -119,7 +119,7 @@ def test_a_custom_principal_builder_is_refused_even_on_a_plaintext_listener():
         pykraft.testing.controller(principal_builder_class="org.example.Mine").__enter__()
 
 
-def test_settings_that_kafka_would_not_find_get_a_warning(caplog):
+def test_misspelled_or_wrongly_prefixed_security_settings_get_a_warning(caplog):
     lost = [
         "ssl.client.authentication",
         "listener.name.CONTROLLER.ssl.client.auth",

@@ -95,7 +95,7 @@ def test_inline_pem_keys_and_certificates_work_with_any_line_ending(line_end, pa
         handshake(settings | {"ssl.key.password": "wrong"})
 
 
-def test_a_key_is_loaded_without_dev_fd(monkeypatch):
+def test_a_key_store_loads_on_a_system_that_has_no_dev_fd_directory(monkeypatch):
     monkeypatch.setattr(key_stores.Path, "exists", lambda _: False)
     assert handshake(JKS).getpeercert()
 
@@ -156,7 +156,7 @@ def test_ssl_cipher_suites_selects_the_negotiated_cipher(suites, chosen):
     assert handshake(JKS | {"ssl.cipher.suites": suites}, JKS).cipher()[0] == chosen
 
 
-def test_suites_of_tls13_alone_exclude_tls12():
+def test_a_server_with_only_tls13_cipher_suites_rejects_a_tls12_client():
     with pytest.raises(ssl.SSLError, match="UNSUPPORTED_PROTOCOL"):
         handshake(JKS | {"ssl.cipher.suites": TLS13}, JKS | {"ssl.enabled.protocols": "TLSv1.2"})
 
@@ -190,7 +190,7 @@ def test_a_new_certificate_must_keep_its_dn_and_sans_if_changes_are_disallowed(t
         check_rotation(view({"ssl.allow.dn.changes": "false"}), fewer, more)
 
 
-def test_a_client_with_two_suites_of_tls13_accepts_only_those():
+def test_a_client_rejects_a_tls13_cipher_suite_that_is_not_in_its_ssl_cipher_suites():
     hardened = JKS | {"ssl.cipher.suites": "TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256"}
     assert handshake(JKS, hardened).cipher()[0] == "TLS_AES_256_GCM_SHA384"
     with pytest.raises(ssl.SSLError, match="chose TLS_AES_256_GCM_SHA384"):

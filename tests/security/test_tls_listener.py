@@ -87,7 +87,9 @@ async def test_listener_prefixed_settings_override_the_general_ones(nursery: tri
         assert (await client.ask(HELLO)).error_code == ErrorCode.NONE
 
 
-async def test_the_name_in_a_certificate_decides_what_its_owner_may_do(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_a_client_is_authorized_as_the_principal_mapped_from_its_certificate(
+    nursery: trio.Nursery, tmp_path: Path
+) -> None:
     node = await serve_controller(
         nursery,
         **tls(tmp_path, ssl_client_auth="required", ssl_principal_mapping_rules="RULE:^CN=(.*?),.*$/$1/L,DEFAULT"),

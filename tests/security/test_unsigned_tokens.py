@@ -25,7 +25,7 @@ def validated(claims, options, key="", algorithm="none"):
         ({"scope": ["write", "read", "more"]}, SCOPE, "User:ann"),
     ],
 )
-def test_a_token_names_its_principal(claims, options, principal):
+def test_the_principal_and_expiry_are_taken_from_the_claims_of_an_unsigned_token(claims, options, principal):
     identity = validated(claims, options)
     assert (identity.principal, identity.expires_ms) == (principal, claims.get("exp", NOW_S + 1) * 1000)
 
@@ -39,7 +39,7 @@ def test_a_token_names_its_principal(claims, options, principal):
         ({"scope": "read"}, SCOPE),
     ],
 )
-def test_a_wrong_token_is_rejected(claims, options):
+def test_an_unsigned_token_with_invalid_claims_is_rejected(claims, options):
     with pytest.raises(LoginError):
         validated(claims, options)
 
