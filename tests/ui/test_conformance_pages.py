@@ -41,7 +41,7 @@ def shown(page):
     return page.locator(".matrix tbody th a:visible")
 
 
-def test_the_overview_opens_on_totals_causes_and_differences_and_can_be_filtered(open_page, pages):
+def test_the_overview_page_shows_totals_and_failure_causes_and_can_filter_cases(open_page, pages):
     page = open_page(f"{pages}/index.html")
     expect(page.locator(".totals > div").first).to_have_text(f"{MARKUP}2 passed1 failed6 blocked")
     findings = page.locator("aside > details").first
@@ -61,7 +61,7 @@ def test_the_overview_opens_on_totals_causes_and_differences_and_can_be_filtered
     expect(page.get_by_text("No case of this tab matches.")).to_be_visible()
 
 
-def test_a_failed_case_marks_the_field_and_both_pages_are_readable(open_page, pages):
+def test_a_failed_case_highlights_the_wrong_field_and_the_report_is_readable_on_a_narrow_screen(open_page, pages):
     page = open_page(f"{pages}/index.html", viewport={"width": 390, "height": 800})
     for name in ("index", "C-TOP-17"):
         page.goto(f"{pages}/{name}.html")

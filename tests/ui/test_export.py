@@ -36,7 +36,7 @@ def test_an_exported_page_can_step_back_through_the_log(tmp_path: Path, open_pag
 
 
 @pytest.mark.integration
-def test_an_export_keeps_only_the_latest_steps(
+def test_an_export_over_the_size_limit_keeps_only_the_latest_metadata_changes(
     tmp_path: Path, open_page: Open, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(export, "STEPS_MAX", 5)

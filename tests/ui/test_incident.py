@@ -83,7 +83,7 @@ def test_a_search_pages_through_the_whole_history(block_bytes, tmp_path, monkeyp
 
 
 @pytest.mark.integration
-def test_keyframes_do_not_change_the_diagnosis(monkeypatch):
+def test_the_cluster_page_does_not_depend_on_how_often_its_history_caches_an_image(monkeypatch):
     whole = read(INCIDENT / "follower")
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     monkeypatch.setattr(history, "KEPT_PARTITIONS_MAX", 100)
@@ -115,7 +115,7 @@ def test_the_newest_state_is_shown_before_the_history_is_read(monkeypatch, has_s
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(4))
-def test_joining_batches_does_not_change_the_pages(tmp_path, monkeypatch, seed):
+def test_merging_record_batches_for_faster_replay_does_not_change_the_cluster_page(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     (tmp_path / SEGMENT).write_bytes(with_topic(random_batches(random.Random(seed), is_damaged=seed % 2)))
     fast = read(tmp_path)
@@ -138,7 +138,7 @@ def test_many_partitions_are_summarized_as_bars_and_a_filtered_few_are_drawn_ind
 
 
 @pytest.mark.integration
-def test_an_export_draws_only_the_topics_that_a_step_changed(tmp_path, monkeypatch):
+def test_an_html_export_does_not_redraw_unchanged_topics_for_each_metadata_change(tmp_path, monkeypatch):
     log, drawn, cells = Log(tmp_path), [], grid._cells
     log.add(*topic("calm", [1, 2]), *topic("busy", [1, 2]))
     for number in range(20):
@@ -179,7 +179,7 @@ def batches_with_several_changes(path):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", ["", "incident/follower", "diagnosis/failed-directory", "replay/4.4.0"])
-def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatch):
+def test_the_cluster_page_matches_the_logs_diagnosis_and_history_after_every_change(name, tmp_path, monkeypatch):
     monkeypatch.setattr(history, "KEYFRAME_RECORDS", 7)
     path = DATA / name if name else batches_with_several_changes(tmp_path)
     page, log = read(path), StoredLog.at(path)
@@ -194,7 +194,7 @@ def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatc
     assert sorted(each[:200] for each in listed) == sorted(each.text[:200] for each in RecordedLog(log).history())
 
 
-def test_a_replica_that_is_being_added_is_not_under_replication(tmp_path):
+def test_a_replica_being_added_does_not_make_its_partition_under_replicated(tmp_path):
     page = read(batches_with_several_changes(tmp_path))
     assert "Under-replicated<span> 0<" in html(page)
     assert [*page._tracks.under_replicated] == [0, 0, 0, 0, 1, 0]

@@ -40,7 +40,7 @@ def test_the_errors_link_lists_the_failed_requests(link: str, open_page: Open) -
     expect(page.locator(".exchange")).to_contain_text("36 TOPIC_ALREADY_EXISTS")
 
 
-def test_a_request_has_its_fields_and_their_bytes(link: str, open_page: Open) -> None:
+def test_the_request_view_shows_each_fields_value_and_encoded_bytes(link: str, open_page: Open) -> None:
     page = open_page(link)
     slide(page, 9)
     expect(page.locator(".exchange h2").first).to_have_text("BrokerRegistration v4")

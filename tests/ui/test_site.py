@@ -59,7 +59,9 @@ async def test_an_invalid_request_gets_an_http_error(
     assert re.match(expected, f"{refused.value.status.value} {refused.value}")
 
 
-async def test_a_deleted_segment_gives_an_error_with_its_name(site: Site, log: Path) -> None:
+async def test_viewing_a_log_whose_segment_was_deleted_gets_an_http_error_with_the_file_name(
+    site: Site, log: Path
+) -> None:
     (log / SEGMENT).unlink()
     with pytest.raises(HttpError, match=SEGMENT):
         await site.answer(HttpRequest("GET", ("view",), {}, None))
@@ -75,7 +77,7 @@ async def test_a_long_poll_without_changes_returns_after_the_maximum_wait(
     assert trio.current_time() - begun_s == pytest.approx(MORE_WAIT_S_MAX)
 
 
-def test_the_rule_suggested_for_each_request_matches_it() -> None:
+def test_the_fault_rule_that_the_ui_suggests_for_a_request_matches_that_request() -> None:
     path = DATA / "journal/kafka-3.9.1.journal"
     rules = Rules()
     with path.open("rb") as stream:
