@@ -93,18 +93,18 @@ def slow_controller(kraft_controller):
     kraft_controller.rules.clear()
 
 
-def test_a_fixture_may_clear_a_rule_that_never_fired(slow_controller):
+def test_a_fixture_may_clear_a_fault_rule_that_never_fired(slow_controller):
     assert [rule.applied for rule in slow_controller.rules] == [0]
 
 
-def test_lab_up_takes_control_as_an_abbreviation_and_as_a_flag():
+def test_the_control_option_of_lab_up_takes_an_address_or_abbreviates_the_controllers_option():
     options = parse(["lab", "up", "--control", "kafka"])
     assert (options.controllers, options.control) == (("kafka",), None)
     options = parse(["lab", "up", "--control", "127.0.0.1:7"])
     assert (options.controllers, str(options.control)) == (("pykraft",), "127.0.0.1:7")
 
 
-def test_an_acl_without_a_znode_keeps_its_released_diff_type_and_accept_id():
+def test_an_acl_missing_from_zookeeper_is_reported_as_log_only_acl_and_rollback_can_accept_it():
     authorizer = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:ANONYMOUS",
@@ -125,6 +125,6 @@ def test_an_acl_without_a_znode_keeps_its_released_diff_type_and_accept_id():
         m.rollback(accept=["zookeeper-lacks:Group:a/b"])
 
 
-def test_a_log_without_a_cluster_id_is_served():
+def test_log_serve_starts_on_a_log_without_a_cluster_id():
     with started("log", "serve", RECORDED_LOG / "__cluster_metadata-0", "--listen", "127.0.0.1:0") as events:
         assert next(event for event in events if event["event"] == "ready")["cluster_id"]

@@ -81,7 +81,7 @@ def test_stored_segments_and_checkpoints_are_read_and_verified(stored, name, hos
 
 @every_release
 @pytest.mark.parametrize(("name", "host"), [("data", "broker"), ("edited", "renamed")])
-def test_a_controller_continues_on_the_data_directory(stored, name, host):
+def test_a_controller_resumes_from_the_data_directory_of_an_earlier_release(stored, name, host):
     """The controller must read its cluster id from meta.properties and its last epoch from quorum-state."""
     epoch = json.loads((stored / name / "__cluster_metadata-0" / "quorum-state").read_text())["leaderEpoch"]
     with controller(data_directory=stored / name) as c:
@@ -116,7 +116,7 @@ def test_a_stored_zookeeper_dump_loads_and_new_dumps_keep_its_keys(stored):
 
 @pytest.mark.integration
 @every_release
-def test_a_migration_is_rehearsed_with_a_plan_and_a_raw_dump(stored):
+def test_migration_rehearse_accepts_the_plan_and_raw_zookeeper_dump_of_an_earlier_release(stored):
     plan = stored / "plan.toml"
     if not plan.exists():
         shutil.copy(DATA / "released" / "9c3c5b1" / "plan.toml", plan)
@@ -251,7 +251,7 @@ def test_an_exported_page_needs_no_other_file(stored):
 
 @since("0.2.0")
 @pytest.mark.parametrize("name", ["fetched", "recovered"])
-def test_stored_fetched_and_recovered_logs_are_read_and_verified(stored, name):
+def test_logs_fetched_or_recovered_by_an_earlier_release_can_be_read_and_verified(stored, name):
     assert_is_the_sample_cluster(pykraft.open_log(stored / name).image(), "broker")
     assert run("log", "verify", stored / name).code == 0
 
@@ -266,7 +266,7 @@ def test_controllers_start_on_data_directories_from_earlier_releases_with_their_
 
 
 @since("0.4.0")
-def test_log_recover_accepts_a_stored_survey(stored, monkeypatch):
+def test_log_recover_accepts_the_log_survey_output_of_an_earlier_release(stored, monkeypatch):
     monkeypatch.chdir(stored)
     if not Path("broker.survey").exists():  # 0.4.0 has no surveys, so its directory is surveyed now.
         run("log", "survey", broker_disk(Path("data"), Path("broker")), "--to", "broker.survey")
@@ -287,7 +287,7 @@ async def test_a_stored_migration_baseline_is_read_without_loss(stored):
 
 @pytest.mark.integration
 @since("0.2.0")
-def test_a_migration_is_rehearsed_with_generated_files(stored):
+def test_migration_rehearse_accepts_the_plan_and_configs_generated_by_an_earlier_release(stored):
     plan = stored / "generated" / "plan.toml"
     generated = KafkaConfig.read(plan.parent / read_plan(plan).controllers.path(3000))
     assert generated["default.replication.factor"] == "2"
@@ -312,7 +312,7 @@ def test_a_stored_text_dump_opens_as_a_log(stored):
 
 
 @since("0.4.0")
-def test_a_stored_schedule_with_application_restarts_loads_without_loss(stored):
+def test_a_stored_chaos_schedule_with_application_restarts_loads_without_loss(stored):
     path = stored / "schedule-restarts.toml"
     written = tomllib.loads(path.read_text())
     assert [step["fault"] for step in written["step"]].count("restart_application") == 2
@@ -330,14 +330,14 @@ def test_a_stored_endpoint_conformance_report_loads_without_loss(stored):
 
 @pytest.mark.integration
 @since("0.4.0")
-def test_stored_known_failures_of_an_endpoint_still_apply(stored):
+def test_a_stored_known_failures_file_makes_a_failing_endpoint_conformance_run_exit_with_0(stored):
     """Without --known-failures, this conformance run exits with 1. The public API listing records that exit code."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
 
 
 @since("0.5.0")
-def test_a_stored_schedule_with_rebalances_loads_without_loss(stored):
+def test_a_stored_chaos_schedule_with_rebalances_loads_without_loss(stored):
     path = stored / "schedule-rebalances.toml"
     written = tomllib.loads(path.read_text())
     assert {"rebalance", "pause_application"} <= {step["fault"] for step in written["step"]}
@@ -357,13 +357,13 @@ def test_the_pseudonyms_file_keeps_its_released_format(stored):
 
 
 @since("0.6.0")
-def test_a_stored_schedule_keeps_its_rule_for_one_partition(stored):
+def test_a_stored_chaos_schedule_loads_with_its_topic_and_partition_filter(stored):
     (step,) = tomllib.loads(load_schedule(stored / "schedule-partition.toml").to_toml())["step"]
     assert (step["topic"], step["partition"]) == ("orders", 1)
 
 
 @since("0.6.0")
-def test_a_stored_report_with_failures_that_stop_clients_loads_without_loss(stored):
+def test_a_stored_conformance_report_with_client_blocking_failures_loads_without_loss(stored):
     path = stored / "endpoint-stops.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     assert any(ability.get("works_for_some") for ability in written["abilities"])
@@ -373,7 +373,7 @@ def test_a_stored_report_with_failures_that_stop_clients_loads_without_loss(stor
 
 @since("0.6.0")
 @pytest.mark.parametrize("trust", ["own", "same-id", "unconfirmed", None])
-def test_a_stored_survey_keeps_its_broker_settings_and_their_origin(stored, trust):
+def test_a_stored_disk_survey_loads_with_its_broker_settings_and_their_origin(stored, trust):
     (disk,) = read_survey(unpack(stored / f"{trust or 'broker'}.survey")).disks
     assert (disk.config_file, disk.settings.get("log.retention.ms")) == (trust, trust and "5000")
 
@@ -386,13 +386,13 @@ def test_a_controller_starts_on_a_stored_log_whose_voter_has_two_listeners(store
 
 
 @since("0.7.0")
-def test_a_stored_survey_keeps_its_record_of_a_renamed_segment(stored):
+def test_a_stored_disk_survey_still_reports_a_renamed_segment(stored):
     (disk,) = read_survey(unpack(stored / "renamed.survey")).disks
     assert {replica.name: replica.renamed_before for replica in disk.replicas} == {"orders-0": 1, "orders-1": 0}
 
 
 @since("0.7.0")
-def test_a_stored_report_keeps_the_note_of_a_passed_case(stored, request):
+def test_a_stored_conformance_report_loads_with_the_reason_text_of_a_passed_case(stored, request):
     suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6"}[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
@@ -402,7 +402,7 @@ def test_a_stored_report_keeps_the_note_of_a_passed_case(stored, request):
 
 
 @since("0.8.0")
-def test_a_stored_survey_keeps_the_damage_found_on_a_disk(stored):
+def test_a_stored_disk_survey_still_reports_missing_and_damaged_segments(stored):
     (disk,) = read_survey(unpack(stored / "damaged.survey")).disks
     damaged, cleaned = disk.replicas
     assert (damaged.removed_segments, damaged.lacks_epoch_file, damaged.cleaning_before) == ((3,), True, 0)
@@ -426,7 +426,7 @@ def test_a_gcm_encrypted_secret_and_client_ids_made_of_dots_are_migrated(stored)
 
 @since("0.8.0")
 @pytest.mark.parametrize(("name", "has_numbers"), [("refusal", True), ("refusal-after-claim", False)])
-def test_a_stored_refusal_znode_blocks_only_the_log_that_was_refused(stored, name, has_numbers):
+def test_a_stored_znode_of_refused_metadata_logs_blocks_the_listed_log_but_not_the_newest(stored, name, has_numbers):
     contents = json.loads((stored / f"{name}.json").read_text())
     refusal = refused_logs.decode(contents[refused_logs.PATH].encode())
     migration = msgspec.json.decode(contents["/migration"], type=ZkMigrationLeadershipState)
@@ -441,7 +441,7 @@ def test_a_stored_refusal_znode_blocks_only_the_log_that_was_refused(stored, nam
 
 
 @since("0.9.0")
-def test_a_stored_survey_marks_a_segment_shorter_than_its_index_as_cut(stored):
+def test_a_stored_disk_survey_reports_a_segment_shorter_than_its_index_as_truncated(stored):
     (disk,) = read_survey(unpack(stored / "short.survey")).disks
     assert [(each.is_torn, each.is_cut) for each in disk.replicas[0].segments] == [(False, True)]
 
@@ -449,7 +449,9 @@ def test_a_stored_survey_marks_a_segment_shorter_than_its_index_as_cut(stored):
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize(("name", "has_previous"), [("first-claim", False), ("second-claim", True)])
-def test_dual_write_resumes_from_a_stored_claim_and_updates_each_encoding_of_a_znode_name(stored, name, has_previous):
+def test_dual_write_resumes_on_stored_znodes_and_updates_a_quota_under_each_encoded_user_name(
+    stored, name, has_previous
+):
     with in_memory_zookeeper(stored / f"{name}.json") as (zookeeper, _):
         claim = claim_record.decode(zookeeper.get(claim_record.PATH))
         assert (claim.previous is not None) == has_previous
@@ -464,7 +466,7 @@ def test_dual_write_resumes_from_a_stored_claim_and_updates_each_encoding_of_a_z
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize("is_void", [False, True])
-def test_a_stored_claim_record_blocks_other_logs_until_another_controller_claims_zookeeper(stored, is_void):
+def test_a_stored_znode_that_ties_zookeeper_to_another_log_blocks_dual_write_unless_it_is_stale(stored, is_void):
     with in_memory_zookeeper(stored / "second-claim.json") as (zookeeper, _):
         claim = json.loads(zookeeper.get(claim_record.PATH))
         claim["claimant"]["first_record"]["timestamp_ms"] += 1  # The record is now that of another log.

@@ -38,7 +38,7 @@ def test_the_summary_counts_excluded_tests_separately_from_skipped_ones(tmp_path
     assert "1 passed, 1 skipped, 2 left out" in verdict("tests", 0, report)
 
 
-def test_each_left_out_test_is_named_has_a_reason_and_is_not_frozen():
+def test_each_test_exclusion_has_a_test_id_and_a_reason_and_is_outside_the_frozen_directory():
     lines = [line for path in (ROOT / LEFT_OUT).iterdir() for line in path.read_text().splitlines()]
     entry = re.compile(rf"(?!{FROZEN})[\w/]+\.py::\w+(\[.+\])? : (internals|wording|a corrected result): .+")
     assert [line for line in lines if line and not line.startswith("#") and not entry.fullmatch(line)] == []
@@ -47,7 +47,7 @@ def test_each_left_out_test_is_named_has_a_reason_and_is_not_frozen():
 @pytest.mark.nightly  # It needs the history, which the clone of a push lacks.
 @pytest.mark.integration
 @pytest.mark.parametrize(("against", "code"), [(["--against", "41ff6d33"], 1), ([], 0)], ids=["0.5.0", "today"])
-def test_the_rollback_that_0_5_0_broke_is_reported(against, code):
+def test_the_upgrade_check_detects_the_rollback_regression_in_release_0_5_0(against, code):
     test = f"{FROZEN}/test_a22be249.py::test_a_rollback_needs_no_running_controller"
     command = [sys.executable, "-m", "tests.compatibility.upgrade", "--from", "0.4.0", *against, test]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
