@@ -53,8 +53,8 @@ def ask(port: int, key: ApiKey, version: int, request: Message) -> Message:
     with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as connection, connection.makefile("rb") as reader:
         connection.sendall(struct.pack(">i", len(data)) + data)
         (length,) = struct.unpack(">i", reader.read(4))
-        answered, _, body = frame.decode_response(reader.read(length), key, version)
-    assert answered.correlation_id == 7
+        response_header, _, body = frame.decode_response(reader.read(length), key, version)
+    assert response_header.correlation_id == 7
     return body
 
 
@@ -131,8 +131,8 @@ def test_a_broker_with_a_tap_callback_passes_requests_to_it_without_applying_the
     topic = LeaderAndIsrTopicState(topic_name="orders", topic_id=b"0123456789abcdef", partition_states=[state])
     request = LeaderAndIsrRequestData(topic_states=[topic])
     with running([broker]):
-        answer = ask(broker.port, ApiKey.LEADER_AND_ISR, 7, request)
-    assert answer.error_code == 0  # type: ignore[attr-defined]
+        response = ask(broker.port, ApiKey.LEADER_AND_ISR, 7, request)
+    assert response.error_code == 0  # type: ignore[attr-defined]
     [(broker_id, key, data)] = tapped
     assert (broker_id, key) == (1, ApiKey.LEADER_AND_ISR)
     assert frame.decode_request(data)[2] == request
@@ -162,8 +162,8 @@ def test_a_zookeeper_mode_broker_applies_leader_and_isr_update_metadata_and_stop
         versions = ask(broker.port, ApiKey.API_VERSIONS, 3, ApiVersionsRequestData(client_software_name="c"))
         assert ApiKey.LEADER_AND_ISR in {each.api_key for each in versions.api_keys}  # type: ignore[attr-defined]
         for version in (4, 7):
-            answer = ask(broker.port, ApiKey.LEADER_AND_ISR, version, LeaderAndIsrRequestData(topic_states=[topic]))
-            assert answer.error_code == 0  # type: ignore[attr-defined]
+            response = ask(broker.port, ApiKey.LEADER_AND_ISR, version, LeaderAndIsrRequestData(topic_states=[topic]))
+            assert response.error_code == 0  # type: ignore[attr-defined]
         assert set(broker.partitions) == {("orders", 0), ("orders", 1)}
         alive = [UpdateMetadataBroker(id=each) for each in (1, 2)]
         ask(broker.port, ApiKey.UPDATE_METADATA, 8, UpdateMetadataRequestData(live_brokers=alive))

@@ -51,15 +51,15 @@ EVENTS = st.lists(
 def test_the_committed_offset_is_the_last_one_outside_aborted_and_open_transactions(events):
     """Compaction also keeps that last commit, so a coordinator that loads a compacted log gets the same offsets."""
     entries = [
-        (Marker if isinstance(each[0], int) else commit)(position, *each) for position, each in enumerate(events)
+        (Marker if isinstance(entry[0], int) else commit)(position, *entry) for position, entry in enumerate(events)
     ]
     expected = {}
-    for each in entries:
-        if isinstance(each, Commit):
-            later = (end for end in entries[each.position :] if isinstance(end, Marker))
-            ends = (end.is_commit for end in later if end.producer_id == each.producer_id)
-            if each.producer_id == NO_PRODUCER or next(ends, False):
-                expected[each.name] = each.position
+    for entry in entries:
+        if isinstance(entry, Commit):
+            later = (end for end in entries[entry.position :] if isinstance(end, Marker))
+            ends = (end.is_commit for end in later if end.producer_id == entry.producer_id)
+            if entry.producer_id == NO_PRODUCER or next(ends, False):
+                expected[entry.name] = entry.position
     assert committed(following(entries)) == expected
 
 
