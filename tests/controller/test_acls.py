@@ -365,18 +365,20 @@ def test_matching_many_acl_filters_at_once_equals_matching_each_separately(seed:
     rng = Random(seed)
     acls, filters = random_acls(rng, 100), random_filters(rng, 200)
     matches = AclMatches(acls.values())
-    for each in filters:
-        matches.add(each)
+    for acl_filter in filters:
+        matches.add(acl_filter)
     for keyed in acls.items():
         matches.compare(keyed)
-    for each in filters:
-        matching = sum(map(each.matches, acls.values()))
+    for acl_filter in filters:
+        matching = sum(map(acl_filter.matches, acls.values()))
         reached("a filter matches several ACLs, but not all", 1 < matching < len(acls))
         reached("a filter matches nothing", matching == 0)
-        assert sorted(acl_id for acl_id, _ in matches.of(each)) == [
-            acl_id for acl_id, one in acls.items() if each.matches(one)
+        assert sorted(acl_id for acl_id, _ in matches.of(acl_filter)) == [
+            acl_id for acl_id, one in acls.items() if acl_filter.matches(one)
         ]
-    assert set(matches.ids()) == {acl_id for each in filters for acl_id, one in acls.items() if each.matches(one)}
+    assert set(matches.ids()) == {
+        acl_id for acl_filter in filters for acl_id, one in acls.items() if acl_filter.matches(one)
+    }
 
 
 def test_acl_filters_are_indexed_by_the_combination_of_fields_that_they_set() -> None:

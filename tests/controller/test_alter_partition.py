@@ -69,8 +69,8 @@ def send(
     request = AlterPartitionRequestData.decode(request.encode(version), version)
     response = cluster.run(lambda ctx: alter_partition(ctx, request, version))
     response.encode(version)
-    [[answer]] = [t.partitions for t in response.topics]
-    return answer
+    [[result]] = [t.partitions for t in response.topics]
+    return result
 
 
 RECOVERING: dict[str, Any] = {"leader_recovery_state": 1}
@@ -100,9 +100,9 @@ def test_the_first_failed_check_determines_the_error_code(
     version: int, isr: list[int], changes: dict[str, Any], code: ErrorCode, code_before_2: ErrorCode | None
 ) -> None:
     cluster = ready()
-    answer = send(cluster, isr, version=version, **changes)
+    result = send(cluster, isr, version=version, **changes)
     expected = code_before_2 if version < 2 and code_before_2 is not None else code
-    assert ErrorCode(answer.error_code) is expected
+    assert ErrorCode(result.error_code) is expected
     assert bool(cluster.messages) is (code is E.NONE)
 
 
@@ -119,8 +119,8 @@ def test_state_recovering_is_rejected_if_the_leader_has_recovered_or_the_isr_has
     topic_id = cluster.image.topics_by_name["a"].id
     change = PartitionChangeRecord(topic_id=topic_id, partition_id=0, leader_recovery_state=stored)
     cluster.apply([ApiMessageAndVersion(change, 1)])
-    answer = send(cluster, isr, version=version, partition_epoch=3, **RECOVERING)
-    assert ErrorCode(answer.error_code) is code
+    result = send(cluster, isr, version=version, partition_epoch=3, **RECOVERING)
+    assert ErrorCode(result.error_code) is code
 
 
 def test_an_unknown_recovery_state_is_refused() -> None:
@@ -142,11 +142,11 @@ def test_adding_an_inactive_broker_or_a_stale_broker_epoch_to_the_isr_is_rejecte
     else:
         cluster.expire(3)
         cluster.start(3)
-    answer = send(cluster, [1, 2, 3], version=version, epochs={3: epoch})
+    result = send(cluster, [1, 2, 3], version=version, epochs={3: epoch})
     if why == "registered again" and version < 3:
-        assert answer.error_code == E.NONE
+        assert result.error_code == E.NONE
     else:
-        assert answer.error_code == (E.INELIGIBLE_REPLICA if version >= 2 else E.OPERATION_NOT_ATTEMPTED)
+        assert result.error_code == (E.INELIGIBLE_REPLICA if version >= 2 else E.OPERATION_NOT_ATTEMPTED)
 
 
 def test_an_isr_member_with_broker_epoch_minus_1_is_accepted() -> None:
@@ -172,17 +172,17 @@ def test_the_response_has_the_partition_state_after_the_change(options: dict[str
     cluster = Cluster(**options)
     cluster.start(1, 2, 3)
     cluster.create("a", [1, 2, 3])
-    answer = send(cluster, [1, 2], leader_epoch=0, partition_epoch=0)
+    result = send(cluster, [1, 2], leader_epoch=0, partition_epoch=0)
     partition = cluster.partition("a")
-    assert answer == answers.PartitionData(0, 0, 1, leader_epoch - 1, [1, 2], 0, 1)
+    assert result == answers.PartitionData(0, 0, 1, leader_epoch - 1, [1, 2], 0, 1)
     assert (partition.leader_epoch, partition.isr, partition.partition_epoch) == (leader_epoch - 1, (1, 2), 1)
 
 
 def test_an_unchanged_isr_is_accepted_without_a_record() -> None:
     cluster = ready()
-    answer = send(cluster, [1, 2])
+    result = send(cluster, [1, 2])
     assert cluster.messages == []
-    assert (answer.error_code, answer.partition_epoch, answer.isr) == (0, 2, [1, 2])
+    assert (result.error_code, result.partition_epoch, result.isr) == (0, 2, [1, 2])
 
 
 def test_an_error_for_one_partition_does_not_affect_the_others() -> None:
@@ -213,8 +213,8 @@ def test_a_leader_removed_by_the_completed_reassignment_gets_a_leadership_error(
     cluster = ready()
     reassign(cluster, [2, 3])
     epoch = cluster.partition("a").partition_epoch
-    answer = send(cluster, [1, 2, 3], version=version, partition_epoch=epoch)
-    assert ErrorCode(answer.error_code) is code
+    result = send(cluster, [1, 2, 3], version=version, partition_epoch=epoch)
+    assert ErrorCode(result.error_code) is code
     after = cluster.partition("a")
     assert (after.leader, after.replicas, after.isr, after.is_reassigning) == (2, (2, 3), (2, 3), False)
 
@@ -224,7 +224,7 @@ def test_completing_a_reassignment_under_the_same_leader_is_a_plain_success() ->
     reassign(cluster, [1, 3])
     before = cluster.partition("a")
     assert (before.replicas, before.removing_replicas) == ((1, 3, 2), (2,))
-    answer = send(cluster, [1, 2, 3], partition_epoch=before.partition_epoch)
+    result = send(cluster, [1, 2, 3], partition_epoch=before.partition_epoch)
     after = cluster.partition("a")
-    assert (answer.error_code, answer.leader_epoch, answer.isr) == (0, after.leader_epoch, [1, 3])
+    assert (result.error_code, result.leader_epoch, result.isr) == (0, after.leader_epoch, [1, 3])
     assert (after.leader, after.replicas, after.leader_epoch) == (1, (1, 3), before.leader_epoch + 1)

@@ -396,8 +396,8 @@ def test_alter_configs_authorizes_each_resource(cluster: Cluster, rights: Rights
     expected[8, "3000"] = ErrorCode.INVALID_REQUEST
     replaced = [legacy.AlterConfigsResource(resource_type=kind, resource_name=name) for kind, name in RESOURCES]
     old = legacy.AlterConfigsRequestData(resources=replaced)
-    answers = cluster.run(lambda ctx: alter_configs(ctx, old, rights)).responses
-    assert {(r.resource_type, r.resource_name): r.error_code for r in answers} == expected
+    results = cluster.run(lambda ctx: alter_configs(ctx, old, rights)).responses
+    assert {(r.resource_type, r.resource_name): r.error_code for r in results} == expected
 
 
 @pytest.mark.parametrize("rights", CONFIG_CODES)

@@ -55,7 +55,7 @@ def incremental(
         validate_only=validate_only,
     )
     response = cluster.run(lambda ctx: incremental_alter_configs(ctx, request))
-    return [(answer.resource_type, answer.resource_name, ErrorCode(answer.error_code)) for answer in response.responses]
+    return [(result.resource_type, result.resource_name, ErrorCode(result.error_code)) for result in response.responses]
 
 
 def replace(
@@ -71,7 +71,7 @@ def replace(
         validate_only=validate_only,
     )
     response = cluster.run(lambda ctx: alter_configs(ctx, request))
-    return [(answer.resource_type, answer.resource_name, ErrorCode(answer.error_code)) for answer in response.responses]
+    return [(result.resource_type, result.resource_name, ErrorCode(result.error_code)) for result in response.responses]
 
 
 def configs(cluster: Cluster, resource_type: int, name: str) -> dict[str, str]:
@@ -171,8 +171,8 @@ def test_set_delete_append_and_subtract_change_topic_configs(cluster: Cluster) -
 )
 def test_an_invalid_change_fails_only_its_own_resource(cluster: Cluster, change: Change, code: ErrorCode) -> None:
     good = ("segment.bytes", SET, "100")
-    answers = incremental(cluster, (TOPIC, "t", [good, change]), (TOPIC, "u", [good]))
-    assert answers == [(TOPIC, "t", code), (TOPIC, "u", NONE)]
+    results = incremental(cluster, (TOPIC, "t", [good, change]), (TOPIC, "u", [good]))
+    assert results == [(TOPIC, "t", code), (TOPIC, "u", NONE)]
     assert configs(cluster, TOPIC, "t") == ({} if code else {"segment.bytes": "100"})
     assert configs(cluster, TOPIC, "u") == {"segment.bytes": "100"}
 

@@ -91,8 +91,8 @@ def test_cordoned_directories_are_ignored_before_metadata_version_4_3() -> None:
 def configure(cluster: Cluster, value: str | None, *, forwarded: bool, operation: OpType = OpType.SET) -> ErrorCode:
     resource = incremental.AlterConfigsResource(*BROKER_1, [incremental.AlterableConfig(CONFIG, operation, value)])
     request = incremental.IncrementalAlterConfigsRequestData([resource])
-    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request, forwarded=forwarded)).responses
-    return ErrorCode(answer.error_code)
+    [result] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request, forwarded=forwarded)).responses
+    return ErrorCode(result.error_code)
 
 
 def test_only_a_forwarded_request_may_add_directories_to_cordoned_log_dirs(cluster: Cluster) -> None:
@@ -102,8 +102,8 @@ def test_only_a_forwarded_request_may_add_directories_to_cordoned_log_dirs(clust
     assert configure(cluster, " /b ", forwarded=False) is ErrorCode.NONE
     assert configure(cluster, "", forwarded=False) is ErrorCode.NONE
     replaced = legacy.AlterConfigsResource(*BROKER_1, [legacy.AlterableConfig(CONFIG, "/a")])
-    [answer] = cluster.run(lambda ctx: alter_configs(ctx, legacy.AlterConfigsRequestData([replaced]))).responses
-    assert answer.error_code == ErrorCode.INVALID_CONFIG
+    [result] = cluster.run(lambda ctx: alter_configs(ctx, legacy.AlterConfigsRequestData([replaced]))).responses
+    assert result.error_code == ErrorCode.INVALID_CONFIG
 
 
 def test_cordoned_log_dirs_supports_append_and_subtract(cluster: Cluster) -> None:

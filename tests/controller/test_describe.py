@@ -43,18 +43,18 @@ def ask(
     version: int = 1,
 ) -> DescribeClusterResponseData:
     request = DescribeClusterRequestData(operations, endpoint_type)
-    answer = describe_cluster(cluster.image, CLUSTER_ID, leader_id, "CONTROLLER", request, version)
-    return DescribeClusterResponseData.decode(answer.encode(version), version)
+    response = describe_cluster(cluster.image, CLUSTER_ID, leader_id, "CONTROLLER", request, version)
+    return DescribeClusterResponseData.decode(response.encode(version), version)
 
 
 def test_describe_cluster_lists_only_controllers_that_have_the_requests_listener() -> None:
-    answer = ask(registered((1, "CONTROLLER"), (2, "OTHER"), (3, "CONTROLLER")))
-    assert (answer.cluster_id, answer.controller_id, answer.endpoint_type) == (CLUSTER_ID, 1, CONTROLLERS)
-    assert [(node.broker_id, node.host, node.port, node.rack) for node in answer.brokers] == [
+    response = ask(registered((1, "CONTROLLER"), (2, "OTHER"), (3, "CONTROLLER")))
+    assert (response.cluster_id, response.controller_id, response.endpoint_type) == (CLUSTER_ID, 1, CONTROLLERS)
+    assert [(node.broker_id, node.host, node.port, node.rack) for node in response.brokers] == [
         (1, "host", 9001, None),
         (3, "host", 9003, None),
     ]
-    assert answer.cluster_authorized_operations == UNKNOWN_OPERATIONS
+    assert response.cluster_authorized_operations == UNKNOWN_OPERATIONS
 
 
 @pytest.mark.parametrize("leader_id", [-1, 2, 9])
@@ -76,8 +76,8 @@ def test_all_cluster_operations_are_authorized_by_default() -> None:
     ],
 )
 def test_endpoint_types_other_than_controller_are_rejected(endpoint_type: int, version: int, code: ErrorCode) -> None:
-    answer = ask(registered((1, "CONTROLLER")), endpoint_type=endpoint_type, version=version)
-    assert (answer.error_code, answer.brokers, answer.cluster_id) == (code, [], "")
+    response = ask(registered((1, "CONTROLLER")), endpoint_type=endpoint_type, version=version)
+    assert (response.error_code, response.brokers, response.cluster_id) == (code, [], "")
 
 
 def test_describe_cluster_is_unsupported_before_metadata_version_3_7() -> None:

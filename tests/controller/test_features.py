@@ -92,8 +92,8 @@ def test_an_upgrade_to_a_lower_level_is_rejected_with_kafkas_message() -> None:
 )
 def test_metadata_version_cannot_change_during_a_migration(state: ZkMigrationState, code: ErrorCode) -> None:
     cluster = Cluster(V34, state=state)
-    answers = update(cluster, (FEATURE_NAME, 9, UP), (KRAFT_VERSION, 1, UP))
-    assert answers == [(KRAFT_VERSION, NONE), (FEATURE_NAME, code)]
+    results = update(cluster, (FEATURE_NAME, 9, UP), (KRAFT_VERSION, 1, UP))
+    assert results == [(KRAFT_VERSION, NONE), (FEATURE_NAME, code)]
 
 
 def test_a_feature_upgrade_requires_support_from_every_broker_including_fenced_ones() -> None:

@@ -31,9 +31,9 @@ RESET = "share.auto.offset.reset"
 def alter(cluster: Cluster, name: str, *changes: tuple[str, str | None], **options: Any) -> ErrorCode:
     configs = [AlterableConfig(key, 0 if value is not None else 1, value) for key, value in changes]
     request = IncrementalAlterConfigsRequestData([AlterConfigsResource(GROUP, name, configs)])
-    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request, **options)).responses
-    assert (answer.resource_type, answer.resource_name) == (GROUP, name)
-    return ErrorCode(answer.error_code)
+    [result] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request, **options)).responses
+    assert (result.resource_type, result.resource_name) == (GROUP, name)
+    return ErrorCode(result.error_code)
 
 
 def describe(cluster: Cluster, name: str, **options: Any) -> Any:

@@ -151,8 +151,8 @@ def test_release_4_3_rejects_a_non_finite_quota_value(value: float) -> None:
 
 def test_an_invalid_change_fails_only_its_own_entity() -> None:
     cluster = Cluster()
-    answers = alter(cluster, (USER, [*RATE, ("bad", 1.0)]), ([("user", "b")], RATE))
-    assert [code for _, code in answers] == [BAD_REQUEST, NONE]
+    results = alter(cluster, (USER, [*RATE, ("bad", 1.0)]), ([("user", "b")], RATE))
+    assert [code for _, code in results] == [BAD_REQUEST, NONE]
     assert list(cluster.image.client_quotas) == [(("user", "b"),)]
 
 

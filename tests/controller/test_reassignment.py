@@ -41,9 +41,9 @@ def move(cluster: Cluster, replicas: list[int] | None, *, topic: str = "a", numb
     response = cluster.run(lambda ctx: alter_partition_reassignments(ctx, request))
     assert response.error_code == 0
     assert response.error_message is None
-    [answer] = response.responses[0].partitions
-    assert (answer.error_message is None) is (answer.error_code == 0)
-    return ErrorCode(answer.error_code)
+    [result] = response.responses[0].partitions
+    assert (result.error_message is None) is (result.error_code == 0)
+    return ErrorCode(result.error_code)
 
 
 @pytest.mark.parametrize(

@@ -62,20 +62,20 @@ def test_the_supported_config_resource_types_depend_on_the_release(
     cluster = standing_for(release)
     resource = incremental.AlterConfigsResource(resource_type=resource_type, resource_name="3000")
     request = incremental.IncrementalAlterConfigsRequestData(resources=[resource])
-    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
-    assert answer.error_code == code
+    [result] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
+    assert result.error_code == code
     replaced = legacy.AlterConfigsResource(resource_type=resource_type, resource_name="3000")
     old = legacy.AlterConfigsRequestData(resources=[replaced])
-    [old_answer] = cluster.run(lambda ctx: alter_configs(ctx, old)).responses
-    assert old_answer.error_code == (E.INVALID_REQUEST if resource_type == BROKER_LOGGER else code)
+    [legacy_result] = cluster.run(lambda ctx: alter_configs(ctx, old)).responses
+    assert legacy_result.error_code == (E.INVALID_REQUEST if resource_type == BROKER_LOGGER else code)
 
 
 @pytest.mark.parametrize(("release", "code"), [("3.8", E.TOPIC_AUTHORIZATION_FAILED), ("3.9", E.INVALID_REQUEST)])
 def test_the_error_code_for_creating_the_metadata_topic_changes_in_3_9(release: str, code: ErrorCode) -> None:
     cluster = standing_for(release)
     request = CreateTopicsRequestData(topics=[CreatableTopic("__cluster_metadata", 1, 1)])
-    [answer] = cluster.run(lambda ctx: create_topics(ctx, request, 7)).topics
-    assert answer.error_code == code
+    [result] = cluster.run(lambda ctx: create_topics(ctx, request, 7)).topics
+    assert result.error_code == code
 
 
 @pytest.mark.parametrize(("release", "code"), [("3.6", E.INVALID_UPDATE_VERSION), ("3.7", E.NONE)])
@@ -83,8 +83,8 @@ def test_level_0_of_a_feature_unknown_to_brokers_is_accepted_from_3_7_on(release
     cluster = standing_for(release)
     update = FeatureUpdateKey("some.feature", 0, upgrade_type=1)
     request = UpdateFeaturesRequestData(feature_updates=[update], validate_only=True)
-    [answer] = cluster.run(lambda ctx: update_features(ctx, request)).results
-    assert answer.error_code == code
+    [result] = cluster.run(lambda ctx: update_features(ctx, request)).results
+    assert result.error_code == code
 
 
 @pytest.mark.parametrize(
@@ -102,8 +102,8 @@ def test_expiring_an_already_expired_token_succeeds_from_3_7_on(
         token = cluster.run(lambda ctx: create_delegation_token(ctx, created, alice, 3))
         request = ExpireDelegationTokenRequestData(token.hmac, -5)
         later = cluster.ctx().now_ms + after_ms
-        answer = cluster.run(lambda ctx: expire_delegation_token(replace(ctx, now_ms=later), request, alice))
-        return ErrorCode(answer.error_code), answer.expiry_timestamp_ms
+        response = cluster.run(lambda ctx: expire_delegation_token(replace(ctx, now_ms=later), request, alice))
+        return ErrorCode(response.error_code), response.expiry_timestamp_ms
 
     assert end(-1, 0) == alive
     assert end(1_000, 2_000)[0] is expired
@@ -129,8 +129,8 @@ def alter(
 ) -> tuple[ErrorCode, str | None]:
     resource = incremental.AlterConfigsResource(kind, name, [incremental.AlterableConfig(key, operation, value)])
     request = incremental.IncrementalAlterConfigsRequestData([resource])
-    [answer] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
-    return ErrorCode(answer.error_code), answer.error_message
+    [result] = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
+    return ErrorCode(result.error_code), result.error_message
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.2", E.BROKER_ID_NOT_REGISTERED), ("4.3", E.NONE)])
@@ -182,8 +182,8 @@ def test_the_message_for_too_many_additional_partitions_changes_in_4_3(release: 
 def test_the_message_for_an_out_of_range_group_config_depends_on_the_release(
     release: str, key: str, value: str, bound: str
 ) -> None:
-    answer = alter(standing_for(release), ResourceType.GROUP, "g", key, value)
-    assert answer == (E.INVALID_CONFIG, f"{key} must be {bound}")
+    result = alter(standing_for(release), ResourceType.GROUP, "g", key, value)
+    assert result == (E.INVALID_CONFIG, f"{key} must be {bound}")
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.3", E.INVALID_CONFIG), ("4.4", E.NONE)])

@@ -39,9 +39,9 @@ def alter(
         [ScramCredentialUpsertion(*upsertion, b"salt", password) for upsertion in upsertions],
     )
     response = cluster.run(lambda ctx: alter_user_scram_credentials(ctx, request))
-    answers = {result.user: ErrorCode(result.error_code) for result in response.results}
-    assert len(answers) == len(response.results)
-    return answers
+    error_codes = {result.user: ErrorCode(result.error_code) for result in response.results}
+    assert len(error_codes) == len(response.results)
+    return error_codes
 
 
 @pytest.mark.parametrize(

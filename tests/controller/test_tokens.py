@@ -94,9 +94,9 @@ def only_token(cluster: Cluster) -> DelegationToken:
 
 
 def test_a_created_token_is_stored_with_its_owner_renewers_and_timestamps(cluster: Cluster) -> None:
-    answer = create(cluster, renewers=[("User", "bob"), ("User", "carol")])
+    response = create(cluster, renewers=[("User", "bob"), ("User", "carol")])
     assert only_token(cluster) == DelegationToken(
-        answer.token_id,
+        response.token_id,
         "User:alice",
         "User:alice",
         ("User:bob", "User:carol"),
@@ -104,23 +104,23 @@ def test_a_created_token_is_stored_with_its_owner_renewers_and_timestamps(cluste
         NOW_MS + MAX_LIFETIME_MS,
         NOW_MS + EXPIRY_TIME_MS,
     )
-    assert answer.hmac == hmac.new(b"secret", answer.token_id.encode(), hashlib.sha512).digest()
-    assert (answer.principal_type, answer.principal_name) == ("User", "alice")
-    assert (answer.issue_timestamp_ms, answer.expiry_timestamp_ms, answer.max_timestamp_ms) == (
+    assert response.hmac == hmac.new(b"secret", response.token_id.encode(), hashlib.sha512).digest()
+    assert (response.principal_type, response.principal_name) == ("User", "alice")
+    assert (response.issue_timestamp_ms, response.expiry_timestamp_ms, response.max_timestamp_ms) == (
         NOW_MS,
         NOW_MS + EXPIRY_TIME_MS,
         NOW_MS + MAX_LIFETIME_MS,
     )
-    assert create(cluster).token_id != answer.token_id
+    assert create(cluster).token_id != response.token_id
 
 
 def test_a_token_for_another_owner_is_renewable_by_the_owner_and_not_the_requester(cluster: Cluster) -> None:
-    answer = create(cluster, owner=("Service", "z:1"))
-    assert (answer.principal_type, answer.principal_name) == ("Service", "z:1")
-    assert (answer.token_requester_principal_type, answer.token_requester_principal_name) == ("User", "alice")
+    response = create(cluster, owner=("Service", "z:1"))
+    assert (response.principal_type, response.principal_name) == ("Service", "z:1")
+    assert (response.token_requester_principal_type, response.token_requester_principal_name) == ("User", "alice")
     assert (only_token(cluster).owner, only_token(cluster).requester) == ("Service:z:1", "User:alice")
-    assert renew(cluster, answer.hmac)[0] is MISMATCH
-    assert renew(cluster, answer.hmac, Requester(principal="Service:z:1", forwarded=True))[0] is NONE
+    assert renew(cluster, response.hmac)[0] is MISMATCH
+    assert renew(cluster, response.hmac, Requester(principal="Service:z:1", forwarded=True))[0] is NONE
 
 
 def test_a_token_owner_without_a_principal_type_gets_unknown_server_error(cluster: Cluster) -> None:
@@ -133,8 +133,8 @@ def test_a_token_owner_without_a_principal_type_gets_unknown_server_error(cluste
 @pytest.mark.parametrize("api_version", range(4))
 def test_the_create_token_response_round_trips_in_every_version(cluster: Cluster, api_version: int) -> None:
     for renewers in ((), (("Group", "x"),)):
-        answer = create(cluster, renewers=renewers, api_version=api_version)
-        assert CreateDelegationTokenResponseData.decode(answer.encode(api_version), api_version) == answer
+        response = create(cluster, renewers=renewers, api_version=api_version)
+        assert CreateDelegationTokenResponseData.decode(response.encode(api_version), api_version) == response
 
 
 @pytest.mark.parametrize(
@@ -151,8 +151,8 @@ def test_the_create_token_response_round_trips_in_every_version(cluster: Cluster
 def test_the_requested_lifetime_is_capped_by_the_configured_limits(
     cluster: Cluster, asked_ms: int, max_ms: int, expiry_ms: int
 ) -> None:
-    answer = create(cluster, lifetime_ms=asked_ms)
-    assert (answer.max_timestamp_ms, answer.expiry_timestamp_ms) == (NOW_MS + max_ms, NOW_MS + expiry_ms)
+    response = create(cluster, lifetime_ms=asked_ms)
+    assert (response.max_timestamp_ms, response.expiry_timestamp_ms) == (NOW_MS + max_ms, NOW_MS + expiry_ms)
 
 
 def test_token_timestamps_are_capped_at_the_int64_maximum() -> None:
@@ -163,9 +163,9 @@ def test_token_timestamps_are_capped_at_the_int64_maximum() -> None:
         delegation_token_max_lifetime_ms=ends_ms,
         delegation_token_expiry_time_ms=ends_ms,
     )
-    answer = create(cluster, lifetime_ms=ends_ms)
-    assert (answer.max_timestamp_ms, answer.expiry_timestamp_ms) == (ends_ms, ends_ms)
-    assert renew(cluster, answer.hmac, period_ms=ends_ms) == (NONE, ends_ms)
+    response = create(cluster, lifetime_ms=ends_ms)
+    assert (response.max_timestamp_ms, response.expiry_timestamp_ms) == (ends_ms, ends_ms)
+    assert renew(cluster, response.hmac, period_ms=ends_ms) == (NONE, ends_ms)
 
 
 @pytest.mark.parametrize(
@@ -226,8 +226,8 @@ def test_renew_checks_expiry_first_and_expire_checks_the_owner_first(cluster: Cl
 def test_ineligible_requesters_get_delegation_token_request_not_allowed(requester: Requester) -> None:
     name = requester.principal.removeprefix("User:")
     for cluster in (tokens_at(MetadataVersion.IBP_3_9_IV0), Cluster()):
-        answer = create(cluster, requester, renewers=[("Group", "x")])
-        assert (answer.error_code, answer.max_timestamp_ms, answer.principal_name) == (NOT_ALLOWED, -1, name)
+        response = create(cluster, requester, renewers=[("Group", "x")])
+        assert (response.error_code, response.max_timestamp_ms, response.principal_name) == (NOT_ALLOWED, -1, name)
         assert renew(cluster, b"x", requester) == (NOT_ALLOWED, -1)
         assert expire(cluster, b"x", requester) == (NOT_ALLOWED, -1)
 
@@ -240,8 +240,8 @@ def test_ineligible_requesters_get_delegation_token_request_not_allowed(requeste
     ],
 )
 def test_token_requests_fail_if_tokens_are_disabled_or_unsupported(cluster: Cluster, code: ErrorCode) -> None:
-    answer = create(cluster, renewers=[("Group", "x")])
-    assert (answer.error_code, answer.max_timestamp_ms) == (code, 0)
+    response = create(cluster, renewers=[("Group", "x")])
+    assert (response.error_code, response.max_timestamp_ms) == (code, 0)
     assert renew(cluster, b"x") == (code, 0)
     assert expire(cluster, b"x") == (code, 0)
 
