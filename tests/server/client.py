@@ -119,8 +119,8 @@ async def register(client: Client, node: Node, broker_id: int = 1, **changes: An
     response = await client.ask(registration(node, broker_id, **changes))
     assert response.error_code == 0
     epoch: int = response.broker_epoch
-    answer = await heartbeat(client, broker_id, epoch, node)
-    assert not answer.is_fenced
+    heartbeat_response = await heartbeat(client, broker_id, epoch, node)
+    assert not heartbeat_response.is_fenced
     return epoch
 
 

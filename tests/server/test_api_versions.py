@@ -144,28 +144,28 @@ async def test_each_release_offers_the_same_apis_and_features_as_kafka(release: 
     highest = node.services.config.release.apis[ApiKey.API_VERSIONS][1]
     async with connected(node) as client:
         for version in range(highest + 1):
-            answer = await client.ask(REQUEST, version)
-            listed = {each.api_key: (each.min_version, each.max_version) for each in answer.api_keys}
+            response = await client.ask(REQUEST, version)
+            listed = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
             assert listed == offered(release)
-            supported = {each.name: (each.min_version, each.max_version) for each in answer.supported_features}
-            finalized = {each.name: each.max_version_level for each in answer.finalized_features}
+            supported = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
+            finalized = {each.name: each.max_version_level for each in response.finalized_features}
             if version < 3:
                 assert supported == finalized == {}
                 continue
             # Before version 4 a feature cannot have the minimum 0.
             known = SUPPORTED[release].items()
             assert supported == {name: levels for name, levels in known if version >= 4 or levels[0] > 0}
-            assert (finalized, answer.finalized_features_epoch) == FINALIZED[release]
+            assert (finalized, response.finalized_features_epoch) == FINALIZED[release]
 
 
 @pytest.mark.parametrize("version", [0, 1, 2, 3, 4])
 async def test_api_versions_lists_apis_and_features(node: Node, version: int) -> None:
     async with connected(node) as client:
-        answer = await client.ask(REQUEST, version)
-    assert answer.error_code == ErrorCode.NONE
-    keys = [each.api_key for each in answer.api_keys]
+        response = await client.ask(REQUEST, version)
+    assert response.error_code == ErrorCode.NONE
+    keys = [each.api_key for each in response.api_keys]
     assert keys == sorted(offered("3.9"))
-    supported = {each.name: (each.min_version, each.max_version) for each in answer.supported_features}
+    supported = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
     if version < 3:
         assert supported == {}
     elif version == 3:
@@ -173,21 +173,23 @@ async def test_api_versions_lists_apis_and_features(node: Node, version: int) ->
     else:
         assert supported == {"metadata.version": (1, 21), "kraft.version": (0, 1)}
     if version >= 3:
-        finalized = {each.name: (each.min_version_level, each.max_version_level) for each in answer.finalized_features}
+        finalized = {
+            each.name: (each.min_version_level, each.max_version_level) for each in response.finalized_features
+        }
         assert finalized == {"metadata.version": (21, 21), "kraft.version": (1, 1)}
-        assert answer.finalized_features_epoch == 6
-        assert answer.zk_migration_ready is False
+        assert response.finalized_features_epoch == 6
+        assert response.zk_migration_ready is False
 
 
 async def test_a_too_new_request_gets_a_v0_error_with_the_supported_version_range(node: Node) -> None:
     async with connected(node) as client:
         # A body that no known version has: it is not decoded.
         await client.send(header(ApiKey.API_VERSIONS, 5, 9).encode(2) + b"\x01\x02\x03\x04\x05\x06\x07")
-        response_header, header_version, answer = decode_response(await client.receive(), ApiKey.API_VERSIONS, 0)
-        assert isinstance(answer, ApiVersionsResponseData)
+        response_header, header_version, response = decode_response(await client.receive(), ApiKey.API_VERSIONS, 0)
+        assert isinstance(response, ApiVersionsResponseData)
         assert (response_header.correlation_id, header_version) == (9, 0)
-        assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
-        assert [(e.api_key, e.min_version, e.max_version) for e in answer.api_keys] == [(18, 0, 4)]
+        assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert [(e.api_key, e.min_version, e.max_version) for e in response.api_keys] == [(18, 0, 4)]
         assert (await client.ask(REQUEST, 4)).error_code == ErrorCode.NONE
 
 
@@ -204,6 +206,6 @@ async def test_a_malformed_client_software_name_or_version_gets_invalid_request(
 async def test_the_client_id_may_be_null(node: Node) -> None:
     async with connected(node) as client:
         await client.send(encode_request(header(ApiKey.API_VERSIONS, 0, 1, None), ApiVersionsRequestData()))
-        answer = decode_response(await client.receive(), ApiKey.API_VERSIONS, 0)[2]
-        assert isinstance(answer, ApiVersionsResponseData)
-        assert answer.error_code == ErrorCode.NONE
+        response = decode_response(await client.receive(), ApiKey.API_VERSIONS, 0)[2]
+        assert isinstance(response, ApiVersionsResponseData)
+        assert response.error_code == ErrorCode.NONE

@@ -89,11 +89,11 @@ async def test_a_limited_number_of_connections_wake_per_event_loop_iteration(
 async def test_a_limited_number_of_fetches_are_read_per_event_loop_iteration(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked = 0
+    request_count = 0
 
     async def counted(*args: Any) -> Any:
-        nonlocal asked
-        asked += 1
+        nonlocal request_count
+        request_count += 1
         return await handle_request(*args)
 
     monkeypatch.setattr("pykraft.server.responder.handle_request", counted)
@@ -103,12 +103,12 @@ async def test_a_limited_number_of_fetches_are_read_per_event_loop_iteration(
         for replica in replicas:
             await replica.ask(request)
         frame = encode_request(header(request.API_KEY, 17), request)
-        turns = Turns(lambda: asked)
+        turns = Turns(lambda: request_count)
         for replica in replicas:
             os.write(replica.stream.socket.fileno(), len(frame).to_bytes(4) + frame)  # all before the loop's next turn
         trio.lowlevel.add_instrument(turns)
         for replica in replicas:
             await replica.receive()
         trio.lowlevel.remove_instrument(turns)
-    assert asked == 2 * len(replicas)
+    assert request_count == 2 * len(replicas)
     assert max(turns.growth) <= ARRIVALS_AT_ONCE

@@ -85,8 +85,8 @@ def codes(message: Any) -> Iterator[int]:
 
 def created(data: bytes) -> int:
     """Return the error code of the only topic in a forwarded CreateTopics response."""
-    answer: Any = decode_response(data, ApiKey.CREATE_TOPICS, 7)[2]
-    return int(answer.topics[0].error_code)
+    response: Any = decode_response(data, ApiKey.CREATE_TOPICS, 7)[2]
+    return int(response.topics[0].error_code)
 
 
 OFFERED = set().union(*(release.apis for release in RELEASES))

@@ -95,8 +95,8 @@ async def test_frames_may_come_in_pieces_and_several_at_once(node: Node) -> None
             await client.stream.send_all(bytes([byte]))
         assert await client.receive()
         await client.stream.send_all(framed(HELLO) * 3)
-        answers = [await client.receive() for _ in range(3)]
-        assert len(set(answers)) == 1
+        responses = [await client.receive() for _ in range(3)]
+        assert len(set(responses)) == 1
 
 
 async def test_a_connection_over_the_limit_is_closed_until_another_one_ends(
@@ -193,8 +193,8 @@ async def test_connections_without_a_request_are_evicted_at_max_connections(
 ) -> None:
     """The oldest connection that never sent a request is closed first. Connections that sent one stay open."""
     node = await serve_controller(nursery, max_connections=4)
-    async with connected(node) as asked, connected(node) as silent, connected(node) as half, connected(node) as later:
-        await asked.ask(ApiVersionsRequestData(), 0)
+    async with connected(node) as active, connected(node) as silent, connected(node) as half, connected(node) as later:
+        await active.ask(ApiVersionsRequestData(), 0)
         await half.stream.send_all(framed(HELLO)[:-1])
         async with connected(node) as first, connected(node) as second:
             for client, older in ((first, silent), (second, half)):
@@ -202,7 +202,7 @@ async def test_connections_without_a_request_are_evicted_at_max_connections(
                 assert await older.is_closed()
                 host, port = older.stream.socket.getsockname()
                 assert f"{host}:{port}: connection closed: no request for 0 s" in caplog.text
-            await asked.ask(ApiVersionsRequestData(), 0)
+            await active.ask(ApiVersionsRequestData(), 0)
             await later.ask(ApiVersionsRequestData(), 0)
 
 
@@ -260,12 +260,14 @@ async def test_a_broker_id_in_use_is_refused_while_its_session_lasts(node: Node)
 
 @pytest.mark.parametrize("epoch", [2, 2**31 - 2, 2**31 - 1])
 async def test_a_vote_request_from_a_non_voter_does_not_depose_the_leader(node: Node, epoch: int) -> None:
-    asked = vote_request.PartitionData(candidate_epoch=epoch, candidate_id=7, last_offset=2**40, last_offset_epoch=1)
-    topic = vote_request.TopicData(topic_name="__cluster_metadata", partitions=[asked])
+    requested = vote_request.PartitionData(
+        candidate_epoch=epoch, candidate_id=7, last_offset=2**40, last_offset_epoch=1
+    )
+    topic = vote_request.TopicData(topic_name="__cluster_metadata", partitions=[requested])
     async with connected(node) as client:
         broker_epoch = await register(client, node)
-        answer = (await client.ask(vote_request.VoteRequestData(topics=[topic]))).topics[0].partitions[0]
-        assert (answer.vote_granted, answer.leader_epoch) == (False, 1)
+        result = (await client.ask(vote_request.VoteRequestData(topics=[topic]))).topics[0].partitions[0]
+        assert (result.vote_granted, result.leader_epoch) == (False, 1)
         assert (await heartbeat(client, 1, broker_epoch, node)).error_code == ErrorCode.NONE
 
 

@@ -70,8 +70,8 @@ class Broker:
                         return
                     header, _, body = decode_request(frame)
                     key = ApiKey(header.request_api_key)
-                    answer = encode_response(key, header.request_api_version, header.correlation_id, ANSWERS[key]())
-                    await stream.send_all(len(answer).to_bytes(4, "big") + answer)
+                    response = encode_response(key, header.request_api_version, header.correlation_id, ANSWERS[key]())
+                    await stream.send_all(len(response).to_bytes(4, "big") + response)
                     if not (self._awaits_topic_ids and getattr(body, "type", None) == RequestType.INCREMENTAL):
                         self.received.append((key, body))
                     is_full = key is ApiKey.UPDATE_METADATA and body.type == RequestType.FULL

@@ -29,12 +29,17 @@ Connect: TypeAlias = Callable[[], Stream]
 def connect(request: pytest.FixtureRequest, nursery: trio.Nursery) -> Connect:
     """Return a function that connects to a server that echoes requests. The fixture's parameter is the token."""
 
-    async def answer(asked: HttpRequest) -> object:
-        if asked.path == ("slow",):
+    async def answer(http_request: HttpRequest) -> object:
+        if http_request.path == ("slow",):
             await trio.sleep(2 * WAITING_S_MAX)
-        if asked.path == ("broken",):
+        if http_request.path == ("broken",):
             raise ValueError
-        return {"method": asked.method, "path": asked.path, "query": asked.query, "body": asked.body}
+        return {
+            "method": http_request.method,
+            "path": http_request.path,
+            "query": http_request.query,
+            "body": http_request.body,
+        }
 
     server = HttpServer(answer, getattr(request, "param", None))
 
@@ -70,8 +75,8 @@ async def test_one_connection_serves_several_requests_until_connection_close(con
         body = '{"a": 1}'
         text = f"POST /on/3?x=%20y&z= HTTP/1.1\r\n{LOCAL}Content-Length: {len(body)}\r\n\r\n{body}"
         for _ in range(2):
-            status, answer = await ask(stream, text)
-            assert (status, answer) == (
+            status, response_body = await ask(stream, text)
+            assert (status, response_body) == (
                 200,
                 {"method": "POST", "path": ["on", "3"], "query": {"x": " y", "z": ""}, "body": {"a": 1}},
             )
@@ -162,8 +167,8 @@ async def test_a_malformed_request_gets_an_error_status(connect: Connect, text: 
 
 async def test_a_malformed_request_target_is_parsed_leniently_as_a_path(connect: Connect) -> None:
     async with connect() as stream:
-        status, answer = await ask(stream, f"GET //[%ff?%zz&a HTTP/1.1\r\n{LOCAL}\r\n")
-        assert (status, answer) == (
+        status, body = await ask(stream, f"GET //[%ff?%zz&a HTTP/1.1\r\n{LOCAL}\r\n")
+        assert (status, body) == (
             200,
             {"method": "GET", "path": ["[\ufffd"], "query": {"%zz": "", "a": ""}, "body": None},
         )

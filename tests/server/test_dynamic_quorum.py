@@ -69,8 +69,8 @@ async def test_a_log_begins_with_the_bytes_that_kafka_writes(nursery: trio.Nurse
     port = node.services.endpoint.port.to_bytes(2, "big")
     assert segment[57 : 57 + len(RECORDED)] == RECORDED.replace((44777).to_bytes(2, "big"), port)
     async with connected(node) as client:
-        answer = await client.ask(HELLO, 4)
-        assert ("kraft.version", 1) in {(each.name, each.max_version_level) for each in answer.finalized_features}
+        response = await client.ask(HELLO, 4)
+        assert ("kraft.version", 1) in {(each.name, each.max_version_level) for each in response.finalized_features}
         topic = TopicData(topic_name="__cluster_metadata", partitions=[PartitionData(partition_index=0)])
         quorum = await client.ask(DescribeQuorumRequestData(topics=[topic]), 2)
     [voter] = quorum.topics[0].partitions[0].current_voters
@@ -209,8 +209,8 @@ async def voter_directories(client: Client) -> list[bytes]:
 
 
 async def kraft_level(client: Client) -> int:
-    answer = await client.ask(HELLO, 4)
-    levels = {each.name: each.max_version_level for each in answer.finalized_features}
+    response = await client.ask(HELLO, 4)
+    levels = {each.name: each.max_version_level for each in response.finalized_features}
     return int(levels.get("kraft.version", 0))
 
 

@@ -29,27 +29,27 @@ async def forward(client: Client, inner: Any, version: int, **changes: Any) -> t
     code = ErrorCode(response.error_code)
     if response.response_data is None:
         return code, None
-    inner_header, _, answer = decode_response(response.response_data, inner.API_KEY, version)
+    inner_header, _, inner_response = decode_response(response.response_data, inner.API_KEY, version)
     assert inner_header.correlation_id == 77
-    return code, answer
+    return code, inner_response
 
 
 @pytest.mark.parametrize("version", [2, 4, 5, 7])
 async def test_the_inner_response_has_the_version_of_the_inner_request(node: Node, version: int) -> None:
     async with connected(node) as client:
         await register(client, node)
-        code, answer = await forward(client, TOPIC, version)
+        code, inner_response = await forward(client, TOPIC, version)
     assert code is ErrorCode.NONE
-    assert [(topic.name, topic.error_code) for topic in answer.topics] == [("orders", 0)]
+    assert [(topic.name, topic.error_code) for topic in inner_response.topics] == [("orders", 0)]
     topics = await node.writer.read(lambda image: {name: len(t.partitions) for name, t in image.topics_by_name.items()})
     assert topics == {"orders": 3}
 
 
 async def test_an_error_of_the_inner_request_is_only_in_the_inner_response(node: Node) -> None:
     async with connected(node) as client:
-        code, answer = await forward(client, TOPIC, 7)
+        code, inner_response = await forward(client, TOPIC, 7)
     assert code is ErrorCode.NONE
-    assert answer.topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR
+    assert inner_response.topics[0].error_code == ErrorCode.INVALID_REPLICATION_FACTOR
 
 
 HEARTBEAT = encode_request(header(ApiKey.BROKER_HEARTBEAT, 1), BrokerHeartbeatRequestData())
@@ -97,9 +97,9 @@ async def test_describe_quorum_may_be_forwarded(node: Node) -> None:
         topics=[TopicData(topic_name="__cluster_metadata", partitions=[PartitionData()])]
     )
     async with connected(node) as client:
-        code, answer = await forward(client, request, 2)
+        code, inner_response = await forward(client, request, 2)
         assert code is ErrorCode.NONE
-        assert answer.topics[0].partitions[0].leader_id == 1
+        assert inner_response.topics[0].partitions[0].leader_id == 1
 
 
 async def test_forwarded_apis_and_versions_that_the_release_lacks_are_rejected(nursery: trio.Nursery) -> None:

@@ -49,8 +49,8 @@ async def test_an_observer_reads_the_log_from_its_start(node: Node, version: int
         request.replica_id, request.replica_state = 7, ReplicaState()
     async with connected(node) as client:
         response = await client.ask(request, version)
-    answer = partition(response)
-    batches = list(iter_batches(answer.records))
+    result = partition(response)
+    batches = list(iter_batches(result.records))
     assert batches[0].header.is_control
     assert [batch.header.base_offset for batch in batches] == sorted(batch.header.base_offset for batch in batches)
     names = [type(decode_record(v).message).__name__ for b in batches if not b.header.is_control for v in b.values]
@@ -61,8 +61,8 @@ async def test_an_observer_reads_the_log_from_its_start(node: Node, version: int
         "EndTransactionRecord",
         "RegisterControllerRecord",
     ]
-    assert answer.high_watermark == batches[-1].header.next_offset
-    assert (answer.current_leader.leader_id, answer.current_leader.leader_epoch) == (1, 1)
+    assert result.high_watermark == batches[-1].header.next_offset
+    assert (result.current_leader.leader_id, result.current_leader.leader_epoch) == (1, 1)
     endpoints = [(each.node_id, each.host, each.port) for each in response.node_endpoints]
     assert endpoints == ([(1, node.services.endpoint.host, node.services.endpoint.port)] if version >= 17 else [])
 
@@ -86,9 +86,9 @@ async def test_a_fetch_at_the_log_end_waits_for_an_append(node: Node) -> None:
             nursery.start_soon(wait)
             await trio.testing.wait_all_tasks_blocked()
             epoch = await register(broker, node)
-        answer = received[0]
-        assert answer.records
-        assert answer.high_watermark > end
+        result = received[0]
+        assert result.records
+        assert result.high_watermark > end
         assert epoch >= end
 
 
@@ -97,9 +97,9 @@ async def test_a_fetch_without_new_records_returns_after_max_wait_ms(nursery: tr
     async with connected(node) as observer:
         end = partition(await observer.ask(fetch(node, node.log.end_offset))).high_watermark
         begun = time.monotonic()
-        answer = partition(await observer.ask(fetch(node, end, max_wait_ms=120)))
+        result = partition(await observer.ask(fetch(node, end, max_wait_ms=120)))
         assert 0.1 < time.monotonic() - begun < 5
-        assert (answer.records, answer.high_watermark) == (b"", end)
+        assert (result.records, result.high_watermark) == (b"", end)
 
 
 async def test_a_waiting_fetch_does_not_block_other_connections(node: Node) -> None:
@@ -112,14 +112,14 @@ async def test_a_waiting_fetch_does_not_block_other_connections(node: Node) -> N
 
 async def test_a_wrong_epoch_is_an_error_and_an_offset_past_the_end_gets_a_diverging_epoch(node: Node) -> None:
     async with connected(node) as client:
-        answer = partition(await client.ask(fetch(node, 1, epoch=9, last_epoch=1)))
-        assert answer.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
-        answer = partition(await client.ask(fetch(node, 1, epoch=0, last_epoch=0)))
-        assert answer.error_code == ErrorCode.FENCED_LEADER_EPOCH
-        answer = partition(await client.ask(fetch(node, 10_000)))
-        assert answer.diverging_epoch.epoch == 1
-        assert answer.diverging_epoch.end_offset <= node.log.end_offset
-        assert answer.current_leader.leader_id == 1
+        result = partition(await client.ask(fetch(node, 1, epoch=9, last_epoch=1)))
+        assert result.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
+        result = partition(await client.ask(fetch(node, 1, epoch=0, last_epoch=0)))
+        assert result.error_code == ErrorCode.FENCED_LEADER_EPOCH
+        result = partition(await client.ask(fetch(node, 10_000)))
+        assert result.diverging_epoch.epoch == 1
+        assert result.diverging_epoch.end_offset <= node.log.end_offset
+        assert result.current_leader.leader_id == 1
 
 
 async def test_a_fetch_for_another_cluster_or_topic_is_rejected(node: Node) -> None:
@@ -133,8 +133,8 @@ async def test_a_fetch_for_another_cluster_or_topic_is_rejected(node: Node) -> N
 
 @pytest.mark.parametrize("version", [0, 1])
 async def test_fetch_snapshot_rejects_an_unknown_snapshot_topic_epoch_or_cluster(node: Node, version: int) -> None:
-    asked = PartitionSnapshot(current_leader_epoch=1, snapshot_id=SnapshotId(end_offset=3, epoch=1))
-    request = FetchSnapshotRequestData(max_bytes=1024, topics=[TopicSnapshot(name=TOPIC, partitions=[asked])])
+    requested = PartitionSnapshot(current_leader_epoch=1, snapshot_id=SnapshotId(end_offset=3, epoch=1))
+    request = FetchSnapshotRequestData(max_bytes=1024, topics=[TopicSnapshot(name=TOPIC, partitions=[requested])])
     async with connected(node) as client:
         only = (await client.ask(request, version)).topics[0].partitions[0]
         assert only.error_code == ErrorCode.SNAPSHOT_NOT_FOUND
@@ -142,7 +142,7 @@ async def test_fetch_snapshot_rejects_an_unknown_snapshot_topic_epoch_or_cluster
         request.topics[0].name = "another"
         other = (await client.ask(request, version)).topics[0].partitions[0]
         assert other.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        request.topics[0].name, asked.current_leader_epoch = TOPIC, 5
+        request.topics[0].name, requested.current_leader_epoch = TOPIC, 5
         newer = (await client.ask(request, version)).topics[0].partitions[0]
         assert newer.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
         request.cluster_id = "someone-elses-cluster-"
@@ -154,11 +154,11 @@ async def test_describe_quorum_lists_a_fetching_broker_as_an_observer(node: Node
     request = DescribeQuorumRequestData(topics=[TopicData(topic_name=TOPIC, partitions=[PartitionData()])])
     async with connected(node) as client:
         await client.ask(fetch(node, 0))
-        answer = (await client.ask(request, version)).topics[0].partitions[0]
-        assert (answer.error_code, answer.leader_id, answer.leader_epoch) == (0, 1, 1)
-        assert [voter.replica_id for voter in answer.current_voters] == [1]
-        assert [observer.replica_id for observer in answer.observers] == [7]
-        assert answer.current_voters[0].log_end_offset == answer.high_watermark
+        result = (await client.ask(request, version)).topics[0].partitions[0]
+        assert (result.error_code, result.leader_id, result.leader_epoch) == (0, 1, 1)
+        assert [voter.replica_id for voter in result.current_voters] == [1]
+        assert [observer.replica_id for observer in result.observers] == [7]
+        assert result.current_voters[0].log_end_offset == result.high_watermark
 
 
 async def test_invalid_vote_and_begin_quorum_epoch_requests_do_not_depose_the_leader(node: Node) -> None:
@@ -187,9 +187,9 @@ async def test_a_static_voter_set_cannot_be_changed(nursery: trio.Nursery) -> No
             listeners=[update_raft_voter_request.Listener(*listener)],
             kraft_version_feature=update_raft_voter_request.KRaftVersionFeature(0, 1),
         )
-        answer = await client.ask(update)
-        assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
-        assert (answer.current_leader.leader_id, answer.current_leader.port) == (1, node.services.endpoint.port)
+        response = await client.ask(update)
+        assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert (response.current_leader.leader_id, response.current_leader.port) == (1, node.services.endpoint.port)
         update.current_leader_epoch = 2
         assert (await client.ask(update)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
 
@@ -198,14 +198,14 @@ async def test_an_append_completes_waiting_fetches_in_limited_groups(nursery: tr
     """The sockets are polled for other requests after every `FETCHES_AT_ONCE` responses."""
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=0)
     polls = Polls()
-    answered: list[int] = []
+    poll_counts: list[int] = []
 
     async def ask(replica_id: int) -> None:
         request = fetch(node, end_offset, replica_state=ReplicaState(replica_id=replica_id), max_wait_ms=60_000)
-        answer: Any = None
-        while answer is None or not partition(answer).records:  # the first response has only the high watermark
-            answer = await node.services.quorum.ask(request, 17, "CONTROLLER")
-        answered.append(polls.count)
+        response: Any = None
+        while response is None or not partition(response).records:  # the first response has only the high watermark
+            response = await node.services.quorum.ask(request, 17, "CONTROLLER")
+        poll_counts.append(polls.count)
 
     end_offset = node.log.end_offset
     trio.lowlevel.add_instrument(polls)
@@ -215,8 +215,8 @@ async def test_an_append_completes_waiting_fetches_in_limited_groups(nursery: tr
         await trio.testing.wait_all_tasks_blocked()
         await node.writer.write(no_op_record)
     trio.lowlevel.remove_instrument(polls)
-    assert len(answered) == 100
-    assert max(Counter(answered).values()) <= FETCHES_AT_ONCE
+    assert len(poll_counts) == 100
+    assert max(Counter(poll_counts).values()) <= FETCHES_AT_ONCE
 
 
 class Polls(trio.abc.Instrument):

@@ -27,11 +27,11 @@ class Spoiled:
         self._spoil = spoil
 
     async def __call__(self, message: Any, /, deliver: Callable[[Any], Awaitable[Any]]) -> Any:
-        answer = await deliver(message)
+        response_frame = await deliver(message)
         if not isinstance(message, KafkaRequest) or not message.frame.startswith(ApiKey.FETCH.to_bytes(2)):
-            return answer
+            return response_frame
         header = decode_request_header(message.frame)[0]
-        response: Any = decode_response(answer, ApiKey.FETCH, header.request_api_version).body
+        response: Any = decode_response(response_frame, ApiKey.FETCH, header.request_api_version).body
         for topic in response.responses:
             for partition in topic.partitions:
                 records = partition.records or b""

@@ -110,10 +110,10 @@ async def test_an_interceptor_sees_requests_to_brokers(nursery: trio.Nursery) ->
     async def collect(message: KafkaRequest, deliver: Deliver) -> bytes:
         header, _, request = decode_request(message.frame)
         assert not message.is_incoming
-        answer: bytes = await deliver(message)
-        response = decode_response(answer, header.request_api_key, header.request_api_version)[2]
+        response_frame: bytes = await deliver(message)
+        response = decode_response(response_frame, header.request_api_key, header.request_api_version)[2]
         seen.append((type(request).__name__, type(response).__name__))
-        return answer
+        return response_frame
 
     broker = SimulatedBroker(1, "cluster", ("127.0.0.1", 1), silent=True)
     await nursery.start(broker.serve)

@@ -92,8 +92,8 @@ async def test_unread_fetch_responses_take_bounded_memory(node: Node) -> None:
         async with connected(node) as reader:
             offset = 0
             while offset < node.log.end_offset:
-                answer = (await reader.ask(fetch(node, offset))).responses[0].partitions[0]
-                offset = list(iter_headers(answer.records))[-1][1].next_offset
+                result = (await reader.ask(fetch(node, offset))).responses[0].partitions[0]
+                offset = list(iter_headers(result.records))[-1][1].next_offset
     all_sent = partial(until, lambda: unsent.size == 0, "the closed connections are noticed", deadline_s=10)
     await trio.to_thread.run_sync(all_sent)
     assert unsent.records_bytes_max == RECORDS_BYTES_MAX
@@ -110,11 +110,11 @@ async def test_an_error_text_that_quotes_a_huge_value_is_shortened(node: Node) -
 @pytest.mark.integration
 async def test_slow_dns_lookups_do_not_block_other_requests(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """DNS lookups and log writes both run in threads, and trio's shared pool has only 40."""
-    answered, resolve = threading.Event(), socket.getaddrinfo
+    others_served, resolve = threading.Event(), socket.getaddrinfo
 
     def slow(host: str, *details: Any, **options: Any) -> Any:
         if host.endswith(".slow"):
-            answered.wait(30)
+            others_served.wait(30)
             raise OSError
         return resolve(host, *details, **options)
 
@@ -126,5 +126,5 @@ async def test_slow_dns_lookups_do_not_block_other_requests(node: Node, monkeypa
         await trio.testing.wait_all_tasks_blocked(0.1)
         with trio.fail_after(3):
             await register(client, node)
-        answered.set()
+        others_served.set()
         await greedy.receive()

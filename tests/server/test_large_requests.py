@@ -38,12 +38,12 @@ def deletion(count: int) -> DeleteTopicsRequestData:
 
 async def test_others_are_served_while_a_large_request_is_decoded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The patched decoder blocks until heartbeats get responses, so it would deadlock on the event loop."""
-    answered = threading.Event()
+    others_served = threading.Event()
     in_time: list[bool] = []
     original = DeleteTopicsRequestData.decode
 
     def decode(data: bytes, version: int) -> Any:
-        in_time.append(answered.wait(2))
+        in_time.append(others_served.wait(2))
         return original(data, version)
 
     monkeypatch.setattr(DeleteTopicsRequestData, "decode", decode)
@@ -53,7 +53,7 @@ async def test_others_are_served_while_a_large_request_is_decoded(node: Node, mo
         await client.send(request[:-1] + b"\x7f")
         for _ in range(10):
             assert (await heartbeat(broker, 1, epoch, node)).error_code == ErrorCode.NONE
-        answered.set()
+        others_served.set()
         assert await client.is_closed()
     assert in_time == [True]
 
@@ -84,8 +84,8 @@ async def test_a_large_request_is_worked_on_outside_of_the_event_loop(
         monkeypatch.setitem(registry._handlers, ApiKey.DELETE_TOPICS, placed)
         monkeypatch.setattr(delete_topics, "delete_topics", recorded("operation", refuse))
         monkeypatch.setattr("pykraft.server.dispatch.encode_response", recorded("answer", encode_response))
-        answers = (await client.ask(deletion(4_000))).responses
-    assert [answer.error_code for answer in answers] == [ErrorCode.POLICY_VIOLATION] * 4_000
+        results = (await client.ask(deletion(4_000))).responses
+    assert [topic_result.error_code for topic_result in results] == [ErrorCode.POLICY_VIOLATION] * 4_000
     assert steps == ["operation", "refusal", "answer"]
 
 
@@ -99,8 +99,8 @@ async def test_a_request_with_too_many_partitions_gets_policy_violation(
     async with connected(node) as client:
         elected = await client.ask(ElectLeadersRequestData(0, [TopicPartitions("t", partitions)]))
         moved = await client.ask(AlterPartitionReassignmentsRequestData(topics=[ReassignableTopic("t", moves)]))
-    answered = [(elected.error_code, len(elected.replica_election_results)), (moved.error_code, len(moved.responses))]
-    assert answered == ([(0, 1)] * 2 if len(partitions) == 2 else [(ErrorCode.POLICY_VIOLATION, 0)] * 2)
+    outcomes = [(elected.error_code, len(elected.replica_election_results)), (moved.error_code, len(moved.responses))]
+    assert outcomes == ([(0, 1)] * 2 if len(partitions) == 2 else [(ErrorCode.POLICY_VIOLATION, 0)] * 2)
     assert len(partitions) == 2 or "it names 3 partitions, and 2 are allowed" in moved.error_message
 
 

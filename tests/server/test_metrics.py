@@ -49,8 +49,8 @@ async def get(address: str, path: str) -> tuple[int, str]:
         connection = http.client.HTTPConnection(address, timeout=10)
         try:
             connection.request("GET", path)
-            answer = connection.getresponse()
-            return answer.status, answer.read().decode()
+            response = connection.getresponse()
+            return response.status, response.read().decode()
         finally:
             connection.close()
 

@@ -86,11 +86,11 @@ async def test_an_idle_controller_appends_noop_records(nursery: trio.Nursery) ->
     node = await serve_controller(nursery, metadata_max_idle_interval_ms=20)
     async with connected(node) as client:
         end = node.log.end_offset
-        answer = await client.ask(fetch(node, end, max_wait_ms=9_000))
-        batch = answer.responses[0].partitions[0].records or b""
+        response = await client.ask(fetch(node, end, max_wait_ms=9_000))
+        batch = response.responses[0].partitions[0].records or b""
         if not batch:
-            answer = await client.ask(fetch(node, end, max_wait_ms=9_000))
-            batch = answer.responses[0].partitions[0].records
+            response = await client.ask(fetch(node, end, max_wait_ms=9_000))
+            batch = response.responses[0].partitions[0].records
     names = {type(decode_record(value).message).__name__ for each in iter_batches(batch) for value in each.values}
     assert names == {"NoOpRecord"}
 
@@ -109,10 +109,10 @@ async def test_finalized_features_survive_a_restart(tmp_path: Path) -> None:
         async with trio.open_nursery() as nursery:
             node = await serve_controller(nursery, release=release, data_directory=tmp_path)
             async with connected(node) as client:
-                answer = await client.ask(HELLO)
-            levels = {each.name: each.max_version_level for each in answer.finalized_features}
+                response = await client.ask(HELLO)
+            levels = {each.name: each.max_version_level for each in response.finalized_features}
             assert levels == {"metadata.version": 19}
-            assert answer.finalized_features_epoch >= 4
+            assert response.finalized_features_epoch >= 4
             nursery.cancel_scope.cancel()
 
 
@@ -135,13 +135,13 @@ async def test_a_removed_topic_config_is_dropped_on_load_from_4_2_on(release: st
     async with trio.open_nursery() as nursery:
         node = await serve_controller(nursery, data_directory=tmp_path, release=release)
         async with connected(node) as client:
-            answer = (await client.ask(IncrementalAlterConfigsRequestData(resources=[change]))).responses[0]
+            result = (await client.ask(IncrementalAlterConfigsRequestData(resources=[change]))).responses[0]
         configs = await node.writer.read(lambda image: dict(image.topic_configs("orders")))
         nursery.cancel_scope.cancel()
     if release == "4.2":
-        assert (answer.error_code, configs) == (ErrorCode.NONE, {"retention.ms": "1000"})
+        assert (result.error_code, configs) == (ErrorCode.NONE, {"retention.ms": "1000"})
     else:
-        assert (answer.error_code, configs) == (ErrorCode.INVALID_CONFIG, {"message.downconversion.enable": "true"})
+        assert (result.error_code, configs) == (ErrorCode.INVALID_CONFIG, {"message.downconversion.enable": "true"})
 
 
 async def test_a_node_starts_on_the_data_directory_of_a_kafka_controller(nursery: trio.Nursery, tmp_path: Path) -> None:
@@ -162,8 +162,8 @@ async def test_a_node_starts_on_the_data_directory_of_a_kafka_controller(nursery
     assert (state, brokers) == (ZkMigrationState.POST_MIGRATION, [0, 1, 2])
     assert topics > 0
     async with connected(node) as client:
-        answer = (await client.ask(fetch(node, 0, epoch=2, last_epoch=0))).responses[0].partitions[0]
-    assert (answer.current_leader.leader_epoch, answer.error_code) == (2, ErrorCode.NONE)
+        result = (await client.ask(fetch(node, 0, epoch=2, last_epoch=0))).responses[0].partitions[0]
+    assert (result.current_leader.leader_epoch, result.error_code) == (2, ErrorCode.NONE)
 
 
 BOOTSTRAP = [
@@ -322,8 +322,8 @@ async def test_a_log_that_begins_with_a_snapshot_is_loaded_and_the_snapshot_serv
     node = await serve_controller(nursery, data_directory=tmp_path)
     assert await node.writer.read(lambda image: list(image.topics_by_name)) == ["kept"]
     async with connected(node) as client:
-        answer = (await client.ask(fetch(node, 0, epoch=8, last_epoch=0))).responses[0].partitions[0]
-        assert OffsetAndEpoch(answer.snapshot_id.end_offset, answer.snapshot_id.epoch) == snapshot
+        result = (await client.ask(fetch(node, 0, epoch=8, last_epoch=0))).responses[0].partitions[0]
+        assert OffsetAndEpoch(result.snapshot_id.end_offset, result.snapshot_id.epoch) == snapshot
         assert (await fetch_snapshot(client, snapshot, 0, 1_000_000))[0] == data
         first, size = await fetch_snapshot(client, snapshot, 0, 50)
         rest, _ = await fetch_snapshot(client, snapshot, 50, 1_000_000)
@@ -337,12 +337,12 @@ async def test_a_log_that_begins_with_a_snapshot_is_loaded_and_the_snapshot_serv
 
 async def fetch_snapshot(client: Any, snapshot: OffsetAndEpoch, position: int, max_bytes: int) -> tuple[Any, int]:
     """Send a FetchSnapshot request. Return the bytes (or the error code) and the size of the snapshot."""
-    asked = PartitionSnapshot(
+    requested = PartitionSnapshot(
         current_leader_epoch=8,
         snapshot_id=SnapshotId(end_offset=snapshot.offset, epoch=snapshot.epoch),
         position=position,
     )
-    topics = [TopicSnapshot(name="__cluster_metadata", partitions=[asked])]
+    topics = [TopicSnapshot(name="__cluster_metadata", partitions=[requested])]
     response = await client.ask(FetchSnapshotRequestData(max_bytes=max_bytes, topics=topics))
     only = response.topics[0].partitions[0]
     return ErrorCode(only.error_code) if only.error_code else only.unaligned_records, only.size

@@ -45,8 +45,8 @@ async def test_proxied_requests_are_served_and_recorded_in_the_journal(nursery: 
     journal = Journal()
     async with connected(await proxied(nursery, node, journal)) as client:
         await register(client, node)
-        answer = await client.ask(envelope(create("orders"), 7))
-        assert answer.error_code == 0
+        response = await client.ask(envelope(create("orders"), 7))
+        assert response.error_code == 0
     assert [each.api for each in journal] == ["BrokerRegistration", "BrokerHeartbeat", "Envelope", "CreateTopics"]
     *_, created = journal
     assert created.response.topics[0].name == "orders"
@@ -55,9 +55,9 @@ async def test_proxied_requests_are_served_and_recorded_in_the_journal(nursery: 
 async def test_controller_addresses_in_responses_are_replaced_by_the_proxys(nursery: trio.Nursery, node: Node) -> None:
     address = await proxied(nursery, node)
     async with connected(address) as client:
-        answer = await client.ask(fetch(node, 0))
-        assert [f"{each.host}:{each.port}" for each in answer.node_endpoints] == [address]
-        records = answer.responses[0].partitions[0].records
+        response = await client.ask(fetch(node, 0))
+        assert [f"{each.host}:{each.port}" for each in response.node_endpoints] == [address]
+        records = response.responses[0].partitions[0].records
         voters = [
             VotersRecord.decode(value, 0)
             for batch in iter_batches(records)
@@ -148,8 +148,8 @@ def test_voter_addresses_are_rewritten_in_a_snapshot_fetched_in_chunks() -> None
             position=own,
             unaligned_records=snapshot[own : own + size],
         )
-        answer = answers.FetchSnapshotResponseData(topics=[answers.TopicSnapshot("__cluster_metadata", [piece])])
-        found: Any = decode_response(addresses.replaced(request, encode_response(59, 0, 1, answer)), 59, 0).body
+        response = answers.FetchSnapshotResponseData(topics=[answers.TopicSnapshot("__cluster_metadata", [piece])])
+        found: Any = decode_response(addresses.replaced(request, encode_response(59, 0, 1, response)), 59, 0).body
         partition: answers.PartitionSnapshot = found.topics[0].partitions[0]
         return partition
 
@@ -171,10 +171,10 @@ def test_the_proxy_forwards_corrupt_batches_unchanged() -> None:
     batches = [encode_control_batch([(6, voters)], base_offset=each, leader_epoch=1, timestamp_ms=7) for each in (0, 1)]
     damaged = batches[1][:-3] + b"???"
     partition = fetched.PartitionData(records=batches[0] + damaged)
-    answer = fetched.FetchResponseData(responses=[fetched.FetchableTopicResponse(partitions=[partition])])
+    response = fetched.FetchResponseData(responses=[fetched.FetchableTopicResponse(partitions=[partition])])
     request = encode_request(header(1, 17), FetchRequestData())
     addresses = ControllerAddresses({("c1", 9093): ("proxy", 1)})
-    found: Any = decode_response(addresses.replaced(request, encode_response(1, 17, 1, answer)), 1, 17).body
+    found: Any = decode_response(addresses.replaced(request, encode_response(1, 17, 1, response)), 1, 17).body
     records = found.responses[0].partitions[0].records
     assert b"proxy" in records
     assert records.endswith(damaged)

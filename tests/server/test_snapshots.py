@@ -286,12 +286,12 @@ async def test_retention_deletes_old_snapshots(tmp_path: Path, monkeypatch: pyte
 
 
 def piece(node: Node, snapshot: SnapshotId, position: int, max_bytes: int) -> requests.FetchSnapshotRequestData:
-    asked = requests.PartitionSnapshot(
+    requested = requests.PartitionSnapshot(
         current_leader_epoch=1,
         position=position,
         snapshot_id=requests.SnapshotId(end_offset=snapshot.end_offset, epoch=snapshot.epoch),
     )
-    topics = [requests.TopicSnapshot(name="__cluster_metadata", partitions=[asked])]
+    topics = [requests.TopicSnapshot(name="__cluster_metadata", partitions=[requested])]
     return requests.FetchSnapshotRequestData(
         cluster_id=node.cluster_id, replica_id=7, max_bytes=max_bytes, topics=topics
     )
@@ -308,10 +308,10 @@ async def test_a_broker_fetching_from_offset_0_gets_a_snapshot_id_and_downloads_
     async with connected(node) as client:
         await register(client, node, 1)
         await until(lambda: bool(node.log.snapshots))
-        answer = (await client.ask(fetch(node, 0))).responses[0].partitions[0]
-        named = answer.snapshot_id
+        result = (await client.ask(fetch(node, 0))).responses[0].partitions[0]
+        named = result.snapshot_id
         assert (named.end_offset, named.epoch) in node.log.snapshots
-        assert (answer.records, answer.error_code) == (b"", ErrorCode.NONE)
+        assert (result.records, result.error_code) == (b"", ErrorCode.NONE)
         content = b""
         while True:
             got = await ask_piece(client, node, named, len(content), 100)

@@ -73,7 +73,7 @@ async def test_the_connection_of_a_throttled_direct_client_is_muted(
 ) -> None:
     """The client's second request is served only after the throttle time. Other clients are served meanwhile."""
     node = await serve_controller(nursery)
-    async with connected(node) as client, connected(node) as other, trio.open_nursery() as asking:
+    async with connected(node) as client, connected(node) as other, trio.open_nursery() as senders:
         await register(other, node)
         await other.ask(quota(10.0, "ANONYMOUS"))
         await client.ask(creation("first", 130))
@@ -87,7 +87,7 @@ async def test_the_connection_of_a_throttled_direct_client_is_muted(
         async def ask() -> None:
             served.append(await client.ask(creation("next")))
 
-        asking.start_soon(ask)
+        senders.start_soon(ask)
         mock_clock.jump(1.9)
         await trio.testing.wait_all_tasks_blocked()
         await other.ask(quota(None, "ANONYMOUS"))

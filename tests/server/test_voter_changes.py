@@ -50,8 +50,8 @@ async def features(node: Node, node_id: int):
 
 async def remove(node: Node, node_id: int) -> int:
     async with connected(node) as client:
-        answer = await client.ask(RemoveRaftVoterRequestData(CLUSTER, node_id, DIRECTORIES[node_id]))
-    return int(answer.error_code)
+        response = await client.ask(RemoveRaftVoterRequestData(CLUSTER, node_id, DIRECTORIES[node_id]))
+    return int(response.error_code)
 
 
 @pytest.mark.integration

@@ -40,10 +40,10 @@ def harness(tmp_path: Path) -> Harness:
 async def test_queued_operations_are_written_in_order_in_one_append(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
     harness.gate = trio.Event()
-    answers: list[tuple[str, int]] = []
+    results: list[tuple[str, int]] = []
 
     async def one(name: str) -> None:
-        answers.append((name, await writer.write(writes(config(name)))))
+        results.append((name, await writer.write(writes(config(name)))))
 
     async with trio.open_nursery() as clients:
         clients.start_soon(one, "first")
@@ -51,10 +51,10 @@ async def test_queued_operations_are_written_in_order_in_one_append(harness: Har
         for name in ("a", "b", "c"):
             clients.start_soon(one, name)
             await trio.testing.wait_all_tasks_blocked()
-        assert answers == []
+        assert results == []
         assert harness.log.end_offset == 0
         harness.gate.set()
-    assert sorted(answers, key=lambda answer: answer[1]) == [("first", 0), ("a", 1), ("b", 2), ("c", 3)]
+    assert sorted(results, key=lambda result: result[1]) == [("first", 0), ("a", 1), ("b", 2), ("c", 3)]
     assert [len(batches) for batches in harness.appends] == [1, 3]
     assert [offset for offset, _ in harness.published] == [0, 3]
 
