@@ -53,14 +53,14 @@ def settings(folder: Path) -> dict[str, object]:
 
 async def answers(ports: Mapping[str, int], folder: Path) -> dict[str, str]:
     """Return the APIs that each listener serves without authentication, formatted as in docs/security.md."""
-    return {row: await _answered(ports[name], folder, protocol) for name, (protocol, row) in LISTENERS.items()}
+    return {row: await _served_apis(ports[name], folder, protocol) for name, (protocol, row) in LISTENERS.items()}
 
 
-async def _answered(port: int, folder: Path, protocol: str) -> str:
+async def _served_apis(port: int, directory: Path, protocol: str) -> str:
     """Send each request on a new unauthenticated connection, and return the names of those that get a response."""
     security = None
     if "SSL" in protocol:
-        trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(trust_file(folder))}
+        trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(trust_file(directory))}
         security = ClientSecurity.of_client({"security.protocol": "SSL", **trust})
     found = set()
     for name, (request, version) in ASKED.items():

@@ -53,8 +53,8 @@ async def logged_in(node: Node, settings: Mapping[str, str]) -> AsyncIterator[Co
 
 async def create_topic(connection: Connection) -> int:
     """Send CreateTopics and return its error code. INVALID_REPLICATION_FACTOR means authorized, but no brokers."""
-    answer = await connection.ask(create("topic"), 7, CreateTopicsResponseData)
-    return answer.topics[0].error_code
+    response = await connection.ask(create("topic"), 7, CreateTopicsResponseData)
+    return response.topics[0].error_code
 
 
 async def add_alice(node: Node) -> None:
@@ -70,8 +70,8 @@ async def add_alice(node: Node) -> None:
         # One request changes a user once.
         for upsertion in upsertions:
             request = AlterUserScramCredentialsRequestData(upsertions=[upsertion])
-            answer = await admin.ask(request, 0, AlterUserScramCredentialsResponseData)
-            assert answer.results[0].error_code == ErrorCode.NONE
+            response = await admin.ask(request, 0, AlterUserScramCredentialsResponseData)
+            assert response.results[0].error_code == ErrorCode.NONE
 
 
 @pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SSL"])
@@ -185,10 +185,10 @@ async def test_only_valid_bearer_tokens_are_accepted(
         async with connect(HOST, node.services.endpoint.port, "test") as connection:
             await connection.ask(SaslHandshakeRequestData("OAUTHBEARER"), 1, SaslHandshakeResponseData)
             request = SaslAuthenticateRequestData(f"n,,\x01auth=Bearer {token}\x01\x01".encode())
-            answer = await connection.ask(request, 2, SaslAuthenticateResponseData)
-            if not answer.error_code:
+            response = await connection.ask(request, 2, SaslAuthenticateResponseData)
+            if not response.error_code:
                 assert await create_topic(connection) == ErrorCode.INVALID_REPLICATION_FACTOR
-            return answer.error_code, answer.session_lifetime_ms
+            return response.error_code, response.session_lifetime_ms
 
     code, lifetime_ms = await log_in(provider.token("admin"))
     assert code == ErrorCode.NONE
@@ -213,8 +213,8 @@ async def test_a_client_must_reauthenticate_in_time_and_as_the_same_user(
     async def again(connection: Connection, user: str) -> int:
         assert not (await connection.ask(SaslHandshakeRequestData("PLAIN"), 1, SaslHandshakeResponseData)).error_code
         request = SaslAuthenticateRequestData(f"\0{user}\0{ADMINS}".encode())
-        answer = await connection.ask(request, 2, SaslAuthenticateResponseData)
-        return answer.error_code or answer.session_lifetime_ms
+        response = await connection.ask(request, 2, SaslAuthenticateResponseData)
+        return response.error_code or response.session_lifetime_ms
 
     users = f'{PLAIN} required user_admin="{ADMINS}" user_other="{ADMINS}";'
     node = await serve_controller(
@@ -229,8 +229,8 @@ async def test_a_client_must_reauthenticate_in_time_and_as_the_same_user(
         node = await serve_controller(nursery, **settings)
         async with logged_in(node, ADMIN) as admin:
             if code is not None:
-                answer = await admin.ask(SaslHandshakeRequestData("PLAIN"), 1, SaslHandshakeResponseData)
-                assert answer.error_code == code
+                response = await admin.ask(SaslHandshakeRequestData("PLAIN"), 1, SaslHandshakeResponseData)
+                assert response.error_code == code
             else:
                 await trio.sleep(0.005)
                 with pytest.raises(trio.BrokenResourceError):

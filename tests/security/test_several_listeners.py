@@ -41,8 +41,8 @@ async def test_each_listener_has_its_own_protocol(nursery: trio.Nursery, tmp_pat
     for listener, security, other in (("CONTROLLER", encrypted, None), ("LOCAL", None, encrypted)):
         async with connect(HOST, ports[listener], "test", security=security) as connection:
             request = DescribeClusterRequestData(endpoint_type=CONTROLLERS)
-            answer = await connection.ask(request, 1, DescribeClusterResponseData)
-            assert [each.port for each in answer.brokers] == [ports[listener]]
+            response = await connection.ask(request, 1, DescribeClusterResponseData)
+            assert [each.port for each in response.brokers] == [ports[listener]]
         with pytest.raises((OSError, trio.BrokenResourceError)):
             async with connect(HOST, ports[listener], "test", security=other) as connection:
                 await connection.ask(DescribeClusterRequestData(), 1, DescribeClusterResponseData)

@@ -96,14 +96,14 @@ async def test_a_client_is_authorized_as_the_principal_mapped_from_its_certifica
         authorizer_class_name=AUTHORIZER,
         super_users="User:admin",
     )
-    answers = {}
+    error_codes = {}
     for name in ("Admin", "Guest"):
         context = trusting()
         client_certificate(name).configure_cert(context)
         async with secured(node, context) as client:
-            answers[name] = (await client.ask(create(f"of-{name}"))).topics[0].error_code
+            error_codes[name] = (await client.ask(create(f"of-{name}"))).topics[0].error_code
     # There is no broker yet that could have the topic.
-    assert answers == {"Admin": ErrorCode.INVALID_REPLICATION_FACTOR, "Guest": ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    assert error_codes == {"Admin": ErrorCode.INVALID_REPLICATION_FACTOR, "Guest": ErrorCode.TOPIC_AUTHORIZATION_FAILED}
 
 
 async def test_a_client_without_tls_is_disconnected_and_logged(
@@ -176,8 +176,8 @@ async def alter(client: Client, name: str, value: str) -> None:
     """Set a dynamic config of node 1, as kafka-configs does."""
     config = AlterableConfig(name=name, value=value)
     resource = AlterConfigsResource(resource_type=4, resource_name="1", configs=[config])
-    answer = await client.ask(IncrementalAlterConfigsRequestData(resources=[resource]))
-    assert answer.responses[0].error_code == ErrorCode.NONE
+    response = await client.ask(IncrementalAlterConfigsRequestData(resources=[resource]))
+    assert response.responses[0].error_code == ErrorCode.NONE
 
 
 async def test_a_running_controller_reloads_its_certificate(
