@@ -92,17 +92,17 @@ def test_html_in_requests_and_responses_is_escaped(tmp_path: Path, serve: Serve,
     header = RequestHeaderData(request_api_key=19, request_api_version=7, client_id=markup)
     frame = encode_request(header, CreateTopicsRequestData(topics=[CreatableTopic(name=markup)]))
     result = CreatableTopicResult(name=markup, error_code=17, error_message=markup)
-    answer = encode_response(19, 7, 0, CreateTopicsResponseData(topics=[result]))
-    said = [(frame, answer), (frame, b"\0\0\0\0<script>"), (b"\x7f\xff<script>", answer), (b"", answer)]
+    response = encode_response(19, 7, 0, CreateTopicsResponseData(topics=[result]))
+    exchanges = [(frame, response), (frame, b"\0\0\0\0<script>"), (b"\x7f\xff<script>", response), (b"", response)]
     file = JournalFile(tmp_path / "journal", "test")
-    for number, (sent, answer) in enumerate(said, 1):
+    for number, (sent, response) in enumerate(exchanges, 1):
         request = Request(KafkaRequest(sent, markup, True), 1_795_255_047_007, number=number)
         file.begin(request)
-        request.answer, request.duration_s = answer, 0.1
+        request.answer, request.duration_s = response, 0.1
         file.end(request)
     file.close()
     page = open_page(serve("journal", "view", tmp_path / "journal"))
-    for place in range(len(said)):
+    for place in range(len(exchanges)):
         slide(page, place)
         expect(page.locator("header")).to_contain_text(f"Request {place + 1} of 4")
         assert page.locator("main img, main script").count() == 0

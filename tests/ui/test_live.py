@@ -123,8 +123,8 @@ def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
     with started(*words) as controller:
         link = controller.ready["ui"].replace("0.0.0.0", "127.0.0.1")
-        with urllib.request.urlopen(link) as answer:
-            assert "script-src 'self'" in answer.headers["Content-Security-Policy"]
+        with urllib.request.urlopen(link) as response:
+            assert "script-src 'self'" in response.headers["Content-Security-Policy"]
         root, _, token = link.removesuffix("/").rpartition("/")
         assert (len(token) > 40) == has_token
         if has_token:

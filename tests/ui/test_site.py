@@ -70,10 +70,10 @@ async def test_viewing_a_log_whose_segment_was_deleted_gets_an_http_error_with_t
 async def test_a_long_poll_without_changes_returns_after_the_maximum_wait(
     site: Site, autojump_clock: trio.testing.MockClock
 ) -> None:
-    answer = await site.answer(HttpRequest("GET", ("more",), {"version": "0"}, None))
-    assert isinstance(answer, dict)
+    response = await site.answer(HttpRequest("GET", ("more",), {"version": "0"}, None))
+    assert isinstance(response, dict)
     begun_s = trio.current_time()
-    assert await site.answer(HttpRequest("GET", ("more",), {"version": str(answer["version"])}, None)) == answer
+    assert await site.answer(HttpRequest("GET", ("more",), {"version": str(response["version"])}, None)) == response
     assert trio.current_time() - begun_s == pytest.approx(MORE_WAIT_S_MAX)
 
 
