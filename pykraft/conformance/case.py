@@ -23,7 +23,7 @@ from pykraft.protocol.message import AnyStruct
 T = TypeVar("T")
 Check: TypeAlias = Callable[[T], Awaitable[None]]
 Mutant: TypeAlias = Mapping[str, object]
-"""A small fault that must make a case fail: the options of a fault rule (`pykraft.faults.kinds.ON`), or KEEPS_OPEN."""
+"""A small fault that must make a case fail, usually the options of a fault rule (`pykraft.faults.kinds.ON`)."""
 
 KEEPS_OPEN: Final[Mutant] = {"keeps_open": True}
 """A deliberate fault that tests the suite itself: a connection stays open although the target has closed it."""

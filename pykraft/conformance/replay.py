@@ -59,9 +59,9 @@ async def replay_case(
 
 
 def _without_polls(wire: list[Exchange]) -> tuple[list[Exchange], set[Uuid]]:
-    """Return the frames without repeatedly rejected registrations, and the incarnation ids of those registrations.
+    """Drop the rejected retries of registrations. Return the other frames, and the retried incarnation ids.
 
-    They were retried until a session expired, and the number of retries differs from run to run.
+    The registrations were retried until a session expired, so the number of retries differs from run to run.
     """
     last_sent: dict[int, int] = {}
     rejected, waiting, left_out = set[tuple[Uuid, int]](), set[Uuid](), set[int]()

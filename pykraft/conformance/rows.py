@@ -117,7 +117,7 @@ def plain(value: object) -> Any:
 
 
 def _fields(value: Any) -> Mapping[Any, object] | None:
-    """Return the entries of a mapping, or the fields of a struct or named tuple, without secrets. Else None."""
+    """Return a mapping unchanged, the non-secret fields of a struct or named tuple, or None for other values."""
     if isinstance(value, Mapping):
         return value
     names = getattr(value, "__struct_fields__", None) or getattr(value, "_fields", None)

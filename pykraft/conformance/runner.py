@@ -40,7 +40,10 @@ STALL_S: Final = 0.2
 TICK_S: Final = 0.05
 ATTEMPTS: Final = 3
 PASSED_BYTES_MAX: Final = 1 << 16
-"""The most bytes of traffic kept for a case that did not fail. Some cases read a large cluster's whole metadata log."""
+"""The most bytes of traffic kept for a passed or skipped case, and for a failure of an endpoint.
+
+Some cases read a large cluster's whole metadata log.
+"""
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
 UNREACHABLE: Final = "the target accepts no more connections"

@@ -33,7 +33,10 @@ SUITE_ERROR: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """The outputs of a run, and the known-failures file. Without that file, Apache Kafka's known failures apply."""
+    """The outputs of a run, and the known-failures file.
+
+    Without that file, Apache Kafka's known failures apply if the target looks like Kafka.
+    """
 
     verbose: bool = False
     json: bool = False

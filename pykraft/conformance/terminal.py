@@ -133,7 +133,7 @@ def _level(metadata_version: int | None) -> str | None:
 def lockouts(report: Report) -> Iterator[str]:
     """Yield a sentence for each failure that keeps client libraries from connecting to the endpoint.
 
-    The report's list of abilities does not show these failures.
+    The report's list of abilities shows such a failure only if no client library can connect.
     """
     has_abilities = any(ability.works or ability.works_for_some for ability in report.abilities)
     scope = " The list below holds for clients that can." if has_abilities else ""

@@ -32,7 +32,7 @@ GROUP: Final = Group[Broker]("B-ISR", "ISR changes (AlterPartition)")
 WAITING_PRODUCER_MS: Final = 60_000
 TOPIC_IDS_FROM: Final = 2
 EPOCHS_FROM: Final = 3
-"""The first versions of AlterPartition with topic ids and with broker epochs. Source: AlterPartitionRequest.json."""
+"""The first version of AlterPartition with the broker epochs of ISR members. Source: AlterPartitionRequest.json."""
 
 
 def isr_of(proposal: PartitionData) -> list[int]:

@@ -146,7 +146,11 @@ class Broker:
     @classmethod
     @asynccontextmanager
     async def started(cls, settings: Settings) -> AsyncIterator[Self]:
-        """Run a controller of the broker's release. Raises FailedError when the broker does not register."""
+        """Run a controller of the broker's release, and yield the `Broker`, not yet started.
+
+        Without `like_kafka`, first starts the broker once to detect its release. Raises FailedError if it does not
+        register then.
+        """
         release = settings.like_kafka
         if release is None:
             # Every release supports the lowest metadata.version.

@@ -47,7 +47,7 @@ ALL: Final = -1
 FETCH_BYTES: Final = 1 << 20
 PRODUCE_VERSIONS: Final = 3, 12
 _FETCH: Final = 9, 12
-"""The versions with record batches, leader epochs and topic names. Sources: ProduceRequest.json, FetchRequest.json."""
+"""The range of Fetch versions with both leader epochs and topic names. Source: FetchRequest.json."""
 _METADATA_SINCE: Final = 10
 """The first version of Metadata with topic ids."""
 _METADATA_WITHOUT_CREATION_SINCE: Final = 4
@@ -76,7 +76,7 @@ class Topic:
 
     @classmethod
     async def create_on(cls, broker: Broker, replicas: Sequence[int]) -> Topic:
-        """Create a topic on `replicas`, of which the first leads. It is deleted when the case ends."""
+        """Create a topic on `replicas`, of which the first unfenced one leads. It is deleted when the case ends."""
         return (await cls.create_several(broker, [replicas]))[0]
 
     @classmethod
@@ -197,7 +197,7 @@ class Topic:
             expect(await self.produce(acks=acks), error_code=error_code)
 
     async def expect_in_each_produce_version(self, error_code: object) -> None:
-        """Send Produce in each version. Raises FailedError unless each response has `error_code`."""
+        """Send Produce in each supported version from 3 to 12. Raises FailedError unless each gets `error_code`."""
         for response in await self.broker.client.in_each_version(self.produce_request(), *PRODUCE_VERSIONS):
             expect(produced(response), error_code=error_code)
 
@@ -276,8 +276,8 @@ def _fetched(response: Any) -> PartitionData:
 async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int] = ()) -> list[Topic]:
     """Create two topics that the broker leads, with the followers `first` and `second`; return their partitions.
 
-    Each topic has two partitions with one record. If the broker serves only the first partition, only that one is
-    returned; a separate case reports this defect.
+    Each topic has two partitions with one record each. If Produce fails for any partition but the first, only the first
+    is returned; a separate case reports this defect.
     """
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)

@@ -47,7 +47,7 @@ class Discovery:
         """Whether DescribeQuorum finds the leader; None until the first search has ended."""
 
     async def require_controllers(self) -> None:
-        """Raises NodeRequestError for an address that serves clients. Other problems are left to `leader`."""
+        """Raise NodeRequestError if an address offers Produce but no controller API. Ignores unreachable addresses."""
         for address in self._addresses:
             try:
                 versions = NodeApiVersions.of(await self.api_versions(address))

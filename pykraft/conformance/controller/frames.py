@@ -79,7 +79,10 @@ async def byte_by_byte(controller: Controller) -> None:
 async def _expect_in_order(
     controller: Controller, requests: Sequence[tuple[Message, int]], correlation_ids: Sequence[int]
 ) -> None:
-    """Write the requests at once, and read their responses. Raises FailedError."""
+    """Pipeline one request per correlation id, cycling through `requests`.
+
+    Raises FailedError unless the responses arrive in order.
+    """
     connection, sent = await controller.connect(), list(zip(cycle(requests), correlation_ids))
     frames = [
         framed(encode_request(RequestHeaderData(request.API_KEY, version, correlation_id, CLIENT_ID), request))

@@ -1,4 +1,4 @@
-"""Sample requests for each API and version. They change nothing, and their responses have non-empty arrays."""
+"""Sample requests for each API and version. They change nothing, and most get responses with non-empty arrays."""
 
 from __future__ import annotations
 

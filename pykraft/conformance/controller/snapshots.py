@@ -53,7 +53,7 @@ FILLING_PARTITIONS: Final = 100
 
 
 async def latest(controller: Controller) -> SnapshotId:
-    """Return the snapshot id that a new broker gets in its Fetch response. Raises SkippedError if there is none."""
+    """Return the id of the controller's latest snapshot, as Fetch reports it. Raises SkippedError if there is none."""
     for offset in (0, 1):  # Releases before 3.9 send the log from offset 0, if it is there.
         partition = await fetch(controller, fetch_request(controller.log.leader_epoch, offset, 0))
         if partition.snapshot_id.epoch >= 0:

@@ -99,7 +99,10 @@ _NEEDED_BY_CLIENTS: Final = frozenset(
 A wrong, non-empty value in a response to such a client's request is a MUST-level failure.
 """
 _ONLY_REPORTED: Final = frozenset({"base_offset", "last_stable_offset", "high_watermark", "error_message"})
-"""The fields whose wrong values do not stop a client: it passes them to its application and continues."""
+"""The fields whose wrong values a client just passes to its application, so that it keeps working.
+
+The exception is a high watermark that is too low; see `stops_clients`.
+"""
 _LOOK_UPS: Final = {
     -1: ("latest", "for the latest offset"),
     -2: ("earliest", "for the earliest offset"),

@@ -120,7 +120,7 @@ class Results:
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
         """Yield a verdict for each ability that the cases cover.
 
-        A connection failure counts against the abilities only if it affects every client.
+        If a failure keeps every client library from connecting, no ability works.
         """
         lockouts = [case.id for case in cases if case.stops and CLIENTS.keys() <= {*case.stops.get(CONNECT, ())}]
         for name in ABILITIES:

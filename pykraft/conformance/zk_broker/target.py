@@ -107,7 +107,7 @@ class ZkBroker(Broker):
         return RELEASES[-1] if version is None else Release.from_text(version)
 
     async def kill(self) -> None:
-        """Kill the broker, and end its ZooKeeper session."""
+        """Kill the broker, and delete its znode in /brokers/ids as if its ZooKeeper session had expired."""
         with suppress(ApiError):  # Before the takeover the controller fences nobody, so the session has to expire.
             await super().kill()
         path = f"{paths.BROKER_IDS}/{self.id}"

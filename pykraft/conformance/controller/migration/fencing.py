@@ -122,7 +122,10 @@ def _unrelated_acls(name: str, pattern: PatternType) -> list[Acl]:
 
 
 async def _changes(migration: MigrationRun) -> Changes:
-    """Wait until dual write works, and return a function that changes each kind of metadata. Raises FailedError."""
+    """Wait until dual write works, and return labelled functions that each change one kind of metadata.
+
+    Raises FailedError.
+    """
     if migration.has_lost_claim:
         with setting_up("electing a controller"):
             await _fail_over(migration)

@@ -273,7 +273,10 @@ class MigrationRun:
     async def becomes(
         self, field: str, probe: Probe, wanted: object, accepts: Callable[[Any], object] | None = None
     ) -> None:
-        """Poll `probe` until its result is `wanted`, or until `accepts` is true for it. Raises FailedError."""
+        """Poll `probe` until `accepts` is true for its result, by default until it equals `wanted`.
+
+        Raises FailedError at the timeout.
+        """
         accepts = accepts or (lambda found: found == wanted)
         found = await self.poll(probe, accepts)
         require(accepts(found), field, wanted, found)

@@ -130,7 +130,7 @@ async def without_listener(migration: MigrationRun) -> None:
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, error="BROKER_ID_NOT_REGISTERED"),
 )
 async def registers(migration: MigrationRun) -> None:
-    """Register the brokers that are in /brokers/ids."""
+    """Fill ZooKeeper, and start and register the three brokers that are in /brokers/ids."""
     await migration.fill()
     await migration.start(*migration.brokers[:HOSTS])
 

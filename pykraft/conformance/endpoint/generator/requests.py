@@ -99,7 +99,7 @@ class RequestBuilder:
         self.ends: dict[tuple[str, int], int] = {}
         self.producers: list[int] = []
         self.sequences: dict[tuple[str, int, int], tuple[int, int, int]] = {}
-        """The epoch, and the last and the next sequence number, by topic, partition and producer id."""
+        """The epoch, the last batch's base sequence and the next sequence, by topic, partition and producer id."""
         self.groups = [f"{prefix}group-{each}" for each in (0, 0, 0, 1)]
         self.notes: list[str] = []
         self.mistakes = 0
@@ -213,7 +213,7 @@ class RequestBuilder:
         return ...
 
     def value_in_any_api(self, cls: type, name: str) -> object:
-        """Return the value of a field whose name has the same meaning in many APIs."""
+        """Return a value for a field that means the same in many APIs, or `...` if there is no rule for it."""
         match name:
             case "name" if cls.__name__.endswith("Config"):
                 key, self.chosen_value = self.pick(CONFIGS, *WRONG_CONFIGS, rate=0.15)
