@@ -14,8 +14,8 @@ class ProtocolError(PykraftError, ValueError):
 class DecodeError(ProtocolError):
     """Bytes that are not a message of the requested class and version.
 
-    `path` names the field in Kafka's JSON spelling (`topics[2].partitions[0].leaderEpoch`), `offset` is the
-    position, in bytes from the start of the message, at which that field begins.
+    `path` names the field in Kafka's JSON spelling (`topics[2].partitions[0].leaderEpoch`). `offset` is the byte
+    position of that field in the decoded buffer, so in a frame it includes the header.
     """
 
     def __init__(self, path: str, offset: int, reason: str) -> None:
