@@ -1,4 +1,4 @@
-"""Errors of the metadata log's files. Every error names the file and the position."""
+"""The errors of opening, reading and writing the metadata log's files."""
 
 from __future__ import annotations
 

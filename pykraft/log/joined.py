@@ -76,8 +76,9 @@ def batch_of(data: bytes, at: int, header: BatchHeader, position: int) -> Batch:
 def join(data: bytes | mmap, position: int) -> Joined | None:
     """Validate the consecutive single-record batches at `position`, and return one header for all, or None if too few.
 
-    The first batch must be complete, and the caller checks its offset and epoch. The joined batches have one leader
-    epoch, consecutive offsets, correct CRCs, ascending timestamps, and all other bytes as a controller writes them.
+    The first batch must be complete, and the caller checks its offset and epoch. The joined batches hold
+    PartitionChangeRecords or NoOpRecords. They have one leader epoch, consecutive offsets, correct CRCs, ascending
+    timestamps, and all other bytes as a controller writes them.
     """
     if _begins_no_op_run(data, position):
         return None

@@ -33,10 +33,10 @@ class MetaProperties(msgspec.Struct, frozen=True):
     version: int = 1
 
     def check(self, directory: Path, *, cluster_id: str | None, node_id: int) -> None:
-        """Raises `ForeignDirectoryError` unless the directory belongs to the given node.
+        """Raise `ForeignDirectoryError` unless the directory belongs to the given cluster and node.
 
-        With `cluster_id` None any cluster id passes. Version 0 passes too: a migrated broker or controller
-        keeps its directory.
+        With `cluster_id` None any cluster id passes. A file of version 0 is checked like one of version 1, because a
+        migrated node keeps its directory.
         """
         path = directory / FILE_NAME
         if self.cluster_id is None:

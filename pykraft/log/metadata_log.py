@@ -141,7 +141,7 @@ class MetadataLog:
         self.close()
 
     def close(self) -> None:
-        """Closes the files and unlocks the directory; later calls raise `LogClosedError`."""
+        """Close the files and unlock the directory. Later reads and writes raise `LogClosedError`."""
         with self._append_guard, self._state_guard:
             if self._closed:
                 return

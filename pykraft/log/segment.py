@@ -130,9 +130,7 @@ class Segment:
         self.fd = -1
 
     def add_batch(self, header: BatchHeader, position: int) -> None:
-        """Index the batch that was written at `position`, the segment's previous end, and make it
-        visible to readers.
-        """
+        """Index the batch that was written at `position`, and make everything up to its end visible to readers."""
         if self.first_timestamp_ms is None:
             self.first_timestamp_ms = header.max_timestamp_ms
         if not self._positions or position - self._positions[-1] >= self._interval_bytes:
