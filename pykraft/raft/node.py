@@ -202,7 +202,7 @@ class RaftNode:
         return self._state.epoch_start_offset if isinstance(self._state, LeaderState) else None
 
     def progress_of(self, key: ReplicaKey) -> ReplicaProgress | None:
-        """Return how far a replica has fetched from this leader; None if it has not."""
+        """Return a replica's fetch progress, or None if this node does not lead or does not track the replica."""
         return self._state.replica(key) if isinstance(self._state, LeaderState) else None
 
     @property
@@ -1020,7 +1020,10 @@ def _partition(response: RaftResponse) -> Any:
 
 
 def _check_static_voters(config: QuorumConfig, stored: QuorumStateData | None) -> None:
-    """Raises `VoterSetError` unless the configured voters include this node and match quorum-state."""
+    """Raise `VoterSetError` unless the configured voters match quorum-state and include this node.
+
+    A node with bootstrap servers need not be a voter.
+    """
     if config.node_id not in config.voters and not config.bootstrap:
         raise VoterSetError(
             f"controller.quorum.voters is {list(config.voters)}: it has to name this node, {config.node_id}"

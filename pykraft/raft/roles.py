@@ -11,7 +11,7 @@ from typing import Final
 
 
 class Role(Enum):
-    """The role of a node in its epoch. An observer is only ever Unattached or Follower."""
+    """The role of a node in its epoch. An observer is normally Unattached or Follower."""
 
     UNATTACHED = "Unattached"
     VOTED = "Voted"
