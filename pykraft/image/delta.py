@@ -67,7 +67,11 @@ class TopicDelta(msgspec.Struct):
 
 
 class MetadataDelta(msgspec.Struct):
-    """The changes to a metadata image: each changed key with its previous value, or None if the key is new."""
+    """The changes to a metadata image: each changed key with its previous value.
+
+    A new key has None, or an empty dict in `configs` and `client_quotas`. `zk_migration_state` and `producer_ids` are
+    None if they have not changed.
+    """
 
     features: dict[str, int | None] = msgspec.field(default_factory=dict)
     zk_migration_state: ZkMigrationState | None = None

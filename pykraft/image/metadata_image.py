@@ -67,8 +67,9 @@ from pykraft.protocol.uuids import Uuid, uuid_to_text
 class MetadataImage(PartitionTallies):
     """The cluster's metadata at `offset` (the last applied record, −1 when there is none).
 
-    `structure_offset` is the offset of the last record that changed more than leaders, ISRs and replicas of partitions.
-    The image is read-only for all but the writer, which calls `apply` for each record and `take_delta` to publish.
+    `structure_offset` is the offset of the last metadata record other than a PartitionChangeRecord, ProducerIdsRecord
+    or NoOpRecord. The image is read-only for all but the writer, which calls `apply` for each record and `take_delta`
+    to publish.
     """
 
     def __init__(self) -> None:

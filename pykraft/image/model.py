@@ -65,7 +65,7 @@ class FeatureRange(msgspec.Struct, frozen=True, gc=False):
 
 
 class BrokerRegistration(msgspec.Struct, frozen=True, gc=False):
-    """A registered broker. `epoch` is its broker epoch; `registration_offset` that of its RegisterBrokerRecord.
+    """A registered broker, with its broker epoch and the offset of its RegisterBrokerRecord.
 
     `cordoned_directories` are the log directories that get no new replicas (KIP-1066), None until the broker reports
     them.
@@ -99,7 +99,9 @@ class BrokerRegistration(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def has_uncordoned_directory(self) -> bool:
-        """Whether new replicas may be placed on this broker."""
+        """Whether the broker has a log directory that accepts new replicas. True if it registered without
+        directories.
+        """
         return not self.directories or not set(self.directories).issubset(self.cordoned_directories or ())
 
     def has_online_directory(self, directory: Uuid) -> bool:
