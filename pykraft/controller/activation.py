@@ -49,7 +49,7 @@ def activation_records(
       the migration state.
     - A transaction that an earlier leader left open is aborted.
     - Metadata that Kafka 3.4 or 3.5 copied wrongly from ZooKeeper is repaired.
-    - A migration that is no longer enabled is finalized, unless a broker is still registered in ZooKeeper mode.
+    - A migration that was disabled is finalized. By default, a registered ZooKeeper-mode broker makes this fail.
 
     Raises ActivationError.
     """

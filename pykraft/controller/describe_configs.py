@@ -113,7 +113,7 @@ def _check_allowed(resource: DescribeConfigsResource, authorize: Authorize) -> N
 def _describe(
     image: MetadataImage, config: ControllerConfig, resource: DescribeConfigsResource
 ) -> list[DescribeConfigsResourceResult]:
-    """The configs of one resource, with synonyms, by name. Raises ApiError."""
+    """Return the requested configs of one resource, with their synonyms. Raises ApiError."""
     if resource.resource_type == ResourceType.TOPIC:
         entries = _topic_entries(image, config, resource.resource_name)
     elif resource.resource_type == ResourceType.BROKER:

@@ -29,7 +29,7 @@ _INT32_MAX: Final = float((1 << 31) - 1)
 _INT64_MAX: Final = float((1 << 63) - 1)
 """Long.MAX_VALUE as a double, which rounds up to 2^63 as in Java. Clients send it to mean "no limit"."""
 _FRACTION_MAX: Final = 1e-6
-"""How far a value of a whole-number quota may be from a whole number."""
+"""The largest fractional part that the value of a whole-number quota may have."""
 _Limits = Mapping[str, float | None]
 """Maps each quota key to its maximum value, or to None if the quota may be fractional."""
 _USER_LIMITS: Final[_Limits] = {

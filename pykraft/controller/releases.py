@@ -477,7 +477,7 @@ class Release(NamedTuple):
 
     @property
     def requires_sequence_0_in_version_2(self) -> bool:
-        """Whether a transactional producer that a partition does not know must begin with the sequence number 0.
+        """Whether, with transaction v2, a producer that a partition does not know must begin with sequence number 0.
 
         Source: ProducerAppendInfo.checkSequence.
         """

@@ -32,7 +32,10 @@ def is_secret_config(resource_type: int, name: str) -> bool:
 
 @cache
 def _defined_configs() -> dict[int, set[str]]:
-    """Return the topic, group and client metrics config names of all releases, by resource type. None is a secret."""
+    """Return the topic, group and client metrics config names of all releases, by resource type.
+
+    These configs are not secret.
+    """
     return {
         ResourceType.TOPIC: {name for release in RELEASES for name in topic_configs(release)},
         ResourceType.GROUP: {each.name for release in RELEASES for each in group_config_definitions(release)},

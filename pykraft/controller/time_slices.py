@@ -51,7 +51,9 @@ class TimeSlice:
         self._done_us = 0
 
     def is_over(self, next_us: int) -> bool:
-        """Return whether the operation must yield before a step that takes `next_us` microseconds."""
+        """Charge the next step's `next_us` microseconds, and return whether the operation must yield before
+        that step.
+        """
         self._done_us += next_us
         return self._done_us > TIME_SLICE_US
 

@@ -115,7 +115,10 @@ def renew_delegation_token(
 def expire_delegation_token(
     ctx: OperationContext, request: ExpireDelegationTokenRequestData, requester: Requester
 ) -> ControllerResult[ExpireDelegationTokenResponseData]:
-    """Bring a token's expiry forward (v0 to v2); a negative period ends it at once."""
+    """Handle ExpireDelegationToken (v0 to v2): set the expiry to now plus the period, up to the maximum lifetime.
+
+    A negative period removes the token at once.
+    """
     response = ExpireDelegationTokenResponseData()
     try:
         _check_requester(requester)

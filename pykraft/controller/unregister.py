@@ -23,9 +23,9 @@ from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRe
 def unregister_broker(
     ctx: OperationContext, request: UnregisterBrokerRequestData
 ) -> ControllerResult[UnregisterBrokerResponseData]:
-    """Take a broker, alive or not, out of every ISR and forget its registration and session.
+    """Handle UnregisterBroker: remove a broker's registration and session, even if it is alive.
 
-    Raises ApiError BROKER_ID_NOT_REGISTERED, POLICY_VIOLATION.
+    Its partitions change as if it were fenced. Raises ApiError BROKER_ID_NOT_REGISTERED, POLICY_VIOLATION.
     """
     broker = ctx.image.brokers.get(request.broker_id)
     if broker is None:

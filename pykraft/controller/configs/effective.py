@@ -104,9 +104,9 @@ def _converted(text: str, synonym: Synonym) -> str:
 
 
 def unclean_leader_election_enabled(image: MetadataImage, config: ControllerConfig, topic: str) -> bool:
-    """Whether a topic may get a leader from outside its ISR.
+    """Return a topic's effective unclean.leader.election.enable.
 
-    Different from Kafka before 3.9, whose controllers ignore the config: here it applies in all releases.
+    This only reads the config. Controllers before 3.9 ignore it; see `Release.elects_unclean_leaders`.
     """
     definition = topic_configs(config.release)["unclean.leader.election.enable"]
     layers = _dynamic_and_static(image, config)

@@ -32,7 +32,7 @@ class UpdateMode(Enum):
 
 
 class Synonym(NamedTuple):
-    """A broker config that supplies a topic config's default. `unit_ms` is the factor that converts it to ms."""
+    """A broker config that supplies a topic config's default. `unit_ms` converts it to ms; 0 means no conversion."""
 
     name: str
     unit_ms: int = 0
