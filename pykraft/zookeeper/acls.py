@@ -1,6 +1,6 @@
 """ZooKeeper's own access lists, and which one Kafka puts on which znode.
 
-Not to be confused with Kafka's ACLs, which are data in znodes (`znodes.AclEntry`).
+Not to be confused with Kafka's ACLs, which are data in znodes (`acl_znodes.AclEntry`).
 """
 
 from typing import Final

@@ -143,7 +143,7 @@ async def _call_late(on_slow: Callable[[], None], waiting: trio.CancelScope) -> 
 
 
 class KazooPort:
-    """A ZooKeeperPort on a real ZooKeeper. Created by `open_zookeeper`."""
+    """A ZooKeeperPort on a real ZooKeeper. Use `open_zookeeper`, or start `run` and then await `first_connect`."""
 
     def __init__(self, config: ZooKeeperConfig) -> None:
         servers, root = parse_connect(config.connect)

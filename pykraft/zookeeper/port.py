@@ -295,6 +295,8 @@ class ZooKeeperPort(Protocol):
         A rejected transaction does not stop later ones. If a response is lost, the transactions not yet sent get
         NotConnectedError, which preserves the order. The errors are those that `multi` raises. After any error other
         than NotConnectedError and RequestFailedError, the transaction may have been applied.
+
+        RequestTooLargeError can also be raised for the whole call, before anything is sent.
         """
 
 

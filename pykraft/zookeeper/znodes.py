@@ -1,9 +1,10 @@
-"""Typed contents of every znode Kafka writes, with tolerant readers and exact writers.
+"""Typed contents of Kafka's znodes, with tolerant readers and exact writers. See `acl_znodes` for ACLs and tokens.
 
-Readers ignore unknown fields and the order of keys, and accept numbers written as strings; other invalid
-content raises ZnodeError. Writers give compact UTF-8 JSON with the fields that Kafka 3.9 writes.
-Versions are those of the JSON, not of the znode; times are ms since 1970.
-Sources: core kafka.zk.ZkData, server-common ProducerIdsBlock, server AclEntry, core DelegationTokenManagerZk.
+Readers ignore unknown fields and the order of keys. Those of `/controller`, broker registrations and the producer id
+block also accept numbers written as strings. Invalid content raises ZnodeError. Writers give compact UTF-8 JSON with
+the fields that Kafka 3.9 writes. Versions are those of the JSON, not of the znode; times are ms since 1970.
+
+Sources: core kafka.zk.ZkData, server-common ProducerIdsBlock.
 """
 
 import json
