@@ -164,7 +164,7 @@ def quota_text(key: str, value: float) -> str:
 
 
 def properties(quotas: Mapping[str, float], credentials: Mapping[int, ScramCredential]) -> dict[str, str]:
-    """Build an entity's ZooKeeper config from its quotas and its SCRAM credentials, keyed by mechanism code."""
+    """Build an entity's ZooKeeper config from its quotas and SCRAM credentials. `credentials` is by mechanism code."""
     result = {key: quota_text(key, value) for key, value in quotas.items()}
     for mechanism, credential in credentials.items():
         result[SCRAM_MECHANISMS[mechanism]] = scram_text(credential)

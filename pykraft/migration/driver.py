@@ -516,7 +516,10 @@ class MigrationDriver:
         self.state, self._polls, self._waiting, self._poll_now = state, 0, None, True
 
     def _wait(self, reason: str, *, defect: Exception | None = None) -> None:
-        """Report the reason for waiting once, and poll again later. An INACTIVE driver waits for a new leader."""
+        """Report the reason for waiting once, and poll again after a backoff.
+
+        An INACTIVE driver that is a standby or has given up sets no timer, and waits for the next leader change.
+        """
         if reason != self._waiting:
             self._waiting = reason
             self._effects.append(effects.ReportWaiting(reason, defect))

@@ -163,7 +163,7 @@ class MigrationChanged(msgspec.Struct, frozen=True):
 
 
 class Rejected(msgspec.Struct, frozen=True):
-    """The op at `index`, not counting the fencing operations, failed with `code`. Nothing was applied."""
+    """The op at `index` failed with `code`, and nothing was applied. The fencing operations have indexes -2 and -1."""
 
     index: int
     code: ZkCode

@@ -64,7 +64,10 @@ def _too_large(path: str, message: Message, error: EncodeError) -> ZnodeError:
 
 
 def znode_of(message: Message, topics: dict[Uuid, str]) -> str | None:
-    """Return the path of the znode that a migrated record came from. `topics` maps topic ids to names."""
+    """Name the znode that a migrated record came from, for an error message, or return None if it is unknown.
+
+    For a PartitionRecord, the text names two possible paths. `topics` maps topic ids to names.
+    """
     match message:
         case TopicRecord():
             return paths.topic(message.name)

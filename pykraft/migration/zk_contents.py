@@ -104,8 +104,8 @@ Configs: TypeAlias = Mapping[str, dict[str, str]]
 class ZkContents(msgspec.Struct):
     """All ZooKeeper metadata that is migrated. Configs and quotas (including SCRAM) are keyed by znode path.
 
-    In a reconciliation, znodes that cannot be decoded are left out, so that they get rewritten. `unreadable` has their
-    errors by path.
+    In a reconciliation, a znode that cannot be decoded counts as empty or missing, so that it gets rewritten.
+    `unreadable` has the errors by path.
     """
 
     topics: dict[str, ZkTopic] = {}

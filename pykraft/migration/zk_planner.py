@@ -4,7 +4,7 @@ Both `reconcile` and `delta` are level-triggered: values come from the current i
 Source: KRaftMigrationZkWriter.java, kafka.zk.migration.* (Kafka 3.9).
 
 `Difference` lists where this differs from Kafka. Never written: registrations, features, client metrics and group
-configs, and what ZooKeeper cannot hold (ACLs or quotas of names such as `a/b`, which no znode can have).
+configs, and what ZooKeeper cannot hold (for example ACLs on a resource name like `a/b`, which no znode can have).
 
 The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
 After a rollback ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
