@@ -87,7 +87,7 @@ def changes_are_published_before_the_commit(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(8)
-def a_client_gets_its_answer_before_a_majority_has_it(patch: pytest.MonkeyPatch) -> None:
+def a_write_is_acknowledged_before_a_majority_has_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Controller, "high_watermark", property(lambda self: self.disk.end_offset))
 
 
@@ -123,7 +123,7 @@ def a_write_that_failed_is_not_made_up_for(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant(10, violation="ZooKeeper lacks")
-def a_successor_compares_nothing(patch: pytest.MonkeyPatch) -> None:
+def a_new_leader_skips_the_reconcile(patch: pytest.MonkeyPatch) -> None:
     moves = states.TRANSITIONS[MigrationDriverState.BECOME_CONTROLLER]
     patch.setitem(moves, Trigger.CLAIMED_AGAIN, MigrationDriverState.KRAFT_CONTROLLER_TO_BROKER_COMM)
 
@@ -147,7 +147,7 @@ def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -
 
 
 @mutant(2)
-def what_comes_and_goes_during_a_comparison_stays(patch: pytest.MonkeyPatch) -> None:
+def an_entity_created_and_deleted_during_a_reconcile_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(merged_changes, "_keep_removed_topics", lambda *_: None)
 
 
