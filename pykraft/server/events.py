@@ -195,7 +195,7 @@ class EventWriter:
         self._dropping = is_dropped
 
     def close(self) -> None:
-        """Write the queued events, for at most CLOSE_WAIT_S seconds."""
+        """Write the queued events, giving up after a few seconds if nobody reads them."""
         self._lines.close()
 
 
@@ -218,7 +218,7 @@ class LogHandler(logging.Handler):
             self._dropped += 1
 
     def close(self) -> None:
-        """Write the queued messages, for at most CLOSE_WAIT_S seconds."""
+        """Write the queued messages, giving up after a few seconds if nobody reads them."""
         self._lines.close()
         super().close()
 

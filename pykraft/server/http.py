@@ -81,7 +81,8 @@ class HttpServer:
     """An HTTP server that passes each authorized request to `handle`.
 
     With a `token`, a request needs `Authorization: Bearer TOKEN` or, for browsers, the token as its first path segment.
-    Without a token, cross-origin requests are rejected. With `is_public`, every request is accepted.
+    Without a token, a request must name a loopback host and must not be cross-origin. With `is_public`, every request
+    is accepted.
     """
 
     def __init__(self, handle: Handle, token: str | None, *, is_public: bool = False) -> None:

@@ -76,7 +76,7 @@ LEADER_CHANGES_MAX: Final = 1_000
 
 
 class FeatureLevels(NamedTuple):
-    """The finalized feature levels, and the offset at which they last changed (-1: none yet)."""
+    """The finalized feature levels, and the image's offset when they were last changed or loaded (-1: none yet)."""
 
     levels: Mapping[str, int]
     offset: int

@@ -120,7 +120,7 @@ class SnapshotFiles(Protocol):
 
 
 class FinalizedFeatures:
-    """The finalized levels of features, and the offset at which they last changed (-1: none yet)."""
+    """The finalized feature levels, and the image's offset when they were last changed or loaded (-1: none yet)."""
 
     def __init__(self) -> None:
         self.levels: Mapping[str, int] = {}
@@ -188,7 +188,7 @@ class RequestContext(msgspec.Struct, frozen=True):
         )
 
     def check_cluster_operation(self, needed: AclOperation) -> None:
-        """Raises ApiError CLUSTER_AUTHORIZATION_FAILED when the requester may not do this on the cluster."""
+        """Raise ApiError CLUSTER_AUTHORIZATION_FAILED unless the requester has this permission on the cluster."""
         if not self.authorize(needed, AclResourceType.CLUSTER, CLUSTER_NAME):
             raise default_error(
                 ErrorCode.CLUSTER_AUTHORIZATION_FAILED,

@@ -1,4 +1,4 @@
-"""ExpireDelegationToken (40): v0–2. Brings a token's expiry forward, or ends it at once.
+"""ExpireDelegationToken (40): v0–2. Sets a token's expiry to a period from now, or removes the token.
 
 - Not allowed over a token-authenticated or a direct PLAINTEXT connection; brokers forward it in an Envelope.
 - A request-level error sets the top-level code.

@@ -43,7 +43,7 @@ class KafkaImitation:
         return self._version_lost_by is not None and not ops
 
     def require_version(self) -> None:
-        """Raise ReproducedError if Kafka's controller would have lost track of the version of `/migration`."""
+        """With `like_kafka`, raise ReproducedError if Kafka would have lost track of the version of `/migration`."""
         if self._version_lost_by is not None:
             raise ReproducedError(*self._version_lost_by)
 

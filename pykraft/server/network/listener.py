@@ -5,8 +5,8 @@ pending for a peer that does not read. A throttled connection is not read until 
 closes only its own connection.
 
 At the connection limit, a new connection evicts the oldest one that has never sent a request, or else the longest idle
-one. The new connection is closed if all others are busy, or if its address has reached `max.connections.per.ip`.
-Source: SocketServer.scala.
+one if that has been idle for IDLE_S_MIN. The new connection is closed if none can be evicted, or if its address has
+reached `max.connections.per.ip`. Source: SocketServer.scala.
 """
 
 from __future__ import annotations
@@ -174,7 +174,10 @@ class Listener:
         return len(self.connections) < limits.total or self._make_room(connection.peer, "max.connections")
 
     def _make_room(self, peer: str, limit: str) -> bool:
-        """Close the oldest connection without a request, or else the longest idle one. Return False if all are busy."""
+        """Close the oldest connection without a request, or else the longest idle one, and return True.
+
+        Returns False if every connection has sent a request and none has been idle for IDLE_S_MIN.
+        """
         for waiting, idle_s_min in ((self._silent, 0.0), (self._idle, IDLE_S_MIN)):
             first = next(iter(waiting), None)
             if first is not None and (idle_s := trio.current_time() - first.idle_since_s) >= idle_s_min:

@@ -317,7 +317,7 @@ class QuorumDriver:
         self.statistics.commit_latency_ms.record(now_ms - begun_ms, now_ms)
 
     async def wait_progress(self) -> None:
-        """Wait until more is committed, or the leader changes."""
+        """Wait for the next commit, change of leader or voters, or end of a Raft request to another controller."""
         await self._progress.wait()
 
     async def resign(self, epoch: int) -> None:

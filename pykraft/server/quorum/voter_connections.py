@@ -1,4 +1,4 @@
-"""Sends requests to the other controllers of the quorum. A single controller never imports this module."""
+"""Sends requests to the other controllers of the quorum."""
 
 from __future__ import annotations
 
