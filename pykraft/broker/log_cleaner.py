@@ -36,9 +36,9 @@ _OTHER_SETTINGS: Final = ("log.cleaner.enable", "log.segment.bytes", "offsets.to
 def may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
     """Return whether `other` has, or may yet append, batches of an earlier leader epoch that `replica` lacks.
 
-    Compaction is postponed while this is true. As in Kafka, a new replica learns the leader epochs from the batches
-    that it copies. After compaction it would not know where an epoch began, so as leader it would fail to make `other`
-    truncate the diverging batches.
+    While this is true, an internal topic is not compacted earlier than Kafka would compact it. As in Kafka, a new
+    replica learns the leader epochs from the batches that it copies. After compaction it would not know where an epoch
+    began, so as leader it would fail to make `other` truncate the diverging batches.
     """
     epoch, end_offset = replica.log.end_of_epoch(own_epoch := other.log.last_epoch)
     is_behind = 0 <= own_epoch < replica.log.last_epoch
@@ -64,7 +64,7 @@ class LogCleaner:
         services.subscribe(self._on_metadata)
 
     def expire_producers(self, replica: SimulatedPartition, now_ms: int) -> None:
-        """Forget the producers without an open transaction whose last write is producer.id.expiration.ms ago."""
+        """Forget the producers without an open transaction that have not written for producer.id.expiration.ms."""
         replica.log.producers.expire(now_ms - self._number(_EXPIRATION))
 
     def _number(self, key: str) -> int:

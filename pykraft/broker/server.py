@@ -42,7 +42,7 @@ class BrokerServer:
         self.loop: BackgroundLoop | None = None
         self.port_holder = ExitStack()
         self.raised_failure: str | None = None
-        """The message of the last broker failure that `raise_failure` has reported to a caller."""
+        """The message of the last broker failure that `raise_failure` or `SimulatedBroker.wait` has raised."""
         self._fetcher = MetadataFetcher(state, self.channel, self.lifecycle)
         self._listener = BrokerListener(state)
         self._error: BaseException | None = None

@@ -137,7 +137,10 @@ def without_listener_prefix(key: str) -> str:
 
 
 def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_RELEASE, *, warn: bool = True) -> None:
-    """Raise ConfigError for an invalid value, and for a setting that neither the brokers nor the controller obey."""
+    """Raise ConfigError for an invalid value, and for an unknown or unsupported setting.
+
+    With `warn`, log a warning for each setting that is accepted but has no effect.
+    """
     config = KafkaConfig.of(properties)
     for key in config:
         if (reason := reason_without_effect(key)) is not None:

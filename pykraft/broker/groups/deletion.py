@@ -16,8 +16,8 @@ from pykraft.controller.errors import ApiError
 def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:
     """Delete the offsets of deleted topics. As in Kafka, they are dropped even if the tombstones cannot be written.
 
-    `is_certain` means that a topic is known to have been deleted. Kafka 3 then also deletes every other empty group
-    without offsets.
+    `is_certain` means that a topic is known to have been deleted. Kafka 3 then also deletes all empty groups without
+    offsets.
     """
     for group in shard.groups():
         names = {name for name in shard.offsets.current.names(group.id) if is_deleted(name[0])}

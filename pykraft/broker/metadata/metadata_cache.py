@@ -22,7 +22,7 @@ class Node(NamedTuple):
 
 
 def nodes(image: MetadataImage, listener: str, *, with_fenced: bool = False) -> dict[int, Node]:
-    """Return the brokers that have the listener, by id."""
+    """Return the brokers that have the listener, by id. Fenced ones are left out unless `with_fenced` is set."""
     return {
         broker_id: Node(broker_id, endpoint.host, endpoint.port, broker.rack, broker.fenced)
         for broker_id, broker in sorted(image.brokers.items())

@@ -1,4 +1,4 @@
-"""Reads Kafka's settings for a broker's listeners and their TLS and SASL. Imported only for a broker that has any."""
+"""Reads Kafka's settings for a broker's listeners and their TLS and SASL."""
 
 from __future__ import annotations
 

@@ -136,7 +136,10 @@ class PartitionRead:
             self.watch()
 
     def _check_deleted(self, replicas: ReplicaManager, check: Callable[[str | None, int], None]) -> None:
-        """Raise the ApiError for an unknown topic id, using the name that the session knew for it, as Kafka does."""
+        """For an unknown topic id, raise a more specific ApiError than UNKNOWN_TOPIC_ID if one applies.
+
+        That is an injected error or, as in Kafka, the error for the name under which the session knew the topic.
+        """
         check(self.name or None, self.wanted.partition)  # An injected error also hits a topic whose id is unknown.
         if self.name:
             replicas.find(self.name, self.wanted.partition)

@@ -107,7 +107,7 @@ class ReplicaManager:
         return replica
 
     def state_of(self, topic: str, index: int) -> PartitionRegistration | None:
-        """Return the state of any partition of the cluster, if the broker's metadata has it."""
+        """Return the state of any partition of the cluster; None if it is unknown, and always in ZooKeeper mode."""
         found = self._broker.metadata_log.image.topics_by_name.get(topic)
         return None if found is None or self._broker.is_zk_broker else found.partitions.get(index)
 

@@ -76,7 +76,8 @@ class FetchSessionCache:
     def _evictable(self, new: FetchSession) -> FetchSession | None:
         """Return a session to evict for `new`: a stale one, else one of lower priority, else None.
 
-        Followers' sessions rank above consumers', and larger ones above smaller ones.
+        A follower's session can evict a consumer's. Within each kind, a larger session can evict a smaller one that is
+        older than EVICTION_AGE_S.
         """
         old_s = self._replicas.now_s() - EVICTION_AGE_S
         oldest = min(self.sessions.values(), key=lambda each: each.presence.seen_s, default=None)

@@ -52,7 +52,10 @@ class LogConfig(NamedTuple):
     """The topic's segment.ms, capped at `max_compaction_lag_ms` if the topic is compacted."""
     retention_ms: int = 604_800_000
     retention_bytes: int = -1
-    """Negative for no limit, as with a cleanup.policy without `delete`. The same holds for `retention_ms`."""
+    """The topic's retention.bytes; negative for no limit.
+
+    Both this and `retention_ms` are -1 if cleanup.policy lacks `delete`.
+    """
     delete_retention_ms: int = 86_400_000
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int = _UNLIMITED_MS

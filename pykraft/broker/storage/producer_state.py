@@ -149,7 +149,7 @@ class ProducerStates:
         return waiting
 
     def is_current(self, producer_id: int, verification: Verification) -> bool:
-        """Return whether the producer has had no marker and no transactional batch since a verification began."""
+        """Return whether a verification is still valid. The producer's next marker or batch normally ends it."""
         return self._verifications.get(producer_id) is verification
 
     # -- following the log ---------------------------------------------------------------------------------------

@@ -71,7 +71,7 @@ class SimulatedLog:
 
     @property
     def last_stable_offset(self) -> int:
-        """The offset before which every transaction has a committed marker."""
+        """The offset before which every transaction has its commit or abort marker below the high watermark."""
         return max(self.start_offset, self.producers.transactions.stable_offset(self.high_watermark))
 
     def aborted_transactions(self, offset: int, size: int) -> Iterator[EndedTransaction]:

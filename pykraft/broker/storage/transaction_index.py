@@ -48,7 +48,7 @@ class TransactionIndex:
             self._ended.append(EndedTransaction(producer_id, first_offset, marker_offset, is_aborted, open_from))
 
     def stable_offset(self, high_watermark: int) -> int:
-        """Return the first offset of a transaction without a committed marker, or else the high watermark."""
+        """Return the first offset of the oldest transaction without a replicated marker, at most the high watermark."""
         ended = self._ended
         if ended and ended[-1].marker_offset >= high_watermark:
             return min(high_watermark, ended[self._position(high_watermark)].open_from)
