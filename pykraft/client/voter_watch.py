@@ -24,7 +24,7 @@ _TIMESTAMPS_SINCE_VERSION: Final = 1
 async def watch_voters(leader: str, security: ClientSecurity | None) -> PartitionData:
     """Poll DescribeQuorum until each voter is clearly following or silent, and return the last result.
 
-    Raises NodeRequestError.
+    Polling ends after VOTER_SILENCE_MS even if a voter is still undecided. Raises NodeRequestError.
     """
     async with connected(leader, TIMEOUT_S, security) as node:
         if not node.supports(ApiKey.DESCRIBE_QUORUM, _TIMESTAMPS_SINCE_VERSION):

@@ -133,7 +133,8 @@ async def _read_states(port: ZooKeeperPort, topics: dict[str, ZkTopic], *, stric
 async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict: bool) -> ZkContents:
     """Read all migrated metadata except topics from ZooKeeper.
 
-    An unreadable znode raises ZnodeError if `strict` is set, and is skipped otherwise.
+    With `strict`, an unreadable znode raises ZnodeError. Otherwise it counts as empty, and its error is listed in the
+    result's `unreadable`.
     """
     contents = ZkContents()
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
