@@ -64,9 +64,9 @@ def private_directory() -> Path:
 
 
 def unpacked(archive: Path, wanted: Wanted) -> Path:
-    """Return a directory with the wanted members of an archive, or the content of a compressed file.
+    """Return the path of a directory with an archive's wanted members, or of a file's decompressed copy.
 
-    Raises NotALogError for an archive that is damaged, unsafe or beyond a limit, OSError.
+    Raises OSError, and NotALogError for an archive that is damaged, unsafe or beyond a limit.
     """
     status = archive.stat()
     return _unpacked(archive, wanted, (status.st_ino, status.st_size, status.st_mtime_ns))
@@ -194,7 +194,7 @@ class _Unpacker:
             if (self._target / name).exists():
                 raise _refusal(self._archive, f"it has {text!r} twice")
             self._write(self._target / name, head, content)
-        for name in links:  # Beside no wanted file, only the name is that of a wanted directory.
+        for name in links:  # A link in a directory without wanted files is ignored: its name matches only by chance.
             if any(each.is_file() for each in (self._target / name.parent).glob("*")):
                 raise _refusal(self._archive, f"{str(name)!r} is a link, so the files of that directory are missing")
         return self._target

@@ -41,9 +41,9 @@ RECOVERY_EPOCH_STEP: Final = 100_000
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
     """One change of the metadata.
 
-    `tone` is BAD or WARN if the change keeps the cluster from serving clients. `topic`, `partition`, `broker` and
-    `config` name the subject where they apply. `old` and `new` are its values; a secret is HIDDEN. `offset` and
-    `timestamp_ms` are set in the history of a log.
+    `tone` is the display severity: BAD or WARN for a change such as a fencing or an unclean election, otherwise empty.
+    `topic`, `partition`, `broker` and `config` name the subject where they apply. `old` and `new` are its values; a
+    secret is HIDDEN. `offset` and `timestamp_ms` are set in the history of a log.
     """
 
     kind: str

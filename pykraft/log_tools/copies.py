@@ -263,7 +263,8 @@ def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
     has_idle_gaps, epoch = _has_idle_gaps(log), None
     for logged in log.excerpt_batches() if log.is_excerpt else log.batches(progress, no_ops="last"):
         header = logged.batch.header
-        if has_idle_gaps and end < header.base_offset and epoch == header.leader_epoch:  # Else it has an election.
+        # A gap between two epochs holds an election, so it is not filled with NoOpRecords.
+        if has_idle_gaps and end < header.base_offset and epoch == header.leader_epoch:
             yield _Run(end, header.base_offset, epoch, [NO_OP_VALUE])
         end, epoch = header.next_offset, header.leader_epoch
         is_stand_in = header.is_control and is_from_text(log.root)  # Before Kafka 4.1, a text omits their content.

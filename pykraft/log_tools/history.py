@@ -119,7 +119,7 @@ def _early(early: EarlyChange, selection: Selection, window: Window) -> Change |
 
 def _merged(early: list[Change], found: Iterator[Change | list[PartitionStep]]) -> Iterator[Change]:
     def others() -> Iterator[Change]:
-        with suppress(SubjectError):  # The early changes have the subject.
+        with suppress(SubjectError):  # The selected topic, partition or broker exists: it appears in `early`.
             yield from (change for entry in found for change in changes_of(entry))
 
     return heapq.merge(early, others(), key=lambda change: change.offset)

@@ -119,7 +119,7 @@ def with_replicas(path: Path) -> Path:
 
     Raises NotALogError, OSError.
     """
-    if archive := _archive_of(path):  # As a directory, an archive counts once under any name.
+    if archive := _archive_of(path):  # Resolve links, so that two names of one archive give one copy.
         path = archive.resolve() / path.relative_to(archive)
     return _on_disk(path, Wanted(_is_of_a_replica, _is_partition_name))
 

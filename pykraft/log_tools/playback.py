@@ -135,7 +135,7 @@ class RecordPlayer:
                 return None
             return Step(0, offset, self.time_ms, MetadataDelta(), election, image, voters)
         kind = values[offset - base][KIND]
-        if kind == CLEAR_ELR_KIND:  # The only record whose effect depends on an index that lists leave stale.
+        if kind == CLEAR_ELR_KIND:  # ClearElrRecord needs `with_elr`, which the fast path leaves stale.
             image.with_elr = {
                 TopicPartition(topic.id, number)
                 for topic in image.topics_by_id.values()

@@ -19,7 +19,7 @@ _UNKNOWN_RESOURCE: Final = 0
 
 
 def record_without_secrets(record: Record) -> Record:
-    """Return a copy of a record for display."""
+    """Return a copy of a record in which each secret is replaced by HIDDEN."""
     names = SECRET_FIELDS.intersection(record.__struct_fields__)
     changes: dict[str, object] = dict.fromkeys(names, HIDDEN.encode())
     if isinstance(record, ConfigRecord) and record.value and is_secret_config(record.resource_type, record.name):

@@ -140,7 +140,7 @@ class Verifier:
         start = next(reversed(log.starting_points()), None) if log.start_offset > 0 else None
         if start is not None:
             counted = self.batches, self.records, self._done
-            replay.broken = bool([*self._replayed_checkpoint(start, replay)])  # said once already
+            replay.broken = bool([*self._replayed_checkpoint(start, replay)])  # Already reported.
             replay.first_offset = start.end.offset
             self.batches, self.records, self._done = counted
         elif log.start_offset > 0:

@@ -45,13 +45,13 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
         for event in Event:
             repeats = moment.health.brokers.events.get((broker.id, event))
             if event is Event.LAG and broker.id in out_of_sync and repeats is not None and repeats.times == 1:
-                continue  # It is not over, and its partitions tell the cause.
+                continue  # The broker still lags, which the findings about its partitions report.
             if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
                 yield past.of(Subject(repeats.first, broker=broker.id))
 
 
 def _left_in_zookeeper_mode(broker: BrokerRegistration) -> Explanation:
-    """Describe a ZooKeeper-mode broker of a finalized migration. Its heartbeats keep it unfenced."""
+    """Describe a broker, fenced or not, that is still registered in ZooKeeper mode after a finalized migration."""
     if broker.fenced:
         return Explanation(
             "leftover-broker",

@@ -19,7 +19,7 @@ def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[
     """Read a node's properties file, and return (trust level, retention settings).
 
     The trust level says how certain it is that the file belongs to the data directories in `metas`. Logs a warning
-    unless that is confirmed. Raises ConfigError, UserFileError.
+    unless that is confirmed, and returns (None, {}) if the file cannot be theirs. Raises ConfigError, UserFileError.
     """
     # The broker may have had another environment than this command, so no config provider is called.
     written = KafkaConfig.of_other_machine(Properties.read(path))

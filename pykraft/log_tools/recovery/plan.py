@@ -24,4 +24,4 @@ class Plan(msgspec.Struct):
     renamed: dict[Replica, str] = {}
     """The `-future` and `-stray` directories that become regular replicas, each with its new directory name."""
     fetched_bytes: dict[Replica, int] = {}
-    """For each replica that is moved aside, the bytes that its broker will fetch again."""
+    """The bytes to fetch from the leader, for each replica that is moved aside and then replicated again."""

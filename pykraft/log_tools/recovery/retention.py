@@ -1,12 +1,11 @@
 """Looks up the retention settings that apply to a replica; no IO. Source: LogConfig, DynamicBrokerConfig.
 
 A broker's static settings are not in the metadata log. Even its own properties file does not prove that a default
-applies, because `--override` can add settings. So a replica has three retentions, from the certain to the conceivable.
+applies, because `--override` can add settings. So each replica gets three estimates; see `Retentions`.
 
-Without a properties file, Kafka's default counts only in the choice of the leader. A replica that lacks expired
-segments then leads if no complete replica has the newest messages. Otherwise it is saved whole and fetched again. That
-choice also allows for the default beside an unconfirmed file, unless the file has the node's id and only its paths
-differ.
+Without a properties file, Kafka's default retention counts only in the choice of the leader. A replica that lacks
+expired segments then leads if no complete replica has the newest messages. Otherwise it is saved whole and fetched
+again. With an UNCONFIRMED file, the choice of the leader allows for both the file's settings and Kafka's default.
 """
 
 from __future__ import annotations

@@ -307,7 +307,8 @@ def _batches(offset: int, records: Sequence[TextRecord], *, fills_gaps: bool = T
     for (*_, is_control), pairs in groupby(enumerate(records), batch_of):
         batch = [each for _, each in pairs]
         first = batch[0]
-        if fills_gaps and offset < first.offset:  # The CRC does not cover the offset, so all are otherwise equal.
+        # The CRC does not cover the offset, so one encoded batch serves for the whole gap.
+        if fills_gaps and offset < first.offset:
             no_op = encode_batch(
                 [NO_OP_VALUE], base_offset=0, leader_epoch=before.epoch, timestamp_ms=before.timestamp_ms
             )

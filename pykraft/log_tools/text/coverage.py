@@ -78,5 +78,6 @@ def fits_idle_time(records: Sequence[TextRecord], idle_offsets: Collection[int])
         for before, after in pairwise(records)
         if after.offset == before.offset + 1 and after.control_type is None
     )
-    paused_ms = sum(each for each in steps if each > _PAUSE_MS)  # There is much of that where NoOpRecords are off.
+    # Long pauses between consecutive records suggest that NoOpRecords are turned off.
+    paused_ms = sum(each for each in steps if each > _PAUSE_MS)
     return balance > 0 and paused_ms <= _PAUSED_SHARE_MAX * (records[-1].timestamp_ms - records[0].timestamp_ms)
