@@ -88,7 +88,10 @@ class EffectiveConfig:
 
 
 def requested_session_ms(file: KafkaConfig) -> int | None:
-    """Return the session timeout for which a broker asks ZooKeeper, or None if its file does not tell."""
+    """Return the session timeout that a broker requests from ZooKeeper, or Kafka's default if it sets none.
+
+    Returns None if the value is invalid or comes from a config provider.
+    """
     try:
         return file.integer(ZOOKEEPER_SESSION_TIMEOUT, DEFAULT_SESSION_MS)
     except ConfigError:

@@ -406,7 +406,7 @@ def _version(file: _File) -> Iterator[Finding]:
 def parse_version(text: str) -> MetadataVersion | None:
     """Parse an inter.broker.protocol.version, or return None if the text is no version.
 
-    An unknown release before 3.0 gives the lowest metadata.version, and any other the latest.
+    An unknown release gives the lowest metadata.version if it is before 3.0, and otherwise the latest production one.
     """
     try:
         return metadata_version_from_text(text)

@@ -72,7 +72,7 @@ class Carry(Enum):
     ANY = auto()
     """The controller needs the setting, but may have its own value, such as its own key store."""
     ADVISED = auto()
-    """The brokers' value is recommended; with another, only the configs that the controller reports differ."""
+    """The brokers' value is recommended; a missing or different value is only a warning."""
     NOTHING = auto()
 
 

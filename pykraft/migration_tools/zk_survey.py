@@ -54,9 +54,10 @@ ReadStored: TypeAlias = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
 def zookeeper(
     connect: str, security: ZooKeeperSecurity = IN_PLAINTEXT, *, on_slow: Callable[[], None] | None = None
 ) -> AbstractAsyncContextManager[ZooKeeperPort]:
-    """Connect to `HOST:PORT,…/chroot` without creating the chroot, as `open_zookeeper` does. Raises ZooKeeperError.
+    """Return a context manager that connects to ZooKeeper at `HOST:PORT,…/chroot`. Raises ZooKeeperError.
 
-    If connecting takes long, `on_slow` is called. By default a warning with the address is logged.
+    A missing chroot is not created. If connecting takes long, `on_slow` is called. By default a warning with the
+    address is logged.
     """
     on_slow = on_slow or partial(logging.getLogger(__name__).warning, "Waiting for ZooKeeper at %s", connect)
     # Without any handler, Python prints every failed attempt to stderr.

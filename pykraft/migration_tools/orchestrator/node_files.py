@@ -72,7 +72,7 @@ class NodeFile:
         self.path.write_bytes(text.encode(LATIN_1))
 
     def end(self, mode: Mode) -> None:
-        """Record that the node has restarted in `mode`. A rollback also deletes the backup."""
+        """Record that the node has restarted in `mode`. A return to ZooKeeper mode also deletes the backup."""
         if mode is Mode.ZOOKEEPER:
             self._before.unlink(missing_ok=True)
         self._due.unlink(missing_ok=True)

@@ -257,7 +257,8 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         reasons = (*lag_problems(state), *stop_problems(state, node, phase.mode))
     else:
         reasons = stop_problems(state, node, phase.mode)
-    if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
+    # Do not begin if partitions without a spare replica would block a later broker's restart.
+    if phases is not ROLLBACK and not state.under_replicated:
         brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
         reasons = reasons or spare_replica_problems(state, brokers)
     if phases is ROLLBACK and not (node.is_due or node.is_starting):
@@ -283,7 +284,8 @@ def _unfinished_change(state: ClusterState, phases: Sequence[Phase]) -> tuple[Ph
 def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
     """Return the step that resumes an unfinished change: at once if the node is down, else after the usual checks."""
     no_effect = None if node.is_due else without_effect(state, node)
-    if is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):  # It is formatted.
+    # A new controller would be formatted again, so it has to wait while there are blockers.
+    if is_down(state, node) and not (state.blockers and not node.is_due and is_new(state, node)):
         step = Step(Action.CHANGE, phase.name, is_urgent=node.is_due, is_new=is_new(state, node))
     elif reasons := _earlier_stages(state, phase, node):
         step = Step(Action.WAIT, phase.name, reasons=reasons)

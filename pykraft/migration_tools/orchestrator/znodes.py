@@ -56,10 +56,10 @@ class SharedState(msgspec.Struct, frozen=True):
     """The content of ROOT: the change in progress, and the goal of the agents.
 
     While a node is being changed, `node_id` is its id, `mode` its new mode, `is_new` says that it is formatted first,
-    and `controller` has the controller settings that brokers need. `changed_s` is the Unix time at which the last
-    change began or ended. `goal` is the stage that the agents work towards, `reached` the last goal that they reached.
-    `request` differs for each command that sets a goal. `is_repeat` asks for the restart although the node's file has
-    the mode already.
+    and `controller` has the non-secret settings that it takes from other nodes. `changed_s` is the Unix time at which
+    the last change began or ended. `goal` is the stage that the agents work towards, and `reached` equals `goal` once
+    they have reached or refused it. `request` differs for each command that sets a goal. `is_repeat` asks for the
+    restart although the node's file has the mode already.
     """
 
     node_id: int | None = None
