@@ -479,3 +479,12 @@ def test_fencing_terminates_even_if_corrupt_isrs_list_the_broker_twice(
     cluster.apply([ApiMessageAndVersion(change, 0) for change in changes])
     assert cluster.heartbeat(1, fence=True).is_fenced
     assert (len(cluster.parts), shape(cluster)) == (1, [(2, (2,))])
+
+
+def test_ending_a_live_session_fences_a_broker_with_more_partitions_than_one_time_slice_changes(monkeypatch):
+    monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
+    cluster = three_brokers()
+    cluster.create("many", *[[1, 2]] * 10)
+    cluster.run(lambda ctx: fencing.end_session(ctx, 1))
+    assert cluster.image.brokers[1].fenced
+    assert shape(cluster, "many") == [(2, (2,))] * 10
