@@ -234,7 +234,8 @@ class FakeZooKeeper:
 
     def expire(self, port: "FakeZooKeeperPort") -> None:
         """Expire a client's session and delete its ephemeral znodes. It gets a new session if the server is running."""
-        self.tree.delete_ephemerals(port.session_id)
+        with self.lock:
+            self.tree.delete_ephemerals(port.session_id)
         port.session_id = 0
         port.session.update(SessionState.EXPIRED)
         if self.running:
@@ -248,7 +249,8 @@ class FakeZooKeeper:
     def close(self, port: "FakeZooKeeperPort") -> None:
         """Close a client's session permanently, and delete its ephemeral znodes."""
         self._ports.remove(port)
-        self.tree.delete_ephemerals(port.session_id)
+        with self.lock:
+            self.tree.delete_ephemerals(port.session_id)
         port.session.update(SessionState.CLOSED)
 
     def _open_session(self, port: "FakeZooKeeperPort") -> None:
