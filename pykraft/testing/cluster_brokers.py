@@ -85,7 +85,7 @@ class ClusterBrokers:
                     raise WaitTimeoutError(
                         f"timed out after {timeout_s:g} s waiting for {awaited}: {instead}"
                     ) from None
-            real_time.sleep(max(pause_s, real_time.monotonic() - begun_s))  # A long look must leave the brokers time.
+            real_time.sleep(max(pause_s, real_time.monotonic() - begun_s))  # A slow `look` must not starve brokers.
             pause_s = min(2 * pause_s, POLL_S_MAX)
             with suppress(RuntimeError):  # Not a worker thread of trio.
                 trio.from_thread.check_cancelled()
@@ -136,7 +136,7 @@ class ClusterBrokers:
         return clients_of(self[broker_id]).listener.faults.current.is_frozen
 
     def leaders_of(self, name: str) -> list[SimulatedPartition]:
-        """Return the leaders of a topic's partitions, or none for an unknown topic. Raises NotYetError."""
+        """Return the leaders of a topic's partitions, or an empty list for an unknown topic. Raises NotYetError."""
         if (topic := self.topic(name)) is None:
             return []
         leaders = []

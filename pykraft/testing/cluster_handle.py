@@ -455,7 +455,7 @@ class Cluster(Quorum):
         Args:
             seed: The seed from which the schedule is generated; by default a random one.
             schedule: A schedule file or the name of a built-in schedule, instead of a generated schedule.
-            duration_s: The length of a generated schedule; 30 by default.
+            duration_s: The length of a generated schedule, 30 by default. It also cuts or extends a given `schedule`.
             allow: The kinds of finding that do not fail the test.
             recreate_topics: Whether a generated schedule also deletes a topic and creates it again.
             catch_up_s: Once the cluster is healthy, a client that makes no progress for this long counts as stalled.

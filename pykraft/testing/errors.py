@@ -40,7 +40,7 @@ class ImpossibleWaitError(FaultError, ControllerError):
 
 
 class RejectedError(ControllerError):
-    """The controller has rejected a set-up operation with the error `code`."""
+    """The cluster has rejected a set-up operation, a record or a fault with the Kafka error `code`."""
 
     def __init__(self, message: str, code: ErrorCode) -> None:
         super().__init__(message, code)

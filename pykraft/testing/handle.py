@@ -59,8 +59,8 @@ class Handle(SetUpCalls):
     """The test API that `Controller` and `Quorum` share. Call it from any thread except a controller's own.
 
     An unknown name, such as that of an API or an error, raises FaultError (a ValueError) at once, with the closest
-    valid name. A wait that expires raises WaitTimeoutError, and any call raises ControllerError if a controller has
-    failed.
+    valid name. A wait that expires raises WaitTimeoutError. A call that needs a running controller raises
+    ControllerError if a controller has failed.
     """
 
     def __init__(self, threads: Sequence[ControllerThread], state: HandleState) -> None:
@@ -139,8 +139,8 @@ class Handle(SetUpCalls):
         The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
         A rule of a quorum fires at whichever controller is active.
 
-        `respond`, `change` and `change_request` take a function or a dictionary of fields. If a function returns None,
-        it is assumed to have changed its argument in place.
+        `respond`, `change` and `change_request` take a function or a dictionary of fields. A function for `change` or
+        `change_request` may edit the message in place and return None.
 
         Args:
             api: Kafka's name of the API, or its request class, which lets type checkers infer the message types.

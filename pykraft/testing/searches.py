@@ -245,7 +245,7 @@ class ImageCondition(Generic[T]):
     def result(self, timeout_s: float) -> T:
         """Return the condition's first true result.
 
-        Raises the condition's error, or WaitTimeoutError if there is none.
+        Raises the condition's error, or WaitTimeoutError if the condition has not been true.
         """
         if self._error is not None:
             raise self._error

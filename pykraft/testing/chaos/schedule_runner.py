@@ -67,7 +67,7 @@ class ScheduleRunner:
 
     @property
     def faults(self) -> list[InjectedFault]:
-        """The faults of the steps that have taken effect or were skipped, in the order of the schedule."""
+        """The faults of the steps that have taken effect or were skipped, in the order in which they began."""
         return sorted(self._faults, key=lambda each: each.number)
 
     def run(self) -> None:

@@ -124,7 +124,10 @@ class Signaller:
         self._on_moment(moment)
 
     def _holds_results(self, topic: str) -> bool:
-        """Return whether a topic holds the application's output, or intermediate results (a repartition topic)."""
+        """Return whether a topic holds the application's output, or intermediate results (a repartition topic).
+
+        If the run was given no output, every topic counts.
+        """
         if not self._options.has_output or topic in self._options.output_topics:
             return True
         return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)
