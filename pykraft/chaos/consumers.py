@@ -83,7 +83,7 @@ class _Joined(NamedTuple):
 
 
 class LateStart(NamedTuple):
-    """Records that a consumer found no committed offset for a partition, and started at the log end."""
+    """The offset and time at which a consumer without a committed offset started at a partition's log end."""
 
     key: TopicPartition
     offset: int

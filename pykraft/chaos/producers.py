@@ -26,7 +26,10 @@ from pykraft.chaos.harms import Harm
 from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
-"""After this many failures at one partition, a producer counts as stalled there even if it succeeds elsewhere."""
+"""A producer has stalled at a partition after this many consecutive failures there since the faults ended.
+
+This applies even if it succeeds at other partitions.
+"""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
 """The margin by which a producer's pause must exceed its longest send latency to suggest that it dropped records."""

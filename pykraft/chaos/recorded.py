@@ -28,7 +28,7 @@ from pykraft.log_tools.reader import Progress, StoredLog
 GAP_S: Final = 10.0
 """The default limit to which a quiet period between two recorded events is shortened."""
 CATCH_UP_MS: Final = 5_000
-"""A replica that rejoined its ISR within this time needs no schedule step to hold it back."""
+"""A replica that was able to catch up, but took longer than this to join its ISR, is held back by a step."""
 TOGETHER_MS: Final = 1_000
 """Partition changes up to this long before a broker's fencing record count as effects of that fencing."""
 _SETTLE_S: Final = {"start": 2.5, "shut_down": 2.0, "add_broker": 2.0, "fail_log_dir": 2.0}

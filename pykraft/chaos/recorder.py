@@ -73,7 +73,10 @@ class Recorder:
         self._redeliveries = Redeliveries()
         self._authenticated: set[tuple[int, str]] = set()
         self._incarnations: dict[tuple[int, str], int] = {}
-        """For each connection (broker id, peer address), how often the application had restarted before it opened."""
+        """By (broker id, peer address), the number of application restarts before a connection's latest request.
+
+        A request without a response keeps the connection's previous number.
+        """
         self._owned: dict[str, object] = {}
         """The owned partitions that each group member last reported in ConsumerGroupHeartbeat (KIP-848), by
         member id.

@@ -153,7 +153,7 @@ class PartitionWrites:
                 try:
                     records = self.fingerprints(batch)
                 except ApiError:
-                    continue  # Its attempt was left out, too.
+                    continue  # The recorder skips an undecodable batch too.
             place = header.base_offset, header.next_offset, header.leader_epoch, header.crc
             first = BatchSequence(header.producer_id, header.producer_epoch, header.base_sequence)
             stored.append(_Stored(*place, records, first, transaction_of(header)))
