@@ -109,7 +109,7 @@ class JournalFile:
         self._queue: queue.SimpleQueue[Line | None] = queue.SimpleQueue()
         self._left_out = 0
         self._left_out_open: set[int] = set()
-        # Each is written by one thread only; their difference is what waits.
+        # Each counter is written by one thread only. Their difference is the size of the queued frames.
         self._queued_bytes = self._written_bytes = 0
         self._queue.put(Begin(FORMAT, real_time.time_ms(), writer))
         self._thread = threading.Thread(target=self._write, name="journal", daemon=True)
