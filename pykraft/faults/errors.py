@@ -35,7 +35,7 @@ class FaultError(PykraftError, ValueError):
 
 
 class UnmetRuleError(PykraftError):
-    """A rule never fired. The message lists the requests that arrived instead."""
+    """A rule never fired, or was not done when its `wait` timed out. The message lists the requests that arrived."""
 
 
 def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:

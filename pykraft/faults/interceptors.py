@@ -69,7 +69,9 @@ class FaultGate(Gate):
 
 
 def ends_by_rule(error: BaseException, rules: Iterable[Rule[Any]]) -> bool:
-    """Return whether a crash rule or a disk rule has caused the `error` that ended a controller."""
+    """Return whether a controller ended on purpose: `error` is a simulated kill, or a rule has injected a disk
+    error.
+    """
     if isinstance(error, BaseExceptionGroup):
         return any(ends_by_rule(each, rules) for each in error.exceptions)
     fails = any(isinstance(rule, DiskRule) and rule.fault.error and rule.applied for rule in rules)

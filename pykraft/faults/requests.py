@@ -1,4 +1,4 @@
-"""Fault injection for the requests that the controller receives, and that it sends to ZooKeeper-mode brokers."""
+"""Fault injection for the requests that controllers and in-memory brokers receive, and that controllers send."""
 
 from __future__ import annotations
 
@@ -117,7 +117,8 @@ class Action:
     Kafka puts it. `drop` never responds and leaves the connection open. `close` closes the connection. `respond`
     supplies the whole response. Otherwise the request is handled as usual: `change_request` edits the request, `change`
     edits the response, `corrupt` damages the first record batch of a Fetch response, and `truncate` sends only that
-    many bytes of the response, its length included, and closes the connection. `lose_response` sends none of them.
+    many bytes of the response, its length included, and closes the connection. `lose_response` closes the connection
+    instead of sending the response. For an outgoing request, `truncate` cuts the request itself.
     """
 
     delay_s: float = 0.0
@@ -374,9 +375,9 @@ class RequestFaults:
         return request.answer
 
     async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
-        """Apply the fault that hit a full-metadata request to a ZooKeeper-mode broker to its follow-up request too.
+        """Repeat a fault for the follow-up of a FULL control request to a ZooKeeper-mode broker.
 
-        The rule must match the follow-up, which is neither counted nor delayed.
+        The rule that fired on the FULL request must also match the follow-up, which is neither counted nor delayed.
         """
         rule = self._last_fired.get(sequel.broker_id)
         request: Request = Request(sequel, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())

@@ -102,7 +102,7 @@ class Rule(Generic[T]):
         return True
 
     def take_back(self, thing: T) -> None:
-        """Undo the counting of a message into which the fault could not be injected, and wait for the next match."""
+        """Undo the counting of a message into which the fault could not be injected, so a later match can fire."""
         with self._counting:
             self.matched -= 1
             self.applied -= 1

@@ -84,7 +84,7 @@ def _topics(request: Request) -> Iterator[Any]:
 
 
 def _indexes(entry: Any) -> list[int] | None:
-    """Return the partition indexes in a request's topic entry, or None if the entry lists no partitions."""
+    """Return the partition indexes in a request's topic entry, or None if the entry has no field for partitions."""
     if hasattr(entry, "partition_data"):
         return [each.index for each in entry.partition_data]
     if hasattr(entry, "partitions"):
