@@ -24,7 +24,10 @@ REAL_SETTINGS: Final = {"broker.heartbeat.interval.ms": "200"}
 
 @contextmanager
 def scenario_cluster(release: str | None = None) -> Iterator[Stages]:
-    """Run the cluster in a temporary directory, with real brokers of a `release`. Raises LabError, NoKafkaError."""
+    """Run the cluster in a temporary directory, with real brokers of a `release`, or else simulated ones.
+
+    Raises LabError, NoKafkaError.
+    """
     version = jars.patch_release(release or jars.DEFAULT_VERSION)
     if not Release.from_text(version).has_zookeeper:
         raise LabError(f"Kafka {version} has no ZooKeeper mode: use one of 3.4 to 3.9")
