@@ -69,7 +69,7 @@ def server_context(settings: SecuritySettings, protocol: SecurityProtocol) -> Se
 
 
 def check_rotation(settings: SecuritySettings, old: ServerContext, new: ServerContext) -> None:
-    """Raise SecurityError if new certificates change their DN or SANs although the settings forbid that.
+    """Raise SecurityError if new certificates change their DN or drop a SAN although the settings forbid that.
 
     Unlike in Kafka, `ssl.allow.dn.changes` and `ssl.allow.san.changes` default to true. Source:
     SslFactory.CertificateEntries.ensureCompatible.
