@@ -37,7 +37,7 @@ def describe_cluster(
     api_version: int,
     authorize: Authorize = allow_all,
 ) -> DescribeClusterResponseData:
-    """Handle DescribeCluster (v0 to v1): list the controllers' endpoints for `listener`. Needs ALTER on the cluster.
+    """Handle DescribeCluster: list the controllers' endpoints for `listener`. Needs ALTER on the cluster.
 
     `leader_id` is −1 while no leader is known. Raises ApiError UNSUPPORTED_VERSION when controllers do not register
     at this metadata.version, CLUSTER_AUTHORIZATION_FAILED.
