@@ -164,7 +164,9 @@ class BuiltCluster:
         self.wait_in_sync()
 
     def add_stray_znodes(self):
-        """Create a stray broker config znode if the generated cluster calls for one. It keeps brokers from starting."""
+        """Create a stray broker config znode if the generated cluster calls for one. No broker can start while it
+        exists.
+        """
         if "named-broker" in self.blueprint.changes:
             self._in_zookeeper(lambda client: client.create(NAMED_BROKER, b'{"version":1,"config":{}}'))
 

@@ -61,7 +61,7 @@ class WrittenLog:
     def comparable_image(self) -> Any:
         """The image as JSON, with random ids replaced by the names of what they belong to."""
         image = self.image()
-        # Their ids are replaced by their contents, which may be equal for two of them.
+        # ACL ids are replaced by the ACLs' contents, which would hide a duplicate ACL.
         assert len(set(image.acls.values())) == len(image.acls)
         return comparable(_named(image_to_json(image), self._names()), LEFT_OUT)
 

@@ -20,7 +20,7 @@ TOPIC = "orders"
 LEVELS = {version: Release.from_text(jars.release(version)).metadata_versions[-1] for version in api.releases()}
 """The highest metadata.version of each release of Kafka."""
 NIGHTLY_ONLY = frozenset({"4.2.2", "4.3.2"})
-"""The releases that are compared with Kafka's classes only when PYKRAFT_PROFILE=nightly."""
+"""Further releases on which tests/log_tools/test_kafka_tools.py runs with PYKRAFT_PROFILE=nightly."""
 
 until = partial(waiting.until, deadline_s=DEADLINE_S)
 

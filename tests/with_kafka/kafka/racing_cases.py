@@ -1,7 +1,7 @@
-"""Races: concurrent requests over several connections, half of which go through the broker.
+"""Races: concurrent requests over several connections. In most races, half of the connections go to the broker.
 
-Their order is undefined, so Kafka's and pykraft's responses are compared regardless of order. If a race mixes different
-requests, each cluster's responses must be consistent with some serial order.
+The order of the requests is undefined, so Kafka's and pykraft's responses are compared regardless of order. If a race
+mixes different requests, each cluster's responses must be consistent with some serial order.
 """
 
 from __future__ import annotations
@@ -265,7 +265,7 @@ def partition_races() -> Iterator[Race]:
     yield _same("no move any more", moved(None), 0, (moved([BROKER_ID, second]), 0), runs=2)
     yield _same("elect one leader", broker_cases.elect(0, ("raced-moves", [1])), 2)
     yield _same("elect all leaders", broker_cases.elect_all(0), 2)
-    # Its epochs depend on how often it moved, and that on the order of the requests.
+    # Delete the topic, because its epochs depend on the order in which the reassignments ran.
     yield Race("the moved topic goes", [_run("moved topic", 0, _delete("raced-moves"))])
 
 

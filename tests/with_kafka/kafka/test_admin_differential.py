@@ -167,7 +167,7 @@ def test_responses_to_broker_removal_and_too_many_acls_match_kafkas(clusters: Cl
 def test_the_comparison_has_enough_direct_forwarded_and_concurrent_requests(
     clusters: Clusters, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Prints the number of requests in the script: to the controller, through the broker, and racing."""
+    """The test also prints how many requests go to the controller, go through the broker, and are concurrent."""
     script = [case for group in (*SCRIPT.values(), *LAST.values()) for case in group(clusters)]
     forwarded = sum(case.through_broker for case in script)
     racing = sum(len(run) for group in RACES.values() for race in group(clusters) for run in race.runs)

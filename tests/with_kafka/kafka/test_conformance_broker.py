@@ -38,7 +38,7 @@ def passes(
 ) -> None:
     """Run some cases, which all have to pass."""
     chosen = [word for case in cases for word in ("--run", case)]
-    # A loaded machine may need more than a user's.
+    # A loaded machine may need more than the default timeout.
     base_arguments = "conformance", "broker", "--strict", "--patience", "60", "--json"
     code = main.main([*base_arguments, *chosen, *options, "--", *command])
     found = json.loads(output.readouterr().out)["cases"]

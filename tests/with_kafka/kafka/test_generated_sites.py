@@ -25,9 +25,10 @@ def named_links(output):
 
 
 def run_into_the_mistake(site):
-    """Run the migration, and return whether it stops and blames exactly the misconfigured connection.
+    """Run the migration. Return True once it stops and blames the misconfigured connection, or False if it succeeds.
 
-    The command is retried, because a slow node can make it time out before it reaches that connection.
+    The command is retried, because a slow node can make it time out before it reaches that connection. The test fails
+    if no attempt blames exactly that connection.
     """
     for _ in range(RUNS_MAX):
         if site.run("kraft-brokers", STALL_S):

@@ -132,7 +132,7 @@ def features_4_1(sides: ToolSides) -> None:
         same("features", *B, "upgrade", "--feature", f"{feature}={level}", contains=[f"upgraded to {level}"])
     same("features", *B, "downgrade", "--feature", "share.version=0", contains=["downgraded to 0"])
     same("features", *B, "upgrade", "--feature", "no.such=1", code=1, refused=["no.such"])
-    # The epoch continues, in a log that has other records now.
+    # The cluster must still accept changes after these feature updates.
     same("topics", *B, "--create", "--topic", "behind", "--partitions", "1", contains=["Created topic behind"])
     same("topics", *B, "--describe", "--topic", "behind", contains=["Leader: 1"], settles=True)
 

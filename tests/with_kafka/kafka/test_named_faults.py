@@ -122,7 +122,7 @@ def observations(target):
         until(is_met, what, lambda: str(states()), deadline_s=DEADLINE_S, poll_s=0.5)
 
     def is_settled():
-        """Whether all replicas are in sync and in registered directories, and brokers 1 and 2 know that."""
+        """Whether all replicas are in sync and in registered directories, and brokers 1 and 2 know the leaders."""
         brokers = image().brokers
         return all(
             len(each.isr) == len(each.replicas)

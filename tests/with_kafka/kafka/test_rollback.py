@@ -68,8 +68,8 @@ class Cluster:
         for broker in brokers:
             self.stop(broker)
             if not migrating and self.lab.version == "3.4.1":
-                # Brokers from 3.7.1 on do it themselves. It names an epoch that the next attempt's controller, with an
-                # empty log, has still to reach: the broker would not take it for the controller.
+                # The old metadata log has a higher epoch than the next attempt's controller, so the broker would
+                # not accept that controller. Brokers from 3.7.1 on delete the log themselves.
                 shutil.rmtree(self.lab.folder / f"broker-{broker}/data/__cluster_metadata-0", ignore_errors=True)
             self.lab.zk_broker(
                 broker, self.zookeeper.address, controllers=self.voters if migrating else None, extra=self.extra
@@ -227,7 +227,7 @@ class Command:
 def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str
 ) -> Iterator[Cluster]:
-    """Two ZooKeeper-mode brokers under load, and a controller that was started and stopped again."""
+    """Two ZooKeeper-mode brokers under load, and a running controller that waits for them to register."""
     directory: Path = tmp_path_factory.mktemp("rollback")
     version: str = request.param
     jars.ensure(version)

@@ -80,7 +80,7 @@ class ShortMigration:
         self.workloads: dict[str, Workload] = {}
 
     def run(self) -> None:
-        """Migrate, then kill each broker and have it return. Raises LabError, AssertionError, KafkaException."""
+        """Migrate, then kill and restart the brokers in turn. Raises LabError, AssertionError or KafkaException."""
         port = free_port()
         zookeeper = self.lab.zookeeper()
         settings = {

@@ -115,7 +115,7 @@ def _grow(*names: str) -> Message:
 
 
 def _requests() -> Iterator[tuple[Message, int]]:
-    """One request for each forwarded API; none of them changes anything."""
+    """Yield (request, version) for a sample of the APIs that brokers forward. No request changes anything."""
     for version in (7, 5, 3):
         yield creation(topic(GUARDED, 1, 1), topic("new", 1, 1), validate_only=True), version
     yield DeleteTopicsRequestData(topic_names=["no-such"], timeout_ms=TIMEOUT_MS), 5

@@ -180,7 +180,7 @@ class BothSides:
 
 
 def _texts(records: list[ApiMessageAndVersion], ids: dict[Uuid, Uuid]) -> list[str]:
-    """The records as sorted text; our random ids are replaced by Kafka's."""
+    """Return the records as sorted strings. `ids` maps pykraft's random topic ids to Kafka's, which replace them."""
     texts = []
     for message, version in records:
         text = json.dumps(to_json(message, version), sort_keys=True)

@@ -33,7 +33,7 @@ from .codec_oracle import ask
 # fields. Before them comes one that has something in every field, so that no name of a field goes unseen.
 VALUES: Final = 24 if NIGHTLY else 4
 EVERY_RELEASE: Final = tuple(releases()) if NIGHTLY else ("3.4.1", "3.9.1", "4.4.0")
-# The others are asked for that first value only, except in the nightly profile.
+# The releases that are compared on all values. The others get only the value with every field set.
 ASKED_FOR_ALL: Final = EVERY_RELEASE if NIGHTLY else ("3.4.1", "3.9.1")
 # Classes that came with 4.0 and later releases.
 NEWER: Final = frozenset({

@@ -46,7 +46,7 @@ class Case:
 
     def __init__(self, rng: Random, version: str, clusters: dict[tuple[MetadataVersion, bool], Cluster]) -> None:
         level = rng.choice(LEVELS[version])
-        # Half of the clusters have brokers in ZooKeeper mode, or eligible leader replicas.
+        # Some cases use a migrating cluster (3.9), or one with eligible leader replicas (4.x).
         special = rng.random() < (0.3 if version == "3.9.1" else 0.7)
         self.cluster = clusters[level, special]
         self.elr = self.cluster.image.is_elr_enabled

@@ -372,7 +372,7 @@ class Script:
     def delete_topic(self) -> None:
         found = self.partition()
         if found is None or found[0].id in self.sides.had_elr:
-            # With the topic of such a stray gone, Kafka fails every registration of the broker.
+            # If Kafka's ELR index has a stale entry for a deleted topic, every registration of that broker fails.
             return
         module, topic = delete_topics_request, found[0]
         theirs = self.sides.oracle.do("deleteTopic", id=uuid_to_text(topic.id))
@@ -409,7 +409,7 @@ class Script:
         if found is not None and rng.random() < 0.7:
             kind, name = TOPIC, found[0].name
         if name.isdigit() and int(name) not in self.image.brokers:
-            # Whether it exists is checked outside of the managers.
+            # Kafka checks that the broker exists outside of its managers.
             return
         theirs = self.sides.oracle.do("config", type=kind, name=name, key=key, value=value)
         change = module.AlterableConfig(key, 1 if value is None else 0, value)

@@ -47,7 +47,7 @@ def main() -> int:
     failed = sum(len(each.failed) for each in outcomes.values())
     passed = sum(each.passed for each in outcomes.values())
     summary = f"{passed} of {passed + failed} tests passed in {time.time() - begun:.0f} s"
-    # By name: the end of its output may be all that is left of a build.
+    # List the problems again, because CI may keep only the end of the output.
     if problems := [line for name, outcome in outcomes.items() for line in _problems(name, outcome)]:
         summary = "\n".join([f"logs in {directory}", *problems, f"        {summary}"])
     else:
