@@ -1,4 +1,4 @@
-"""A closed output pipe neither changes a command's exit code nor cuts its work short."""
+"""A closed output pipe does not hide a command's failure, and cuts short only commands that just print."""
 
 import os
 import subprocess
