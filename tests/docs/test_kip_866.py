@@ -1,4 +1,7 @@
-"""Each requirement in tests/migration/kip-866.md has a test, and each test listed in kafka_tests.md exists."""
+"""Each requirement in tests/migration/kip-866.md has a test, or a reason for having none.
+
+Each test listed in kafka_tests.md must also exist.
+"""
 
 from __future__ import annotations
 
