@@ -57,7 +57,7 @@ async def answers(ports: Mapping[str, int], folder: Path) -> dict[str, str]:
 
 
 async def _served_apis(port: int, directory: Path, protocol: str) -> str:
-    """Send each request on a new unauthenticated connection, and return the names of those that get a response."""
+    """Send each request on a new unauthenticated connection. Return the APIs served as text, or "all" or "nothing"."""
     security = None
     if "SSL" in protocol:
         trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(trust_file(directory))}

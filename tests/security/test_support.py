@@ -64,7 +64,7 @@ def start(tmp_path, monkeypatch):
 
 
 def key_of(name):
-    """Return the most specific key with which Kafka reads a setting."""
+    """Return a setting's key, with the prefix of the listener and mechanism if Kafka reads it per mechanism."""
     per_mechanism = ("sasl.jaas.config", "sasl.login.class", "sasl.login.callback.handler.class", support.HANDLER)
     return f"{LISTENER}plain.{name}" if name in per_mechanism else name
 
