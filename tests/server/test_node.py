@@ -245,7 +245,7 @@ async def test_a_directory_formatted_by_kafka_4_4_bootstraps_its_features(
     """Kafka 4.4 stores the bootstrap records in the snapshot at offset 0."""
     data = tmp_path / name
     shutil.copytree(FORMATTED_4_4 / name, data)
-    # A release that is asked for does not count against what the directory was formatted with.
+    # The features that the directory was formatted with take precedence over the release's defaults.
     node = await serve_controller(nursery, data_directory=data, node_id=3000, release="4.4", **settings)
     assert await node.writer.read(lambda image: dict(image.features)) == FEATURES_4_4
     # Brokers begin at offset 0: they get all of it from the log.
@@ -283,7 +283,7 @@ async def test_a_bootstrap_checkpoint_for_another_release_is_refused_with_one_me
 
 
 def write_checkpoint(directory: Path, snapshot: OffsetAndEpoch) -> bytes:
-    """A directory whose log is a snapshot and nothing after it."""
+    """Create a data directory whose log has only a snapshot, and return the snapshot's bytes."""
     metadata = directory / "__cluster_metadata-0"
     metadata.mkdir(parents=True)
     write_meta_properties(directory, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 1, b"a directory's id"))

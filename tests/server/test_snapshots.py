@@ -43,7 +43,7 @@ INTERVAL_KEY = "metadata_log_max_snapshot_interval_ms"
 DEADLINE_S = 10
 until = partial(async_until, deadline_s=DEADLINE_S)
 LARGE = "x" * 50
-"""A config value that is large enough for a snapshot to be due."""
+"""A `value` with which `Keeper.fill` writes a record large enough to make a snapshot due."""
 FETCHED = OffsetAndEpoch(30, 1)
 
 
