@@ -60,7 +60,10 @@ class Driver:
         self.group = ConsumerGroup.load("g", self.environment, state, self.now_s)
 
     def beat(self, member_id, *, is_lost=False, is_written=True, **fields):
-        """Send a heartbeat with all fields set. The member adopts the returned assignment unless `is_lost` is set."""
+        """Send a member's full heartbeat, and return the error code.
+
+        The member adopts the returned assignment, unless the response `is_lost` or `is_written` is false.
+        """
         epoch = self.epochs.get(member_id, 0)
         owned = [{"topic_id": topic, "partitions": [index]} for topic, index in self.owned.get(member_id, ())]
         known = self.group.members.get(member_id)
