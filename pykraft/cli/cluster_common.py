@@ -22,7 +22,7 @@ def addresses(text: str) -> list[str]:
     """Split a comma-separated list of HOST:PORT. Raises ArgumentTypeError."""
     found = [address.strip() for address in text.split(",") if address.strip()]
     plain = [address for address in found if not ADDRESS_PREFIX.match(address)]
-    for address in plain or found or [text]:  # One that cannot be reached does no harm beside others.
+    for address in plain or found or [text]:  # Prefixed addresses are tolerated if a plain one is given too.
         host_port(address)
     return found
 

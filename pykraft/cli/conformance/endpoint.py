@@ -105,6 +105,6 @@ def _test_endpoint(options: argparse.Namespace) -> int:
     strict = ["--strict"] if options.strict else []
     arguments = ["--bootstrap-server", str(target.address), *strict]
     arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
-    logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # The reference would warn of the intended mistakes.
+    logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # Our brokers would warn of the invalid requests.
     with terminated_as_interrupted():
         return run_endpoint(target, plan, results, arguments)

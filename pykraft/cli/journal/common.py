@@ -117,6 +117,6 @@ def print_fields(differences: Sequence[str]) -> None:
 
 
 def shortened(message: object) -> str:
-    """Return a message as JSON of at most TEXT_MAX characters."""
+    """Return a message as JSON, cut off with an ellipsis after TEXT_MAX characters."""
     text = msgspec.json.encode(message).decode()
     return text if len(text) <= TEXT_MAX else f"{text[:TEXT_MAX]}…"

@@ -81,7 +81,7 @@ def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionDat
 
 
 def _of_quorum(options: argparse.Namespace) -> Diagnosis:
-    import trio  # A path does without the network code.
+    import trio  # Imported here, since reading a path needs no network code.
 
     from pykraft.cli.log.live import fetched
     from pykraft.client.live_log import LeaderlessQuorumError

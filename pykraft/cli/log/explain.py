@@ -52,7 +52,7 @@ def run_explain(options: argparse.Namespace) -> int:
 
 
 def _log_and_offset(first: Path, second: str) -> tuple[Path, int]:
-    """Accept both LOG OFFSET and OFFSET LOG. Raises UsageError."""
+    """Return the log's path and the offset from two arguments, which may be in either order. Raises UsageError."""
     if _OFFSET.fullmatch(str(first)) and (not _OFFSET.fullmatch(second) or Path(second).exists()):
         return log_path(second), int(str(first))
     if not _OFFSET.fullmatch(second):

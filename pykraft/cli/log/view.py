@@ -70,7 +70,7 @@ def _show_live(options: argparse.Namespace, page: ClusterPage, reading: Reading,
     def on_trouble(reason: str | None) -> None:
         nonlocal shown
         original_on_trouble(reason)
-        if reading.problem == shown:  # The reader's own problem stays.
+        if reading.problem == shown:  # Do not overwrite an error from reading the log.
             reading.problem = shown = reason
             reading.version += 1
             for on_more in listeners:
