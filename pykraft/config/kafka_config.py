@@ -67,7 +67,7 @@ class KafkaConfig(Mapping[str, str]):
 
     A value is unknown if its config provider cannot supply it. The key is then in the mapping, and reading the value
     raises UnknownValueError; so does `dict(config)`. Combine configurations with `|`, which keeps unknown values.
-    Every method that reads a value raises ConfigError, which names the key.
+    Parsing an invalid value raises a ConfigError that names the key.
     """
 
     def __init__(self, written: Mapping[str, str], originals: Mapping[str, str], unknown: Mapping[str, str]) -> None:
