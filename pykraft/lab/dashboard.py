@@ -45,7 +45,7 @@ MODE_STYLES = {
     Mode.STOPPED: "dim",
 }
 
-# The picture names no font host: whoever shows it takes a font of the reader's machine.
+# The SVG loads no web font, and uses one that is installed on the viewer's machine.
 SVG_FONTS = "ui-monospace, SFMono-Regular, Menlo, Consolas, 'DejaVu Sans Mono', monospace"
 SVG_THEME = TerminalTheme(
     (22, 27, 34),
@@ -190,7 +190,7 @@ class Dashboard:
             zookeeper_style = "yellow"
         else:
             zookeeper, zookeeper_style = "holds the metadata", "green"
-        # Its driver is not watched any more when ZooKeeper has gone.
+        # The migration state is not polled after ZooKeeper has stopped.
         controller = f"{'leads the cluster' if leads else 'waits'}\n{self._status.state if has_zookeeper else ''}"
         grid = Table.grid(padding=(0, 1))
         box_width = (width - 2 * ARROW_WIDTH - 4) // 3

@@ -249,7 +249,7 @@ class LogImage:
         for field in ("isr", "replicas"):
             if data.get(field) is not None:
                 self.facts[f"{prefix}/{field}"] = data[field]
-        # A leader in the record, the same one too, means a new leader epoch; -2 is the default and means none.
+        # Any leader in the record, even the current one, bumps the leader epoch. The default -2 means no change.
         if data.get("leader", -2) != -2:
             self.facts[f"{prefix}/leader"] = data["leader"]
             epoch = self.facts[f"{prefix}/leader_epoch"]

@@ -256,5 +256,5 @@ def compile_into(classes: Path, folder: Path, libs: str, *options: str) -> None:
     if done.returncode:
         shutil.rmtree(target)
         raise LabError(f"{folder} does not compile:\n{done.stderr}", process="javac")
-    target.chmod(0o755)  # As the jars: another user may run them.
+    target.chmod(0o755)  # Other users may need to read the classes.
     target.rename(classes)

@@ -100,7 +100,7 @@ class _Workload:
         self._stop.set()
         for thread in threads:
             thread.join()
-        # Its producer begins a new epoch when it has lost count of a partition, and sends again what was in flight.
+        # librdkafka can write duplicates: after losing a partition's sequence, it bumps its epoch and resends.
         self._print("report", lost=self._count_waiting(), drained=self._drained, errors=self._errors, may_repeat=True)
 
     def _send(self) -> None:

@@ -142,7 +142,7 @@ class Process:
         _guard.forget(self.pid)
         process, self._process = self._process, None
         assert process is not None
-        process.returncode = 0  # it is not ours any more: no warning about a child left behind
+        process.returncode = 0  # Prevents Popen's warning about a child that is still running.
 
     def failure(self, reason: str) -> LabError:
         """Return a LabError about this process, with the last lines of its log."""
@@ -329,5 +329,5 @@ class JsonProcess(EventProcess):
         super()._ended(process)
         for pipe in (process.stdin, process.stdout):
             if pipe is not None:
-                with contextlib.suppress(OSError):  # what was not written any more goes nowhere
+                with contextlib.suppress(OSError):  # Flushing unwritten input fails once the process has exited.
                     pipe.close()

@@ -110,7 +110,7 @@ class Quorum:
         return self._wait(leading, "an active controller")[0]
 
     def wait_caught_up(self, node_id: int) -> None:
-        """Wait until a controller has replicated the log up to the high watermark. Raises LabError."""
+        """Wait until a controller's log is at most one record behind the high watermark. Raises LabError."""
 
         def has_caught_up() -> bool:
             self.nodes[node_id].process.require_running()

@@ -104,7 +104,7 @@ class _Source:
 class Watch:
     """Polls the controllers of a migration every quarter of a second, in a thread.
 
-    `listener` is called with each new Status, `note` with a sentence for each event.
+    `listener` is called with the Status after each poll, and `note` with a sentence for each event.
     """
 
     def __init__(
