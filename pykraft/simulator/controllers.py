@@ -136,7 +136,7 @@ class Controller(Process):
             delegation_token_secret_key=TOKEN_SECRET,
         )
         rng = random.Random(world.new_value())
-        # The casts hold because only changes are requested here, which use no other members than these classes have.
+        # The casts are safe: the simulation sends only metadata changes, which need no other members.
         self.server = Node(
             config,
             cluster_id=CLUSTER_ID,

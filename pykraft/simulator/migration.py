@@ -76,7 +76,7 @@ class MigrationSimulation(Simulation):
         self._nursery: trio.Nursery | None = None
 
     def _play_all(self) -> None:
-        # What pytest-trio does, too: the same seed is then the same order of tasks.
+        # Seed trio's scheduler as pytest-trio does, so that a seed always gives the same order of tasks.
         trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]  # Final to type checkers
         trio._core._run._r.seed(self.seed)
         try:
@@ -94,7 +94,7 @@ class MigrationSimulation(Simulation):
                 await self._finish()
                 self._nursery.cancel_scope.cancel()
         finally:
-            self._due.clear()  # Trio still has something to do.
+            self._due.clear()  # No simulation event may run while trio shuts down.
 
     async def _run_clients(self) -> None:
         """Run the clients that change metadata, while faults are injected and for CALM_MS afterwards."""

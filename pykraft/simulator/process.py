@@ -167,7 +167,7 @@ class Process:
                 event = yield from self._write(event.value)
             elif isinstance(event, ChangesVoters):
                 event = yield from self._change_voters(event.node_id)
-            # What an effect leads to comes before everything else, as `RaftNode` requires.
+            # An event that results from an effect is handled before the queued events, as `RaftNode` requires.
             while event is not None:
                 self._world.note(self.node_id, event)
                 effects = self.quorum.step(event, self._world.now_ms)

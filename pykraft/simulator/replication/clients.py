@@ -30,7 +30,7 @@ CONSUMER_WAIT_MS: Final = 600_000
 class Producers:
     """Simulated producers that write unique records to one partition, at any broker that believes it is the leader.
 
-    One producer is idempotent and retries. The others give up after an error or a timeout.
+    One producer is idempotent and retries. The others send each batch once.
     """
 
     def __init__(self, cluster: FaultyCluster, index: int) -> None:

@@ -28,7 +28,7 @@ class PartitionInvariants:
         """
         self._name = name
         self._committed: dict[int, bytes] = {}
-        """The batches by base offset, as they were when a high watermark first passed them."""
+        """Maps each committed offset to its batch, as the batch was when a high watermark first passed it."""
         self._acknowledged: dict[int, bytes] = {}
         self._checked_to: dict[SimulatedPartition, int] = {}
         self._leader_epochs: dict[int, int] = {}
