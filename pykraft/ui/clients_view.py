@@ -38,9 +38,9 @@ class GroupView(NamedTuple):
 
 
 class Bar(NamedTuple):
-    """A fault or a finding, drawn as a bar in the timeline rows that `lanes` names.
+    """A fault, drawn as a bar in the timeline rows that `lanes` names.
 
-    Times are in seconds since the start of the timeline.
+    Times are in seconds since the start of the timeline. `until_s` is None while the fault lasts.
     """
 
     text: str

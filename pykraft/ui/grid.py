@@ -90,7 +90,7 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     chosen = _chosen(cluster, address)
     shown = _page(chosen[address.skip :])
     rows, heads = [], []
-    by_id = tuple(sorted(brokers))  # The order of the cells that are kept, as the order of the columns often changes.
+    by_id = tuple(sorted(brokers))  # Cells are cached in id order, since the column order often changes.
     order = [by_id.index(key) + 1 for key in brokers]
     has_squares = not is_narrow and sum(len(topic.partitions) for topic in chosen) <= SQUARES_PARTITIONS_MAX
     for topic in shown:

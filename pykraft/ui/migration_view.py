@@ -58,7 +58,7 @@ def _stages(image: MetadataImage, elections: Sequence[Election], present: LiveSt
                 unwritten=unwritten,
             )
         )
-    # A log says who voted, not how far they were.
+    # The log lists the voters, but not their lag.
     message = elections[-1].message if elections else None
     voters = {} if message is None else {voter.voter_id: 0 for voter in message.voters}
     facts = StatusFacts(image=image, leader_id=-1 if message is None else message.leader_id, voters=voters)

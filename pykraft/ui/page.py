@@ -58,7 +58,7 @@ LOOK_INTERVAL_S: Final = 0.2
 class Reading:
     """The progress of loading the file that a page shows.
 
-    `is_done` is set at the file's end, and `problem` is the error that stopped the loading earlier.
+    `is_done` is set at the file's end or after an error. `problem` describes the error, if there was one.
     """
 
     def __init__(self, name: str, others: Mapping[str, str] = MappingProxyType({})) -> None:
@@ -108,7 +108,7 @@ class Reading:
             log.log(logging.INFO if self.is_done else logging.ERROR, "%s", error)
             self.problem = str(error)
         except Exception:
-            # A controller may run beside the page.
+            # Do not raise: an error in the UI must not stop a running controller.
             log.exception("the page ends here: unexpected error")
             self.problem = "unexpected error, see the log of pykraft"
         self._publish(on_more, is_done=True)

@@ -97,7 +97,7 @@ class Site:
         return await self._in_thread(_html, self._first_view, query)
 
     def _first_view(self, query: Mapping[str, str]) -> View:
-        opening = self._page.opening(query)  # First: with the version of the end of reading, nothing would replace it.
+        opening = self._page.opening(query)  # Before `is_read`: with the final version it would never refresh.
         return self._page.show(query) if self._page.is_read else opening
 
     async def _more(self, query: Mapping[str, str]) -> dict[str, int]:
