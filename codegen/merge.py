@@ -167,7 +167,7 @@ def with_structs_of(message: Message, previous: Message) -> Message:
 
 
 def renamed(message: Message, names: dict[str, str]) -> Message:
-    """Return a copy of a schema with the message, its fields and its structs renamed according to `names`."""
+    """Return a copy of a schema with the message, its fields and its inline structs renamed according to `names`."""
 
     def field(old: Field) -> Field:
         brackets = "[]" if old.is_array else ""

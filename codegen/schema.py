@@ -133,7 +133,7 @@ class Message:
         return self.name if self.type in ("data", "metadata") else self.name + "Data"
 
     def structs(self) -> Iterator[Struct]:
-        """Yield all nested structs, each after the structs that it contains."""
+        """Yield all common and inline structs, each after the structs that are defined inside it."""
         yield from (found for struct in self.common for found in _nested(struct))
         for field in self.fields:
             yield from _of_field(field)
