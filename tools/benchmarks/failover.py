@@ -45,7 +45,7 @@ def commits(port: int, value: int) -> bool:
 def fail_over(quorum: Quorum, number: int) -> float:
     """Kill the active controller, and return the seconds until another commits a change.
 
-    Then restart it. Raises LabError.
+    The killed controller is restarted afterwards. Raises LabError.
     """
     leader = quorum.wait_leader()
     others = [node for node_id, node in quorum.nodes.items() if node_id != leader]

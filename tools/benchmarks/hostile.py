@@ -85,7 +85,7 @@ TIMEOUT_S: Final = 300.0
 
 
 class Probe:
-    """A broker in a process of its own that sends heartbeats without a pause."""
+    """A broker in a separate process that times its heartbeats, with PROBE_INTERVAL_S between them."""
 
     def __init__(self, node: Node, cluster_id: str) -> None:
         context = multiprocessing.get_context("spawn")
