@@ -46,7 +46,7 @@ class Examples(griffe.Extension):
 
 
 def with_code_blocks(docstring: str) -> str:
-    """Return a docstring as Markdown."""
+    """Return a docstring with its `>>>` examples turned into Markdown code blocks."""
     return _EXAMPLE.sub(_as_code, docstring)
 
 
