@@ -171,7 +171,7 @@ class MigratingController:
 
     async def until(self, reached: Callable[[], bool], what: str = "") -> None:
         with trio.move_on_after(WAIT_S) as scope:
-            while not reached():  # noqa: ASYNC110  what is waited for gives no event
+            while not reached():  # noqa: ASYNC110  there is no event to wait for
                 await trio.sleep(0.01)
         if scope.cancelled_caught:
             raise AssertionError(f"never happened: {what}; {self.state}; {self.events[-3:]}")
