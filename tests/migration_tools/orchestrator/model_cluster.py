@@ -34,7 +34,10 @@ TO_KRAFT: Final = [
     "finalized 3002 KRAFT",
     "finalized 3000 KRAFT",
 ]
-"""The expected restarts of a migration. The ZooKeeper controller (1) and the quorum leader (3000) come last."""
+"""The expected restarts of a migration.
+
+The ZooKeeper controller (1) is the last to enter migration mode, and the quorum leader (3000) the last to leave it.
+"""
 
 
 @dataclass

@@ -37,7 +37,10 @@ class Node:
 
 
 class World:
-    """A cluster at a random point of a migration or a rollback, with up to three faults."""
+    """A cluster at a random point of a migration or rollback, with up to two faulty nodes.
+
+    The last restart may be unfinished.
+    """
 
     def __init__(self, seed):
         self.random = rng = random.Random(seed)

@@ -79,7 +79,7 @@ def with_agents(cluster):
 
 
 def change(cluster, kind, mode):
-    """Change the files of all nodes of a kind, with the backup that the orchestrator keeps."""
+    """Rewrite the properties of all nodes of `kind` for `mode`, keeping the originals as the orchestrator does."""
     files = cluster._replace(nodes=dict(cluster.nodes)).files
     for node_id, node in list(cluster.nodes.items()):
         if node.kind is kind:
