@@ -57,7 +57,7 @@ def test_every_offered_api_is_served(kraft_replay, caplog):
 
 @pytest.fixture
 def tool(tmp_path, kafka_class_path):
-    """Runs one of Kafka's tools against a replay."""
+    """Yield a function that runs one of Kafka's command-line tools against a metadata log replay."""
     with replay(EXAMPLE_LOG) as idle, AdminShell(tmp_path, idle.bootstrap_servers) as shell:
         yield lambda r, main, words: shell.run_tool(main, "--bootstrap-server", r.bootstrap_servers, *words.split())
 

@@ -32,7 +32,10 @@ def replace_directories(m, source):
 
 
 def restore_a_backup(m, tmp_path, elections=1):
-    """Stop the controllers and restore a log without the topic `recent`. Keep the replaced log in `newest`."""
+    """Reach dual write, create the topic `recent`, and restore the controllers from a backup that lacks it.
+
+    Controllers and brokers are left stopped. The replaced directories are kept in `tmp_path / "newest"`.
+    """
     m.advance("dual-write")
     m.controllers.stop()
     copy_directories(m, tmp_path / "backup")
