@@ -32,7 +32,7 @@ DEADLINE_S: Final = 60.0
 POLL_S: Final = 0.01
 REQUEST_TIMEOUT_S: Final = 10.0
 COPIED: Final = frozenset({"old", "grown"})
-"""The topics that ZooKeeper has at the beginning."""
+"""The topics that the migration copies from ZooKeeper."""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 
@@ -117,7 +117,7 @@ class MigratingCluster:
     def crash_everywhere(self, state: str) -> None:
         """Crash and restart the controller before and after each crash point, with the migration paused at `state`.
 
-        The migration is then resumed.
+        The crashes at a ZooKeeper write come last, because the migration must resume to reach one. It is left running.
         """
         c = self.c
         for at, before in product(CrashPoint, (True, False)):
