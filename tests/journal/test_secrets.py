@@ -52,7 +52,7 @@ SUSPICIOUS: Final = (
     "signature",
 )
 NOT_SECRET: Final = {
-    # Names and kinds of things, not the things.
+    # These fields hold identifiers and types, not secret values.
     "api_key",
     "api_keys",
     "request_api_key",
