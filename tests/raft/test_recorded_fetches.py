@@ -80,7 +80,7 @@ def answer_of_ours(
     """Return pykraft's reply to `request`, from a leader in the recorded controller's state with the log `known`."""
     recorded = theirs.responses[0].partitions[0]
     leader_id, epoch = recorded.current_leader.leader_id, recorded.current_leader.leader_epoch
-    # The log of a single voter ends at its high watermark; an answer without one is an error that looks at no log.
+    # A sole voter's log ends at its high watermark. Only error responses lack one, and they do not depend on the log.
     end_offset = max(recorded.high_watermark, 1)
     named = theirs.node_endpoints
     endpoints = {"CONTROLLER": (named[0].host, named[0].port)} if named else {}

@@ -233,7 +233,7 @@ def facts_of(name: str) -> dict[int, dict[str, Any]]:
         facts["endpoints"] = addresses.get(node_id, {LISTENER: ("never-led", 1)})
         facts["other_endpoints"] = addresses
         if name.startswith("dynamic"):
-            # The first one begins alone; the others know its address.
+            # The first node starts as the only voter, and the others bootstrap from its address.
             own = VoterNode(ReplicaKey(node_id, facts["directory_id"]), facts["endpoints"])
             first = {"recorded": (RecordedVoters(-1, VoterSet([own])),)}
             others = {"voters": (), "bootstrap": (addresses[NODES[0]][LISTENER],)}
@@ -253,9 +253,9 @@ def comparable(message: Any, version: int) -> object:
         partition = message.responses[0].partitions[0]
         return partition.error_code, partition.current_leader, partition.diverging_epoch, message.node_endpoints
     if isinstance(message, EndQuorumEpochRequestData):
-        # Ours says where it is reached: Kafka's controllers end when a leader that is no voter does not.
+        # pykraft sends its endpoints, because Kafka's controllers exit if a leader that is not a voter omits them.
         message = msgspec.structs.replace(message, leader_endpoints=[])
-        # Which of them has more of the log is not in the recordings.
+        # The recordings do not show which candidate has the longer log, so their order is ignored.
         message.topics[0].partitions[0].preferred_candidates.sort(key=lambda each: each.candidate_id)
     return message.encode(version)
 
