@@ -79,7 +79,7 @@ async def run_cases(
             )
         nursery.cancel_scope.cancel()
     words = mutant or {}
-    is_stored = words.get("api") == "Fetch" and "change" in words  # It has these records after a restart, too.
+    is_stored = words.get("api") == "Fetch" and "change" in words  # The broker keeps altered records.
     change = words.get("change_request")
     is_stored |= isinstance(change, dict) and "listeners" in change  # Metadata names no leader without its listener.
     return Outcome(results, process.changes, changes.wrongly_blamed(results, words.get("api"), lasts=is_stored), needs)
