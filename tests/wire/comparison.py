@@ -244,7 +244,10 @@ class Normal:
         return "(the log append time)" if AGE_MS / 2 < time_ms - self._episode.now_ms < 10**8 else time_ms
 
     def _batches(self, data):
-        """Return the headers and records of the batches in `data`, since the bytes of a rebuilt batch may differ."""
+        """Return the number of whole batches in `data`, the number of bytes after them, and their headers and records.
+
+        The raw bytes are not compared, because those of a rebuilt batch may differ.
+        """
         batches = list(split_batches(data))
         found = [
             (

@@ -301,4 +301,4 @@ _VALUES = {
     "principal_type": (["User"],),
     "principal_name": (["alice"],),
 }
-"""For each field name, a list of its usual values, followed by its invalid values."""
+"""For each field name, a list of its usual values, followed by its rare or invalid values."""
