@@ -214,7 +214,7 @@ def _requests(connection: Connection, release: str, cluster_id: str) -> list[Mes
 
 
 def _set_config(name: str, values: Mapping[str, str]) -> configs.IncrementalAlterConfigsRequestData:
-    """Set one config of some topics."""
+    """Build a request that sets the topic config `name`. `values` maps each topic to its value."""
     resources = [
         configs.AlterConfigsResource(
             resource_type=2,

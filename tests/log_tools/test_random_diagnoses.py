@@ -105,9 +105,9 @@ def named(findings, *kinds):
 
 
 def check_traces(faults, records, diagnoses):
-    """Assert that each fencing, directory failure and ISR shrink is diagnosed with its broker.
+    """Assert that the diagnosis names the broker of each fencing, failed directory and paused follower's ISR shrink.
 
-    A clean shutdown must not be diagnosed as a failure.
+    A broker that was killed, frozen or cut off must not be diagnosed as having had a controlled shutdown.
     """
     for record in records:
         change, findings = record.message, diagnoses[record.offset]
