@@ -14,7 +14,7 @@ from pykraft.log import metadata_log
 
 @pytest.fixture
 def file_size_limit(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[int], None]]:
-    """Limits the size of files that this process writes, to simulate a full disk."""
+    """Yield a function that limits the size of files that this process writes, to simulate a full disk."""
     # Otherwise a .pyc file cut off at the limit would stay and break every later run.
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
