@@ -18,7 +18,7 @@ def python_application(*words):
 
 
 def java_application(directory, clients_class_path=None):
-    """Return the command of the Java application, by default with the client of the lab's release."""
+    """Return the command that runs the Java application, by default with the client of `jars.DEFAULT_VERSION`."""
     libraries = jars.ensure()
     classes = jars.compile_sources(jars.DEFAULT_VERSION, HERE / "java", libraries)
     class_path = f"{clients_class_path or libraries}{os.pathsep}{classes}"
