@@ -10,7 +10,7 @@ from unittest import mock
 from pykraft.protocol import record_frame
 from pykraft.protocol.codec import cache, compiler
 
-# Where the codec keeps what it has compiled, and what these tests have compiled there, with runs and without.
+# The codec's caches of compiled functions. `_compiled` saves their contents for each value of `runs`.
 _KEPT: Final[tuple[dict[Any, Any], ...]] = (
     cache.decoders,
     cache.encoders,

@@ -19,7 +19,7 @@ from .values import RANGES, UNKNOWN_TAGS
 LENGTHS: Final = (0, 1, 2, 126, 127, 128, 300)
 LONG_LENGTHS: Final = (16382, 16383, 16384)
 STRING_BYTES_MAX: Final = 32767
-# As many as make a run of equal shape, and more than one byte of length can say.
+# 9 equal-shaped structs are enough for bulk coding, and a count of 130 needs a two-byte varint.
 STRUCT_COUNTS: Final = (9, 9, 9, 9, 9, 130)
 
 _TEXTS: Final = st.one_of(

@@ -28,7 +28,7 @@ from .values import every_class, message_value
 MUTATIONS: Final = 1500 if NIGHTLY else 6
 # At how many lengths a message is cut off.
 TRUNCATED_MAX: Final = 1000 if NIGHTLY else 24
-# What lies about a length or a count, in each form that lengths take.
+# False lengths and counts, as varints and as fixed-width integers.
 LIES: Final = (
     b"\xff\xff\xff\xff\x07",
     b"\xff\xff\xff\xff\x0f",

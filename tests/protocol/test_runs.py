@@ -164,7 +164,7 @@ def metadata(partitions: list[MetadataResponsePartition]) -> MetadataResponseDat
     return MetadataResponseData(topics=[MetadataResponseTopic(name="t", partitions=partitions)])
 
 
-# What stands before and behind the partitions in such a message; a count over 126 takes a byte more.
+# The number of bytes after and before the partitions of a `metadata` response. A count over 126 takes a byte more.
 AFTER: Final = 6
 BEFORE: Final = len(metadata([]).encode(METADATA)) - AFTER
 

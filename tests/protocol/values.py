@@ -68,7 +68,7 @@ def field_value(field: Field, version: int, rng: random.Random, unknown_tags: bo
         return None
     if field.is_array:
         one = field._replace(is_array=False, nullable=field.nullable._replace(lowest=1, highest=0))
-        # The many are so many only where that stays small on the wire.
+        # Only arrays of scalars get many elements, to keep the message small.
         count = rng.choice((0, 1, 2, 3, 140)) if field.struct is None else rng.choice((0, 1, 1, 2))
         return [field_value(one, version, rng, unknown_tags) for _ in range(count)]
     if field.struct is not None:
