@@ -281,7 +281,7 @@ class Machine(RuleBasedStateMachine):
         self.cluster.apply([ApiMessageAndVersion(record, 0)])
         if abort:
             assert contents(self.image) == self.before_transaction
-            # Liveness is not in the log: what brokers the aborted records brought is forgotten with them.
+            # Sessions are not in the log, so rebuild them to drop brokers whose registration was aborted.
             self.cluster.heartbeats.activate(self.image, self.cluster.monotonic_ms)
 
     @precondition(lambda self: not self.image.in_transaction)

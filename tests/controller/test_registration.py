@@ -105,7 +105,7 @@ def test_c4_registration_depends_on_migration_mode_and_metadata_version(
     assert (100 in cluster.image.brokers) is (expected is NONE)
 
 
-# What real single controllers answered, by release: column 8.6 of the protocol notes, migration off.
+# The responses observed on a single Kafka controller of each release, with migration disabled.
 @pytest.mark.parametrize(
     ("release", "version"), [("3.4", V.IBP_3_4_IV0), ("3.7", V.IBP_3_7_IV4), ("3.9", V.IBP_3_9_IV0)]
 )

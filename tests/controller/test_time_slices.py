@@ -74,7 +74,10 @@ def test_all_records_are_written_in_the_last_time_slice(cluster: Cluster) -> Non
 
 @pytest.mark.parametrize("judged_again", [False, True])
 def test_metadata_changes_between_time_slices_are_taken_into_account(cluster: Cluster, *, judged_again: bool) -> None:
-    """A topic deleted between time slices gets no record. A mere ISR change does not repeat the validation."""
+    """Accepted entries are validated again after a topic deletion or a controlled shutdown between time slices.
+
+    The deleted topic gets no record.
+    """
     authorized: list[str] = []
 
     def authorize(operation: object, resource_type: object, name: str) -> bool:
