@@ -34,7 +34,9 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequestData,
 )
+from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from tests.controller.cluster import Cluster
 from tools.benchmarks import large_requests
 
@@ -72,12 +74,9 @@ def test_all_records_are_written_in_the_last_time_slice(cluster: Cluster) -> Non
     assert [len(part) for part in cluster.parts] == [0, 0, 0, 2]
 
 
-@pytest.mark.parametrize("judged_again", [False, True])
-def test_metadata_changes_between_time_slices_are_taken_into_account(cluster: Cluster, *, judged_again: bool) -> None:
-    """Accepted entries are validated again after a topic deletion or a controlled shutdown between time slices.
-
-    The deleted topic gets no record.
-    """
+@pytest.mark.parametrize("change", ["topic deletion", "controlled shutdown", "leader change"])
+def test_configs_are_validated_again_if_more_than_a_leader_changes_between_time_slices(cluster, change):
+    is_deleted = change == "topic deletion"
     authorized: list[str] = []
 
     def authorize(operation: object, resource_type: object, name: str) -> bool:
@@ -88,20 +87,23 @@ def test_metadata_changes_between_time_slices_are_taken_into_account(cluster: Cl
     for _ in range(2):
         assert result.rest is not None
         result = result.rest(cluster.ctx())
-    if judged_again:
+    if is_deleted:
         cluster.run(lambda ctx: delete_topics(ctx, DeleteTopicsRequestData(topic_names=["a"]), 5))
-    else:
+    elif change == "controlled shutdown":
         cluster.heartbeat(1, shut_down=True)
+    else:
+        topic_id = cluster.image.topics_by_name["a"].id
+        cluster.apply([ApiMessageAndVersion(PartitionChangeRecord(0, topic_id, leader=-1), 0)])
     while not result.records:
         assert result.rest is not None
         result = result.rest(cluster.ctx())
     written = [cast("ConfigRecord", record.message).resource_name for record in result.records]
-    assert written == (["b"] if judged_again else ["a", "b"])
-    assert authorized == [*NAMES, "a", "b"]
+    assert written == (["b"] if is_deleted else ["a", "b"])
+    assert authorized == ([*NAMES] if change == "leader change" else [*NAMES, "a", "b"])
     while result.rest is not None:
         result = result.rest(cluster.ctx())
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    assert result.response.responses[0].error_code == (missing if judged_again else 0)
+    assert result.response.responses[0].error_code == (missing if is_deleted else 0)
 
 
 def test_a_time_sliced_request_charges_the_mutation_quota_once(cluster: Cluster) -> None:
