@@ -179,7 +179,7 @@ class MigratingController:
     async def until_state(self, state: MigrationDriverState) -> None:
         await self.until(lambda: self.state is state, state.name)
 
-    async def until_written(self, offset: int | None = None) -> None:
+    async def until_written(self) -> None:
         """Wait until all committed records have been written to ZooKeeper."""
         await self.until(
             lambda: (
