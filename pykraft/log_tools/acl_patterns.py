@@ -1,7 +1,7 @@
-"""Pseudonyms for the patterns of ACLs, such that a pattern matches a pseudonym exactly if it matched the name.
+"""Anonymises the prefixes and address ranges in ACLs, so that each ACL still matches the same resources and hosts.
 
-Prefixes nest, and so do ranges of addresses. Each pattern gets a place inside that of the next wider one, and a name
-gets a place inside the narrowest pattern that matches it. All patterns must be known before the first name is placed.
+Nesting is preserved: a pattern's pseudonym lies within that of the next wider pattern, and a name's pseudonym lies
+within that of the narrowest matching pattern. All patterns must therefore be known before any name is anonymised.
 """
 
 from __future__ import annotations

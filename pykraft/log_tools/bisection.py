@@ -42,8 +42,11 @@ Fails = Callable[[MetadataImage], bool]
 
 
 class Images:
-    """The images of a log at any offsets. A replay goes on from the nearest recent image, so that a whole search costs
-    about as much as one replay of the log."""
+    """Builds and caches the metadata images of a log at arbitrary offsets.
+
+    Replay resumes from the nearest earlier cached image or snapshot, so a whole bisection costs about as much as one
+    replay of the log.
+    """
 
     def __init__(self, log: StoredLog) -> None:
         self.log = log
@@ -96,10 +99,10 @@ class Found(NamedTuple):
 def candidates(
     log: StoredLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
 ) -> Candidates:
-    """Return the offsets to test between `first` and `last`, inclusive.
+    """Return the offsets from `first` to `last`, inclusive, that a bisection may test.
 
-    `last` counts even in the middle of a batch. Raises NotALogError if there are none or the log ends before `last`,
-    and the errors of `StoredLog.batches`.
+    These are batch ends outside transactions, but `last` may also be in the middle of a batch. Raises NotALogError if
+    there is no such offset or the log ends before `last`, and the errors of `StoredLog.batches`.
     """
     found = Candidates(points := array("q"), {})
     names: dict[Uuid, str] = {}
@@ -178,7 +181,7 @@ def good_point(images: Images, found: Candidates, fails: Fails, hint: str = "") 
 
 
 def _spread(points: Sequence[int]) -> Iterator[int]:
-    """Yield the middle point, then those at the quarters, the eighths, and so on."""
+    """Yield items of `points` at ever finer spacing: the middle one, then those at 1/4 and 3/4, and so on."""
     parts = 2
     while parts <= 2 * len(points):
         yield from (points[part * len(points) // parts] for part in range(1, parts, 2))

@@ -117,9 +117,9 @@ def is_recovery(before: PartitionRegistration, after: PartitionRegistration) -> 
 def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> bool:
     """Return whether a partition got a leader that may lack committed messages.
 
-    A leader from outside the ISR does not prove it: one record can add a replica to the ISR, complete a reassignment
-    and elect the replica. Kafka marks the leader of an unclean election as RECOVERING (KIP-704). A recovery chooses
-    its leaders by what the disks hold, and itself reports what they lack.
+    A leader from outside the previous ISR is not always unclean: one record can add a replica to the ISR, complete a
+    reassignment and elect the replica. Kafka marks the leader of an unclean election as RECOVERING (KIP-704). Leaders
+    chosen by `log recover` do not count, because that command compares the disks and reports losses itself.
     """
     if after.leader in (before.leader, NO_LEADER) or after.leader in before.isr or after.leader in before.elr:
         return False

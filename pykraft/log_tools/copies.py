@@ -30,12 +30,12 @@ _ASSUMED: Final = "its missing records are NoOpRecords or elections, as their si
 
 
 class Copy(msgspec.Struct, frozen=True):
-    """One copy of a log and its last record.
+    """The result of comparing one node's copy of the metadata log with the other copies.
 
     `state` is `most-advanced`, `behind`, `diverged`, or `unknown` if the copy has no offset in common with a more
-    advanced one. `diverges_at` is the first offset at which it differs from that copy. Two copies have a `conflict`
-    if they cannot be of one history, since the one with the highest epoch lacks what the other shows to be committed;
-    both are then `diverged`. `cluster_id`, `topics` and `partitions` are None where the copy does not tell them.
+    advanced one. `diverges_at` is the first offset at which it differs from that copy. `conflict` means that the copy
+    with the highest epoch lacks records that another copy shows to be committed; both are then `diverged`.
+    `cluster_id`, `topics` and `partitions` are None if they cannot be determined from the copy.
     """
 
     log: str

@@ -29,7 +29,7 @@ from pykraft.log_tools.record_runs import RUN_MIN, Finder, RecordShape, Run
 from pykraft.log_tools.record_text import Payloads, is_partition_change
 
 LEARN_EVERY: Final = 16
-"""When records are printed one by one, every Nth has its byte layout learned, to print similar ones in bulk."""
+"""While printing records one by one, sample every Nth for a byte layout that allows bulk formatting."""
 MAPPED_BYTES_KEPT: Final = 4 << 20
 _NOT_FOR_RUNS: Final = 0x0F  # The attribute bits for compression and LogAppendTime.
 _NO_PRODUCER: Final = -1, -1, -1

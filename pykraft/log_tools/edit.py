@@ -361,7 +361,10 @@ class _Copy:
         epochs.write(self._directory)
 
     def _rewrite(self, checkpoint: Checkpoint) -> None:
-        """Edit a snapshot record by record. Only drops by type apply, since its offsets are not the log's."""
+        """Write an edited copy of a snapshot.
+
+        Records are dropped by type but not by offset, because a snapshot's offsets differ from the log's.
+        """
         types = tuple(entry for entry in self._edits.drop if not _ENTRY.fullmatch(entry))
         name = checkpoint_name(OffsetAndEpoch(*checkpoint.end))
         self._rewrite_file(checkpoint.path, self._directory / name, replace(self._edits, drop=types, renumber=False))

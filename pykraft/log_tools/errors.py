@@ -17,7 +17,7 @@ class NotALogError(LogError):
 
 
 class DamagedLogError(CorruptLogError):
-    """Damage in the middle of a recorded log; `later` is a checkpoint of the cluster after it, if there is one."""
+    """A log is damaged before its end. `later` is a snapshot from after the damaged offset, if there is one."""
 
     def __init__(
         self, path: Path, offset: int, damage: CorruptBatchError, start_offset: int, later: Path | None
@@ -35,7 +35,7 @@ class DamagedLogError(CorruptLogError):
 
 
 class PointError(LogError, ValueError):
-    """A text or number is neither an offset nor a time."""
+    """A user-supplied log position is neither a valid offset nor a valid time."""
 
 
 class RecordError(LogError):
@@ -47,7 +47,7 @@ class RecordError(LogError):
 
 
 class ContradictionError(RecordError):
-    """A record does not fit the earlier ones, which no single leader would have written."""
+    """A record contradicts earlier records in a way that a single quorum leader cannot have caused."""
 
     def __str__(self) -> str:
         return (

@@ -44,10 +44,10 @@ _TYPES: Final = {
 
 
 def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
-    """Write the tables and return the number of rows of each.
+    """Write one Parquet file per record type into `directory`, and return the row counts by table name.
 
-    A damaged log leaves whole tables of the records before the damage. Any other failure removes the tables that were
-    begun. Raises MissingExtraError, CorruptLogError, OSError.
+    If the log is damaged, the files are still valid and hold the records before the damage. Any other failure removes
+    the files that were begun. Raises MissingExtraError, CorruptLogError, OSError.
     """
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")

@@ -27,7 +27,7 @@ DAY_MS: Final = 24 * HOUR_MS
 
 
 def clock(time_ms: int, *, with_day: bool = False, with_ms: bool = False) -> str:
-    """Return a time of day in UTC. A timestamp that is no date is returned as a number."""
+    """Format a timestamp as a time of day in UTC, or as a number if it is out of range for a date."""
     day, time = _second(time_ms // 1000)
     text = f"{day} {time}" if with_day else time
     return f"{text}.{time_ms % 1000:03}" if with_ms else text

@@ -175,7 +175,10 @@ def batch_line(header: BatchHeader, position: int, batch: bytes) -> str:
 
 
 def control_text(record: RawRecord, minor: tuple[int, int]) -> str:
-    """Format a control record as that release's kafka-dump-log does. Raises UnreadableError where the tool throws."""
+    """Format a control record as kafka-dump-log does in the Kafka version `minor`, such as (3, 9).
+
+    Raises UnreadableError where that tool throws an exception.
+    """
     key, value = record.key or b"", record.value or b""
     if len(key) < _CONTROL_KEY_BYTES:
         raise UnreadableError(

@@ -83,7 +83,7 @@ class History:
         return self._offsets[number]
 
     def number_at(self, offset: int) -> int:
-        """Return the number of the last step at or before an offset, or 0 if the offset precedes all steps."""
+        """Return the index of the last replay step (batch or transaction) at or before `offset`, or 0 if none is."""
         return max(0, bisect_right(self._offsets, offset, hi=len(self)) - 1)
 
     @property

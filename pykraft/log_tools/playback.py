@@ -39,7 +39,7 @@ from pykraft.raft.voter_set import VoterSet
 log = logging.getLogger(__name__)
 
 PARTITION: Final = slice(3, 23)
-"""The partition id and the topic id in the bytes of a PartitionRecord."""
+"""The slice of an encoded PartitionRecord that holds the partition id and the topic id."""
 
 Batches: TypeAlias = Callable[[BatchLocation], Iterable[LoggedBatch]]
 """A function that yields a log's batches from a given position on, for example while the log still grows."""
@@ -68,7 +68,7 @@ class Step(NamedTuple):
     """Whether the topics that this step creates may lack partitions, because the log is an incomplete text excerpt."""
 
     def offset_of(self, topic_id: Uuid, partition: int) -> int:
-        """Return the offset of the record that changed a partition."""
+        """Return the offset of a partition's PartitionRecord if `offsets` has it, or else this step's own offset."""
         return self.offsets.get(partition.to_bytes(4, "big", signed=True) + topic_id, self.offset)
 
 
@@ -89,7 +89,10 @@ class RecordPlayer:
         self._coverage = cache(lambda path: coverage_of(path.parent))
 
     def play(self, logged: LoggedBatch, last: int = NEVER, total: MetadataDelta | None = None) -> Iterator[Entry]:
-        """Yield the changes of a batch up to the offset `last`, and add them to `total`. Raises RecordError."""
+        """Apply a batch up to offset `last`, and yield its changes. Raises RecordError.
+
+        If `total` is given, the changes are also merged into that delta.
+        """
         header, values, control_types = logged.batch
         image, base = self.image, header.base_offset
         end = min(base + len(values), last + 1)
@@ -125,7 +128,10 @@ class RecordPlayer:
                         total.merge(step.delta)
 
     def _apply(self, logged: LoggedBatch, offset: int, last: int) -> Step | None:
-        """Apply a record, or a new topic with its configs and partitions, or a control batch."""
+        """Apply the record at `offset` to the image, and return the resulting Step, or None if there is none to report.
+
+        A TopicRecord is applied together with its configs and partitions, and a control batch as a whole, up to `last`.
+        """
         header, values, control_types = logged.batch
         base, image, offsets, end = header.base_offset, self.image, {}, offset
         if control_types:

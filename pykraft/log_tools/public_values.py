@@ -27,7 +27,10 @@ _UNVALIDATED_WORD: Final = re.compile(
 )
 """Matches keywords of configs that have no validator in Kafka: log levels, TLS, SASL and client metrics."""
 _AFTER_A_VERSION: Final = re.compile(r"(0\.\d+|[1-9]\d*)\.[\w-]+\.(?!\d+$)")
-"""Matches a version followed by extra segments. Kafka's validator ignores those, so it would accept an IP address."""
+"""Matches a version number followed by extra dotted parts, which anonymisation must hide.
+
+Kafka's version validator ignores the extra parts, so it would accept an IP address.
+"""
 _FREE_TEXT: Final = "value-1"
 _CONFIGS_CACHED_MAX: Final = 1_000
 

@@ -184,13 +184,14 @@ class StoredLog:
         no_ops: Literal["each", "last"] = "each",
         joined: bool = False,
     ) -> Iterator[LoggedBatch]:
-        """Yield the validated batches of all segments, up to an incomplete append at the end.
+        """Yield the validated batches of all segments, stopping at an incomplete append at the log's end.
 
-        `start` is the position of the first batch to read. With `is_live` an incomplete append logs no warning. With
-        `no_ops="last"` the inner batches of a run of NoOpRecords are only counted, in `skipped` of the run's last one;
-        a run ends at each full hour. With `joined` a series of batches of one record is one batch with a `Joined`
-        header. Raises DamagedLogError at any other damage, NotALogError if `start` was deleted from the log, and
-        OSError.
+        `start` is the position of the first batch to read. `is_live` suppresses the warning about an incomplete append.
+        With `no_ops="last"`, consecutive NoOpRecord batches within one clock hour are collapsed: the last one counts
+        the omitted ones in `skipped`. With `joined`, consecutive single-record batches are yielded as one batch with a
+        `Joined` header.
+
+        Raises DamagedLogError for any other damage, NotALogError if `start` was deleted from the log, and OSError.
         """
         if start is not None:
             self._require_position(start)
@@ -319,7 +320,7 @@ class StoredLog:
     def image(
         self, at: Point | None = None, *, salvage: bool = False, progress: Progress | None = None
     ) -> MetadataImage:
-        """Return the metadata image at a point, as RecordedLog.image describes it."""
+        """Return the metadata image at an offset or time, by default at the log's end. See `RecordedLog.image`."""
         offset, time_ms = _offset_or_time(at)
         if time_ms is not None and (early := self.offset_of_early_time(time_ms)) is not None:
             offset, time_ms = early, None
@@ -379,9 +380,9 @@ class StoredLog:
 
 
 class Replay:
-    """Applies batches to an image, in order.
+    """Applies batches to a metadata image, in order.
 
-    After `starting`, `place` is where the segments continue the image, or None if they do not.
+    `starting` sets `place` to the location of the first batch to apply, or leaves it None if the segments have none.
     """
 
     def __init__(self, image: MetadataImage) -> None:
@@ -401,10 +402,11 @@ class Replay:
         nearest: bool = False,
         salvage: bool = False,
     ) -> Self:
-        """Start at offset 0, or with the newest checkpoint before `until` or `until_ms` if the log begins later.
+        """Create a Replay that starts at offset 0 or, if the log begins later, at a snapshot.
 
-        With `nearest` a checkpoint is preferred to offset 0. With `salvage` a log whose beginning is missing starts
-        with an empty image. Raises NotALogError, CorruptLogError, RecordError, OSError.
+        It uses the newest readable snapshot before `until` or `until_ms`. With `nearest`, a snapshot is preferred to
+        offset 0. With `salvage`, a log that lacks both its beginning and a snapshot starts with an empty image. Raises
+        NotALogError, CorruptLogError, RecordError, OSError.
         """
         is_whole = bool(log.segments) and log.start_offset == 0
         usable = log.starting_points(until) if nearest or not is_whole else []
@@ -533,7 +535,7 @@ def is_unfinished(path: Path, position: int, offset: int) -> bool:
 
 
 def time_text(time_ms: int) -> str:
-    """Return a time in ISO 8601, or the number if it is outside the calendar."""
+    """Format a timestamp as ISO 8601 in UTC, or as `<number> ms` if it is out of range for a date."""
     try:
         return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     except OverflowError:

@@ -21,9 +21,9 @@ _FIRST_FIELD: Final = 3
 
 
 def new_partitions(values: Sequence[bytes], topic: int, stop: int) -> range:
-    """Return the indexes, below `stop`, of the PartitionRecords that belong to the TopicRecord at the index `topic`.
+    """Return the indexes, below `stop`, of the PartitionRecords for the TopicRecord at `values[topic]`.
 
-    They follow the topic's configs. With ELR, Kafka writes a ClearElrRecord for the topic after min.insync.replicas.
+    Skips the ConfigRecords in between, and the ClearElrRecord that Kafka writes after min.insync.replicas if ELR is on.
     """
     first = topic + 1
     while first < stop and (values[first][KIND] == _CONFIG_KIND or _clears_elr_of(values[first], values[topic])):

@@ -103,7 +103,10 @@ class RecordedLog:
         return stats(self.reader, Window.of(self.reader, start, until))
 
     def compare(self, *others: RecordedLog) -> list[Copy]:
-        """Return the state of this copy of a log and of each other copy, as `pykraft log compare` does."""
+        """Compare this log with other nodes' copies of it, as `pykraft log compare` does.
+
+        Returns one result per copy, which says for example whether it is behind or has diverged.
+        """
         logs = [each.reader for each in (self, *others)]
         return compare(logs, [str(log.root) for log in logs])
 

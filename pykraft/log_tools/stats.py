@@ -36,10 +36,10 @@ _NO_OP, _TOPIC = (bytes([each.API_KEY]) for each in (NoOpRecord, TopicRecord))
 
 
 class Share(msgspec.Struct, omit_defaults=True):
-    """The records of one type, topic, broker or hour, or of the whole log; `by` says which.
+    """Record and byte counts for one record type, topic, broker or hour, or the whole log; `by` says which.
 
-    `bytes` includes each record's share of its batch header. A broker has `fenced`, the number of its fencings, and
-    `shutdowns`, the number of its controlled shutdowns.
+    `bytes` includes each record's share of its batch header. For a broker, `fenced` counts its fencings and `shutdowns`
+    its controlled shutdowns.
     """
 
     by: str
@@ -51,10 +51,10 @@ class Share(msgspec.Struct, omit_defaults=True):
 
 
 def stats(log: StoredLog, window: Window, progress: Progress | None = None) -> list[Share]:
-    """Count the records in a window: the total, then types, topics and brokers, the largest first, then the hours.
+    """Return record and byte counts for the part of the log in `window`. Raises LogError, OSError.
 
-    A log without segments counts as its newest snapshot, and an excerpt as the records that its text has.
-    Raises LogError, OSError.
+    The total comes first, then the counts by type, topic and broker (largest first), then those by hour. For a log
+    without segments, the newest snapshot is counted. For an incomplete text dump, only the records in the dump are.
     """
     counter, offset = _Counter(), -1
     if not log.segments:
@@ -141,7 +141,7 @@ class _Counter:
             self._stops[broker][1] += is_change and record.in_controlled_shutdown == 1
 
     def learn_names(self, values: Sequence[bytes]) -> None:
-        """Note the names of topics in records that are not counted."""
+        """Remember the topic name for each TopicRecord in `values`, without adding to the statistics."""
         for value in values:
             if value[KIND] == _TOPIC:
                 with suppress(ProtocolError):

@@ -1,4 +1,4 @@
-"""Lets the log commands read the records that Kafka's reader accepts although Kafka writes none like them."""
+"""Decodes irregular batches that Kafka would never write but can read, so that the log commands accept them too."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ TYPES_SHOWN_MAX: Final = 10
 
 
 class SkippedValue(bytes):
-    """A NoOpRecord that keeps the offset of a skipped record."""
+    """An encoded NoOpRecord that replaces a record of unknown type, so that later offsets stay the same."""
 
 
 SKIPPED: Final = SkippedValue(NO_OP_VALUE)

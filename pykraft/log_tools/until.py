@@ -113,7 +113,7 @@ def _batch_that_continues(source: StoredLog, offset: int) -> Batch | None:
 
 
 def warn_of_open_transaction(image: MetadataImage, offset: int) -> None:
-    """Warn if an offset belongs to the transaction that is open in an image."""
+    """Log a warning if `offset` is inside a metadata transaction that is still open in `image`."""
     if offset > image.last_stable_offset and image.in_transaction:
         log.warning(
             "offset %d is inside the transaction that begins at offset %d: its changes are not visible to brokers"

@@ -1,4 +1,4 @@
-"""Remembers since when each partition has been unhealthy, and which have lost messages."""
+"""Tracks when each unhealthy partition became unhealthy, and which leader elections may have lost messages."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ _NONE: Final = _Conditions()
 
 
 class PartitionTracker:
-    """Follows the changes of partitions. Memory depends on the cluster, not on the log."""
+    """Tracks partition health during a log replay. Memory use grows with the cluster's size, not the log's length."""
 
     def __init__(self, static_min_isr: int) -> None:
         self.min_isr = MinIsrSettings(static_min_isr)

@@ -56,7 +56,7 @@ class _Family(NamedTuple):
 
 
 def partition_problems(moment: Moment) -> Iterable[Problem]:
-    """Return the problems of the chosen topics' partitions."""
+    """Return the current problems and past outages of the partitions of the topics being diagnosed."""
     builder, tracker = _Builder(moment), moment.health.partitions
     for health in tracker.unhealthy(moment.image):
         if health.topic in moment.topics:
@@ -262,7 +262,10 @@ def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
 def _under_min_isr(
     missing: _Replicas, in_sync: int, setting: MinIsr, too_few: int | None, is_sure: bool
 ) -> Explanation:
-    """Explain an ISR below min.insync.replicas. `too_few` is the replication factor if even that is too low."""
+    """Explain an ISR below min.insync.replicas.
+
+    `too_few` is the replication factor if that is itself below min.insync.replicas, and otherwise None.
+    """
     needs = f"{MIN_ISR} is {'assumed to be ' if setting.is_assumed else ''}{setting.value}"
     cause = f"{needs} and {counted(in_sync, 'replica')} {'is' if in_sync == 1 else 'are'} in sync"
     predicate, repair = "{has} rejected writes with acks=all since {when}", _repairs(missing)

@@ -72,7 +72,10 @@ class Mark(NamedTuple):
     time_ms: int
 
     def text(self, now_ms: int, *, with_ms: bool = False) -> str:
-        """Return the time, with its day if that is not the day of `now_ms`."""
+        """Format the time, with its date if that differs from the date of `now_ms`.
+
+        Returns `offset N or earlier` if the time is unknown.
+        """
         if not self.time_ms:
             return f"offset {self.offset} or earlier"
         return clock(self.time_ms, with_day=self.time_ms // DAY_MS != now_ms // DAY_MS, with_ms=with_ms)
@@ -92,7 +95,10 @@ class Repeats(NamedTuple):
 
 
 def repeated(earlier: Repeats | None, mark: Mark, gap_ms: float = float("inf")) -> Repeats:
-    """Count one more event. After a pause of more than `gap_ms` the count begins again."""
+    """Return the series of events `earlier`, extended by an occurrence at `mark`.
+
+    Starts a new series if `earlier` is None or ended more than `gap_ms` before.
+    """
     if earlier is None or mark.time_ms - earlier.last.time_ms > gap_ms:
         return Repeats(mark, mark, 1)
     return Repeats(earlier.first, mark, earlier.times + 1)
@@ -192,7 +198,10 @@ class Problem(NamedTuple):
         return self._sentence(name, when, is_plural=True)
 
     def findings(self, now_ms: int) -> Iterator[Finding]:
-        """Yield a finding for each subject. Its text has whole seconds, since `timestamp_ms` has the exact time."""
+        """Yield one Finding for each affected partition, topic or node, or for the cluster.
+
+        The finding's text omits milliseconds, since its `timestamp_ms` has the exact time.
+        """
         kind, _, _, repair, assumed = self.explanation
         for affected in sorted(self.subjects, key=lambda subject: subject[1:]):
             yield Finding(

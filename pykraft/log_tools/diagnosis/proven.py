@@ -83,7 +83,7 @@ class _Facts:
     def __init__(self, *, is_exact: bool) -> None:
         self._is_exact, self._offset = is_exact, -1
         self._known_from = 0
-        """The offset after the last gap."""
+        """The first offset after the latest gap in the text dump. State from before it may be out of date."""
         self._names: dict[Uuid, str] = {}
         self._values = defaultdict[PartitionKey, dict[str, Any]](dict)
         self._min_isrs: dict[str, int] = {}

@@ -34,7 +34,10 @@ _START_VOTERS: Final = (
 
 
 class QuorumView(NamedTuple):
-    """What is known of the quorum at the `end` of a log: a node's files, or the leader's response to DescribeQuorum."""
+    """Quorum state from outside the log: a node's quorum-state and meta.properties, or a DescribeQuorum response.
+
+    `end` is the last record of the log.
+    """
 
     end: End = End(0, -1, 0)
     state: QuorumStateData | None = None
@@ -107,7 +110,7 @@ def known_voters(moment: Moment, view: QuorumView) -> set[int]:
 
 
 def former_controller_repair(image: MetadataImage) -> str:
-    """Return what to do about the registration of a controller that may have been removed."""
+    """Return advice for the operator on a controller that is still registered but may have been removed."""
     if image.metadata_version.is_controller_unregistration_supported:
         return "If it is gone for good, unregister it."
     return (

@@ -11,7 +11,7 @@ from pykraft.raft.voter_set import VoterSet
 STORM_ELECTIONS_MIN: Final = 10
 STORM_WINDOW_MS: Final = 30 * 60_000
 ROLLING_RESTARTS_MAX: Final = 3
-"""An election storm needs more elections than this many rolling restarts of the voters could cause."""
+"""The number of elections per voter that rolling restarts may explain. An election storm must have more."""
 
 
 class Storm(NamedTuple):

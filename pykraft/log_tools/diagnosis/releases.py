@@ -17,7 +17,7 @@ from pykraft.log_tools.diagnosis.quorum import former_controller_repair
 
 
 def release_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
-    """Yield the risks of the nodes' releases. `voters` is empty if they are not known."""
+    """Yield the risks of an unfinished upgrade, such as mixed Kafka releases. `voters` is empty if unknown."""
     image = moment.image
     if FEATURE_NAME not in image.features:
         return

@@ -36,10 +36,10 @@ _ORDER: Final = {kind: number for number, kind in enumerate(KINDS)}
 
 
 class Diagnosis(NamedTuple):
-    """The problems after the record at `offset`, the worst first, with risks and past faults at the end.
+    """The cluster's problems as of log offset `offset`, the worst first, followed by risks and past faults.
 
-    `assumed` names the settings that were assumed, `checked` what was examined, and `unchecked` what was not.
-    For an excerpt, `lacks` says what is missing, and `is_conclusive` whether the absence of a problem means anything.
+    `assumed` names the settings that were assumed, `checked` what was examined, and `unchecked` what was not. For an
+    incomplete text dump, `lacks` says what is missing, and `is_conclusive` is false if that could hide a problem.
     """
 
     offset: int

@@ -103,7 +103,7 @@ def _migration(image: MetadataImage) -> Explanation:
 
 
 def broker_risks(moment: Moment) -> Iterator[Problem]:
-    """Yield the risks of the chosen brokers."""
+    """Yield the risks of the brokers being diagnosed, such as a stuck shutdown or mismatched listeners."""
     problems: dict[Explanation, Problem] = {}
     running = [each for each in moment.image.brokers.values() if not each.fenced and each.listeners]
     endpoints = [each for broker in running for each in broker.listeners]
@@ -182,7 +182,7 @@ def _throttled_brokers(moment: Moment) -> list[Subject]:
 
 
 def topic_risks(moment: Moment) -> Iterator[Problem]:
-    """Yield the risks in the placement and the configs of the chosen topics."""
+    """Yield the risks in the replica placement and configs of the topics being diagnosed."""
     image, settings = moment.image, moment.health.partitions.min_isr
     racks = {key: each.rack for key, each in image.brokers.items() if each.rack}
     has_racks = len({*racks.values()}) > 1

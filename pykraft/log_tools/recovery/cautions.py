@@ -25,7 +25,7 @@ class Cautions(NamedTuple):
     The recovery backs up such messages as a precaution.
     """
     may_drop_markers: bool
-    """The cluster uses transactions, and a broker runs a release with KAFKA-20734."""
+    """Whether the cluster uses transactions and a broker's release can lose transaction markers (KAFKA-20734)."""
 
 
 def cautions(image: MetadataImage, disks: Sequence[Disk], plan: Plan) -> Cautions:

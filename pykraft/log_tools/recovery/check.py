@@ -84,7 +84,10 @@ class _Partition:
                 yield from self._unfit(follower, leader)
 
     def _unsaved(self, copy: Replica, leader: Replica | None) -> Iterator[str]:
-        """Report the messages of a copy that are neither on the new leader nor backed up (rule 1)."""
+        """Yield a violation for a replica's messages or damaged data that are neither on the new leader nor backed up.
+
+        Messages that deletion, retention or compaction has removed from the leader do not count.
+        """
         for segment in {*copy.segments}.difference(self._plan.copied.get(copy, ())):
             if segment.has_unread_bytes:
                 yield f"the damaged {copy.directory}/{segment.name} is not saved"
@@ -93,7 +96,11 @@ class _Partition:
                     yield f"offset {offset} of {copy.directory} is neither on the leader nor saved"
 
     def _unfit(self, follower: Replica, leader: Replica) -> Iterator[str]:
-        """Report how a follower could still differ from the leader when it becomes electable (rules 2 and 3)."""
+        """Yield the ways in which a follower could lack the leader's messages, or have extra ones, once it is
+        electable.
+
+        A follower in the ISR or ELR must match already. Any other follower must match after truncating and fetching.
+        """
         may_lead = follower.broker in self._electable
         can_truncate = follower.has_true_epochs and leader.has_true_epochs and not may_lead
         if follower.end_offset > leader.end_offset and not can_truncate:
@@ -115,7 +122,9 @@ class _Partition:
                     yield f"{follower.directory} could lead without offset {offset}"
 
     def _loaded_otherwise(self, copy: Replica) -> Iterator[str]:
-        """Report why Kafka might load a copy differently from how it was surveyed (rule 4)."""
+        """Yield a violation if the plan leaves a `-future` directory in place, or lets Kafka trust a damaged
+        segment.
+        """
         if copy.is_future and copy not in self._plan.renamed:
             yield f"{copy.directory} could replace its broker's replica"
         for segment in copy.loaded:

@@ -1,8 +1,9 @@
-"""Turns a plan into POSIX shell commands for each host; no IO.
+"""Turns a recovery plan into POSIX shell commands for each host; no IO.
 
-Saved files lie at the top of their log directory. That is on the same file system even if the directory is a mount
-point, and Kafka looks only at the directories there (LogManager.loadLogs). It does not start beside a directory of a
-foreign name, loads and may truncate `-stray` directories, removes `-delete` ones, and writes through hard links.
+Backups are plain files at the top of their log directory. That keeps them on the same file system even if the directory
+is a mount point, and Kafka ignores files there (LogManager.loadLogs). The alternatives are unsafe: Kafka refuses to
+start if a subdirectory has an unknown name, loads and may truncate `-stray` directories, removes `-delete` directories,
+and would modify a hard-linked backup.
 
 `orders-0/00000000000000000020.log` becomes `00000000000000000020.orders-0.saved-1a2b3c4d.log`, because
 kafka-dump-log.sh needs the offset at the start of the name and the suffix at its end.
@@ -68,7 +69,7 @@ _FUNCTIONS: Final = {
     ' chown -R "$4:$5" "$1"',
     "add_log": f'cp -R "$RECOVERED/{METADATA_DIRECTORY}" .; give {METADATA_DIRECTORY}',
 }
-"""The bodies of shell functions. Each uses only earlier ones."""
+"""The shell functions for recovery scripts, as name to body. A function may call only those listed before it."""
 
 
 class NewLog(NamedTuple):
@@ -81,7 +82,7 @@ class NewLog(NamedTuple):
 
 
 class DiskSpace(msgspec.Struct, frozen=True):
-    """The free space that a directory needs for copies, the new metadata log, and replicas that are fetched again."""
+    """The free space that a recovery needs in a directory for backups, the new metadata log and re-replication."""
 
     directory: str
     needed_bytes: int

@@ -230,10 +230,11 @@ def _cleaning_before(names: set[str]) -> int:
 
 
 def _renamed_before(directory: Path, replica: Replica) -> int:
-    """Return the end offset of the `.deleted` segments at the log's start, or 0 if the checkpoint is up to date.
+    """Return the end offset of the last `.deleted` segment before the replica's first live segment.
 
-    Kafka trims the leader-epoch-checkpoint in the background, so a crash can prevent that. But it renames deleted
-    segments at once, and keeps them for file.delete.delay.ms. Source: LocalLog.deleteSegmentFiles.
+    Returns 0 if there is none, or if leader-epoch-checkpoint already reflects the deletion. Kafka trims that file in
+    the background, so a crash can leave it stale. But it renames deleted segments at once, and keeps them for
+    file.delete.delay.ms. Source: LocalLog.deleteSegmentFiles.
     """
     if replica.trimmed_before == replica.start_offset:
         return 0

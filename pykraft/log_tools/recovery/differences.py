@@ -38,7 +38,7 @@ class Lack(Enum):
     HOLE = auto()
     """The replica has no messages at these offsets, but its log continues after them."""
     PERHAPS_COMPACTED = auto()
-    """A hole between two cleaned segments. The cleaner leaves such holes, and so does a lost file."""
+    """The messages fall in a gap between two compacted segments, which either compaction or a lost file can cause."""
 
 
 class MissingMessages(NamedTuple):

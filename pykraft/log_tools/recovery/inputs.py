@@ -25,7 +25,7 @@ from pykraft.protocol.uuids import Uuid
 
 
 class Inputs(msgspec.Struct):
-    """What is left of a cluster: copies of its log with their names, and the data directories of its nodes."""
+    """The inputs of a recovery: the surviving copies of the metadata log, their names, and the nodes' disks."""
 
     logs: list[StoredLog] = []
     names: list[str] = []
@@ -33,7 +33,7 @@ class Inputs(msgspec.Struct):
     """The data directories that are still to be surveyed, each with the name of the input that holds it."""
     surveyed: list[Disk] = []
     lost_brokers: Sequence[int] = ()
-    """The brokers that the user has declared to have no data beyond the inputs."""
+    """The brokers named with `--lost-broker`. Any of their data that is not among the inputs is treated as lost."""
 
     @classmethod
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:

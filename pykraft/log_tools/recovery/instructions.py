@@ -162,7 +162,7 @@ def saved(disks: Report) -> Iterator[str]:
 
 
 def steps(found: Recovery) -> Iterator[Instruction]:
-    """Yield the steps that start the cluster on the recovered directory."""
+    """Yield the operator's instructions for restarting the cluster with the recovered data directory."""
     yield Instruction(
         "Stop all controllers and brokers, and keep them stopped. If a node has run since you surveyed or copied its"
         " directories, do not go on: run `pykraft log survey` on it again, and repeat the recovery."

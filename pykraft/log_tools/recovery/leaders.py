@@ -145,7 +145,7 @@ def _within(ranges: Sequence[tuple[int, int]], places: Sequence[tuple[int, int]]
 
 
 def _outside(ranges: Iterable[tuple[int, int]], first: int, end: int) -> Iterator[tuple[int, int]]:
-    """Yield the parts of each range before `first` and from `end` on, which may be empty."""
+    """Yield two possibly empty ranges for each of `ranges`: its part before `first`, and its part from `end` on."""
     for own_first, own_end in ranges:
         yield own_first, min(own_end, first)
         yield max(own_first, end), own_end

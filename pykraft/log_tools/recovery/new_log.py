@@ -55,7 +55,7 @@ from pykraft.protocol.uuids import Uuid, random_uuid, uuid_to_text
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 
 EPOCH_STEP: Final = 1000
-"""Added to the highest epoch of the inputs, since the lost controllers may have had higher ones."""
+"""How far a recovery raises the quorum epoch above the highest one found; lost controllers may have been ahead."""
 _LEAVING_OUT: Final = f"on a broker, move {METADATA_DIRECTORY} out of the data directory, and survey or name that"
 
 
@@ -80,12 +80,13 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class Recovery(msgspec.Struct, frozen=True):
-    """A recovered directory. `last_offset` and `timestamp_ms` are those of the last record of `source`.
+    """The result of `log recover`: the new data directory, and the log copy `source` that it was built from.
 
-    `endpoint` is the voter's address in the log, or None for a static quorum. `open_transaction` is the offset at which
-    a transaction begins that the log does not end. `missing_brokers` are registered, and no copy is known to be theirs.
-    `combined_nodes` have both roles. `lacking_topics` are only in copies that have, or may have, diverged.
-    `saved_mark` is in the name of each file that the commands of `hosts` save.
+    `last_offset` and `timestamp_ms` belong to the last record of `source`. `endpoint` is the voter's address in the
+    log, or None for a static quorum. `open_transaction` is the start offset of a transaction that `source` left open.
+    `missing_brokers` are the registered brokers to which no input is known to belong. `combined_nodes` are both broker
+    and controller. `lacking_topics` exist only in log copies that have, or may have, diverged. `saved_mark` is the tag
+    in the names of the backup files that the commands in `hosts` create.
     """
 
     directory: str
@@ -255,7 +256,7 @@ def _new_epoch(logs: Sequence[StoredLog], copies: Sequence[Copy]) -> int:
 
 
 def _abort_transaction(image: MetadataImage, offset: int, epoch: int) -> list[bytes]:
-    """End an open transaction in the image, and return the record that does so, if there is one."""
+    """Abort the image's open transaction. Return a list with the encoded abort record, empty if none was open."""
     if image.transaction_start_offset is None:
         return []
     abort = AbortTransactionRecord(reason="the quorum was recovered")
@@ -264,7 +265,7 @@ def _abort_transaction(image: MetadataImage, offset: int, epoch: int) -> list[by
 
 
 def _lacking_topics(image: MetadataImage, copies: Sequence[Copy], images: Sequence[MetadataImage | None]) -> list[str]:
-    """Return the topics that are only in copies which have, or may have, diverged."""
+    """Return the names of topics that `image` lacks, but that a diverged or possibly diverged log copy has."""
     unsure = [each for each, copy in zip(images, copies, strict=True) if each and copy.state in ("diverged", "unknown")]
     return sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys())
 
@@ -287,7 +288,10 @@ def _deleted_topics(
     copies: Sequence[Copy],
     progress: Progress | None,
 ) -> set[Uuid]:
-    """Return the ids of the topics on the disks that a copy of the log has had, and that the image lacks."""
+    """Return the ids of deleted topics that still have replicas on the disks.
+
+    A topic counts as deleted if it is not in `image`, but appears in a copy of the log before any divergence.
+    """
     on_disks = {replica.topic_id for disk in disks for replica in disk.replicas if replica.topic_id}
     unknown = on_disks - image.topics_by_id.keys()
     found = set[Uuid]()

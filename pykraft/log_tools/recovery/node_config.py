@@ -51,7 +51,7 @@ def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[
 
 
 def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties], provided: Container[str]) -> str | None:
-    """Return why the file cannot be that of the surveyed directories, or None.
+    """Return why a properties file cannot belong to the node with the data directories `metas`, or None if it can.
 
     The `provided` keys get their values from a config provider. Raises ConfigError.
     """

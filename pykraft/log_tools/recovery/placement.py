@@ -18,10 +18,10 @@ from pykraft.log_tools.recovery.survey import Replica, Segment
 
 
 class Placement(NamedTuple):
-    """The copies of a partition after the recovery."""
+    """The recovery's decision for one partition: which replicas are kept, and which segments are backed up."""
 
     kept: dict[int, Replica]
-    """The copy that each broker loads."""
+    """By broker id, the replica directory that the broker will load after the recovery."""
     complete: set[int]
     """The brokers whose replica is as complete as the leader's, including the leader itself."""
     copied: dict[Replica, list[Segment]]

@@ -16,7 +16,7 @@ class Plan(msgspec.Struct):
     leaders: dict[tuple[Uuid, int], int] = {}
     """The chosen leader's broker id, by topic id and partition. Partitions without a surveyed copy are absent."""
     moved: set[Replica] = set()
-    """All files of these directories are moved to the top of their log directory, where Kafka ignores them."""
+    """The replicas to back up by moving all their files to the top of the log directory, where Kafka ignores them."""
     copied: dict[Replica, list[Segment]] = {}
     """The segments to back up by copying them to the top of their log directory."""
     reindexed: dict[Replica, list[Segment]] = {}

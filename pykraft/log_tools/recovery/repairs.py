@@ -271,7 +271,10 @@ class _Planner:
             self.report.deletions.append(Deletion(key.topic, key.partition, offset))
 
     def _without_replicas(self, key: Partition, state: PartitionRegistration) -> PartitionRegistration:
-        """Report a partition as lost and restart it empty, preferring a leader that was not declared lost."""
+        """Report a partition's data as lost, and return a state in which one broker leads the empty partition.
+
+        Prefers a broker that the user has not named with `--lost-broker`.
+        """
         self.report.lost_partitions.append(key)
         preferred = (*state.isr, *state.elr, *state.replicas)
         return _led_by(state, [next((broker for broker in preferred if broker not in self._lost), preferred[0])])

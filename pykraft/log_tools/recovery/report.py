@@ -47,10 +47,10 @@ class Deletion(Partition, frozen=True):
 
 
 class SavedReplica(Partition, frozen=True):
-    """A copy that is moved away whole, or of which `segments` are copied.
+    """A replica that the recovery backs up, by moving all its files aside or by copying `segments`.
 
-    `offsets` has the first and last offset of each range that the leader lacks. It is empty if the copy is saved only
-    as a precaution.
+    `offsets` has the first and last offset of each range that the new leader lacks. It is empty if the backup is only a
+    precaution.
     """
 
     broker: int
@@ -62,7 +62,10 @@ class SavedReplica(Partition, frozen=True):
 
 
 class RenamedReplica(Partition, frozen=True):
-    """A future or stray copy that becomes its broker's replica. `offsets` has pairs of first and last offset."""
+    """A `-future` or `-stray` directory that the recovery renames to be its broker's regular replica.
+
+    `offsets` has (first, last) offset ranges.
+    """
 
     broker: int
     directory: str

@@ -52,7 +52,10 @@ class Retentions(NamedTuple):
     Of the three estimates, only this one can justify not backing up messages that a replica lacks.
     """
     likely: Retention
-    """The retention if an unverified properties file is trusted too. It decides whether a replica is kept."""
+    """The retention settings, assuming that the node's properties file is correct even if unverified.
+
+    This estimate decides whether a replica is kept.
+    """
     possible: Retention
     """The retention if Kafka's defaults are assumed for a missing properties file. Used only to choose the leader."""
 

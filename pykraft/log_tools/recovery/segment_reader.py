@@ -23,7 +23,7 @@ from pykraft.log_tools.recovery.survey import Run, Segment
 
 CHUNK_BYTES: Final = 1 << 20
 _HEAD: Final = struct.Struct(">qiIb")
-"""The offset, the length, the CRC of a message from before Kafka 0.11, and the magic."""
+"""The leading fields of a batch: offset, length, CRC (only in formats before Kafka 0.11) and magic byte."""
 _OLD_MESSAGE_BYTES_MIN: Final = 26
 _INDEX_ENTRY: Final = struct.Struct(">II")
 _TIME_INDEX_ENTRY: Final = struct.Struct(">qI")
@@ -167,7 +167,7 @@ class _Reader:
 
 
 def _last_indexed_timestamp_ms(time_index: Path) -> int:
-    """Return the largest timestamp of a closed segment, or 0 if its time index does not tell it."""
+    """Return a closed segment's largest timestamp from its time index; 0 if that is missing, empty or truncated."""
     size = time_index.stat().st_size if time_index.exists() else 0
     if not size or size % _TIME_INDEX_ENTRY.size:
         return 0

@@ -32,7 +32,7 @@ Id = Annotated[Uuid, msgspec.Meta(min_length=16, max_length=16)]
 
 
 class Run(NamedTuple):
-    """The messages of one leader epoch from offset `first` to before `end`. Compaction may have removed inner ones."""
+    """An offset range [first, end) of messages with the same leader epoch. Compaction may have left gaps in it."""
 
     first: int
     end: int
@@ -40,7 +40,10 @@ class Run(NamedTuple):
 
 
 class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A segment file. `runs` has its batches up to the first invalid one. A timestamp is None if it is not known."""
+    """A summary of a segment file. A timestamp is None if it is not known.
+
+    `runs` has the offset ranges and leader epochs of its batches, up to the first invalid batch.
+    """
 
     name: FileName
     base_offset: int
@@ -49,7 +52,7 @@ class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
     first_timestamp_ms: int | None = None
     max_timestamp_ms: int | None = None
     has_unread_bytes: bool = False
-    """Bytes other than zeros follow the valid batches. They may hold further messages, and Kafka cuts them off."""
+    """Whether non-zero bytes follow the valid batches. They may hold more messages, but Kafka truncates them."""
     has_wrong_index: bool = False
     """Whether the segment is damaged but has an index, so that Kafka would load it without validation.
 
@@ -94,14 +97,14 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     is_damaged: bool
     """Whether a segment is torn, or an index is wrong or has no segment. An ordinary crash can cause this too."""
     renamed_before: int = 0
-    """The end of the `.deleted` segments at the log's start, if the leader-epoch-checkpoint does not show it yet."""
+    """The end offset of the `.deleted` segments at the log's start if leader-epoch-checkpoint lags behind, else 0."""
     removed_segments: tuple[int, ...] | None = None
     """The base offsets of index files whose segment is missing and was not renamed by Kafka.
 
     None in older survey files, which also lack the fields below, `Segment.is_torn` and `Segment.is_cut`.
     """
     lacks_epoch_file: bool = False
-    """The batches have leader epochs, and there is no leader-epoch-checkpoint. Kafka never removes that file."""
+    """Whether leader-epoch-checkpoint is missing although the batches have epochs. Kafka never removes that file."""
     cleaning_before: int = 0
     """The offset that the log cleaner has reached, judging by its temporary files; its checkpoint lags behind."""
 
@@ -170,8 +173,9 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
 
     @property
     def has_checkpointed_start(self) -> bool:
-        """Whether leader-epoch-checkpoint begins at the replica's start offset, as after retention
-        but not after `rm`.
+        """Whether the first entry of leader-epoch-checkpoint is at the replica's start offset.
+
+        This holds after Kafka has deleted old segments, but not after someone has removed them by hand.
         """
         return bool(self.checkpointed_epochs) and self.checkpointed_epochs[0][1] == self.start_offset
 
@@ -243,7 +247,7 @@ def ends_checksum(replicas: Iterable[Replica]) -> int:
 
 
 class ConfigFile(StrEnum):
-    """How far the properties file of a survey is trusted."""
+    """How certain it is that the properties file given to `log survey` has the surveyed node's settings."""
 
     OWN = "own"
     """The properties file names the surveyed directories, and nothing in it contradicts them."""
@@ -286,5 +290,8 @@ class Disk(msgspec.Struct, frozen=True):
 
     @property
     def shows_replicas(self) -> bool:
-        """Whether the input includes the disk's partitions. False for a copy that was made without them."""
+        """Whether the disk has replicas with segments, or is known to have no partitions.
+
+        False if the data directory was copied without its partition data.
+        """
         return self.checkpointed_partitions == 0 or any(replica.segments for replica in self.replicas)

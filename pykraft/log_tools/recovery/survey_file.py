@@ -39,7 +39,7 @@ FORMAT_VERSION: Final = 1
 
 
 class Survey(msgspec.Struct, frozen=True):
-    """The disks of one node. `files` has the size of each further member of the archive."""
+    """The JSON part of a `log survey` archive: one node's disks, and the sizes of the archive's other `files`."""
 
     format: int
     disks: list[Disk]
@@ -51,7 +51,10 @@ class _Versioned(msgspec.Struct):
 
 
 def write_survey(paths: Sequence[Path], target: Path, config: Path | None, progress: Progress | None) -> Survey:
-    """Survey one stopped node, whose properties are in `config`, into a new file. Raises PykraftError, OSError."""
+    """Scan a stopped node's data directories, and write the summary and its metadata log to the new file `target`.
+
+    `config` is the node's properties file, if available. Raises PykraftError, OSError.
+    """
     if os.path.lexists(target):
         raise RecoveryError(f"{target} exists: name a new file")
     metas = _directories_of_one_node(paths, target)
@@ -150,7 +153,7 @@ def read_survey(directory: Path) -> Survey | None:
 
 
 def surveys_below(top: Path) -> Iterator[Path]:
-    """Yield the survey files in or below a directory. A data directory has none."""
+    """Yield the `log survey` files in or below `top`, without searching Kafka's data directories."""
     for directory, names in searched_directories(top):
         if META_PROPERTIES in names:
             continue

@@ -130,9 +130,10 @@ class Conversion:
     def _placed(
         self, snapshots: Sequence[TextSnapshot], records: Sequence[TextRecord]
     ) -> Iterator[tuple[OffsetAndEpoch, list[TextRecord]]]:
-        """Yield (end, records) for each usable snapshot.
+        """Yield (end offset and epoch, records) for the snapshots to keep from a text dump.
 
-        The bootstrap snapshot is used only if there are no records.
+        The bootstrap snapshot is kept only if there are no log `records`. Incomplete snapshots are dropped if there is
+        a complete one, or if `records` start at offset 0.
         """
         found: dict[OffsetAndEpoch, list[TextRecord]] = {}
         for snapshot in snapshots:
@@ -143,7 +144,9 @@ class Conversion:
         yield from (complete if complete or (records and not records[0].offset) else found).items()
 
     def _check(self, start: int, records: Sequence[TextRecord], base: Sequence[TextRecord], parser: Parser) -> bool:
-        """Add the text's gaps and defects to `lacks`. Return True if it is complete from offset `start` on."""
+        """Describe the text dump's gaps and defects in `self.lacks`. Return whether it is complete from offset
+        `start`.
+        """
         if records and records[-1].offset - start > RECORDS_MAX:
             raise self._too_large()
         if parser.damaged_batches:

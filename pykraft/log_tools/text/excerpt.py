@@ -80,7 +80,7 @@ class Excerpt:
 
     @property
     def open_transaction(self) -> int | None:
-        """The first offset of a transaction that the records so far do not end."""
+        """The start offset of the metadata transaction that is open after the records so far, or None."""
         return self._image.transaction_start_offset
 
     def repaired(self, record: TextRecord) -> TextRecord:
@@ -209,7 +209,7 @@ def _stops(message: Any) -> bool:
 
 
 def fields_set_by(change: PartitionChangeRecord | PartitionRecord) -> dict[str, Any]:
-    """Return the values that a record sets, by the names that a PartitionRecord has for them."""
+    """Return the leader, ISR, replica lists and recovery state that a record sets, by PartitionRecord field name."""
     lists = {name: getattr(change, name) for name in ("isr", "replicas", "adding_replicas", "removing_replicas")}
     leader = {} if change.leader == NO_LEADER_CHANGE else {"leader": change.leader}
     recovering = {"leader_recovery_state": change.leader_recovery_state} if change.leader_recovery_state >= 0 else {}

@@ -60,9 +60,9 @@ _BAD_JSON: Final = (ValueError, TypeError, KeyError, RecursionError, ProtocolErr
 
 
 class TextRecord(NamedTuple):
-    """A record of the text. `value` is None if it cannot be read, and `control_type` is None for a metadata record.
+    """A record parsed from a text dump. Records from the same batch have the same `batch` number.
 
-    The records of one batch have the same `batch`.
+    `value` is None if it cannot be read, and `control_type` is None for a metadata record.
     """
 
     offset: int
@@ -180,7 +180,11 @@ class Parser:
         return not is_comparable or batch.has_size_of(known)
 
     def _note_missing(self, batch: _Batch, known: Mapping[int, bytes | None]) -> None:
-        """Use a batch's header to classify its missing records as NoOpRecords and control records, or real changes."""
+        """Infer from a batch's header whether the records that the dump omits could have changed the metadata.
+
+        Omitted NoOpRecords and control records go into `idle_offsets`. Otherwise, if the batch's size is known, its
+        first missing offset goes into `busy_offsets`.
+        """
         offsets = range(batch.first, batch.last + 1)
         if not (missing := len(offsets) - len(known)):
             return
@@ -283,7 +287,10 @@ def _unwrapped(parts: list[str]) -> str:
 
 
 def _content(text: str) -> tuple[int | None, bytes | None]:
-    """Return the control type and the value of the record in an entry."""
+    """Parse one record's text from a dump into (control record type, encoded value).
+
+    The type is None for a metadata record, and the value is None if it cannot be read.
+    """
     found = _CONTENT.search(text)
     if found is None:
         return None, None

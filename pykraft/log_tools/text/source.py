@@ -1,4 +1,4 @@
-"""Recognises the text of a dump, and converts each such file once."""
+"""Recognises text dumps of a metadata log, converts them to binary logs, and caches the results."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ def _converted(path: Path, shown: Path, _identity: tuple[int, ...]) -> Path:
 
 
 def is_from_text(root: Path) -> bool:
-    """Return whether the log at `root` was made from a text."""
+    """Return whether the log at `root` was converted from a text dump."""
     return root in _conversions
 
 
 def require_binary(root: Path, needed_by: str) -> None:
-    """Raise NotALogError if the log at `root` was made from a text, which lacks CRCs and may lack records."""
+    """Raise NotALogError if the log at `root` was converted from a text dump, which has no CRCs and may have gaps."""
     if is_from_text(root):
         raise NotALogError(
             f"{root.name} is the text of a log, and for {needed_by} the binary file is needed: name the data directory"
