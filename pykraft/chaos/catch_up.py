@@ -46,7 +46,10 @@ class Phase(Enum):
     CONSUMERS = auto()
     """Consumers have to fetch and commit all records that the partitions held when this phase began."""
     DECIDED = auto()
-    """Each client has caught up, has stalled, or has run out of time. New output or input leads back to CONSUMERS."""
+    """The wait is over: each client has caught up, stalled or run out of time.
+
+    New output or extra input resets the phase to CONSUMERS.
+    """
 
 
 class Conclusion(NamedTuple):
@@ -79,7 +82,7 @@ class CatchUp:
         self.phase = Phase.PRODUCERS
         self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
-        """The time at which the phase PRODUCERS ended. `_wanted` has the partitions' offsets at that time."""
+        """When the wait for producers ended. `_wanted` has the offsets at that time, which consumers must reach."""
         self._failed_producers: list[Evidence] = []
         self._never_fetched: list[Evidence] = []
         self._left_open: list[Evidence] = []
@@ -122,7 +125,9 @@ class CatchUp:
 
     @property
     def _tested_service(self) -> Service | None:
-        """The application under test if `offer_further_input` has extended the wait, or else None."""
+        """The application's progress tracker (`Service`) once `offer_further_input` has extended the wait, else
+        None.
+        """
         return self._service if self._further_input_s > -math.inf else None
 
     def advance(
@@ -272,7 +277,11 @@ class CatchUp:
         return (self._habits(group) or stalls) if stalls else stalls
 
     def _habits(self, group: GroupCommits | None) -> list[Doubt]:
-        """Return a Doubt if the application stores results or commits so rarely that its silence proves no stall."""
+        """Return a `Doubt` (an inconclusive stall check) in a list if long silences are normal for the application.
+
+        They are if it stores results only at shutdown, or if `group` has paused beyond the stall timeout without a
+        fault. Otherwise the list is empty.
+        """
         service = self._service
         if service is None:
             return []
@@ -301,9 +310,10 @@ class CatchUp:
         return self._conclusion
 
     def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
-        """Yield Evidence for stalled clients and open transactions, and a Doubt for each inconclusive case.
+        """Yield `Evidence` for stalled clients and open transactions, and a `Doubt` for inconclusive cases.
 
-        With one group and a complete output, missing commits count as a stall only if a commit has failed.
+        If all input has reached the output and there is a single group or standalone consumer, missing commits and
+        inconclusive cases are reported only if a commit has failed.
         """
         commits, uncommitting = self._ledger.consumers.commits, self._ledger.consumers.without_commits()
         if is_output_complete and self._has_one_consumer:

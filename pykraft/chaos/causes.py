@@ -29,7 +29,10 @@ _CONSUMER_APIS: Final = frozenset(
     }
 )
 _ELSEWHERE_S: Final = 5.0
-"""When ranking faults as causes, the seconds added to the time distance of a fault at a different broker or API."""
+"""The penalty in seconds for a fault that hit a different broker or API than the observed problem did.
+
+It is added to the time between fault and problem. The fault with the lowest total is reported as the cause.
+"""
 _AFTERMATH_S: Final = 10.0
 """How long after its end a fault can still be blamed for a failed Produce request, a rebalance or a crash."""
 
@@ -64,9 +67,10 @@ class Cause:
 
 
 def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
-    """Return the fault that is closest in time and can explain the evidence, or None.
+    """Return the injected fault that most likely caused the problem in `evidence`, or None.
 
-    Only lost records can be blamed on a fault that began later.
+    Prefers faults that are close in time and hit the same broker or API. Only lost records can be blamed on a fault
+    that began later. A crash is attributed only if there is a single candidate.
     """
     if evidence.kind == "crashed":
         return _only_fault_at(evidence.from_s, faults)
@@ -94,9 +98,9 @@ def faults_before(time_s: float, faults: Sequence[Cause]) -> list[Cause]:
 
 
 def _only_fault_at(time_s: float, faults: Sequence[Cause]) -> Cause | None:
-    """Return the fault that was active at `time_s`, or None if there were several.
+    """Return the only fault that was active at `time_s`, or None if there is not exactly one candidate.
 
-    If none was active, the faults that ended shortly before are considered instead.
+    If none was active, the candidates are the faults that ended shortly before.
     """
     candidates = _in_effect(time_s, faults, 0) or _in_effect(time_s, faults, _AFTERMATH_S)
     return candidates[0] if len(candidates) == 1 else None

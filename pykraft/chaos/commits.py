@@ -18,14 +18,14 @@ from pykraft.image.model import TopicPartition
 STEPS_KEPT_MAX: Final = 64
 TIMES_KEPT_MAX: Final = 100_000
 STEPS_BEHIND_MAX: Final = 2
-"""The tolerated lag of a consumer group, as a multiple of its usual records per commit. One commit may fail."""
+"""A group's tolerated lag, as a multiple of its usual records per commit. It allows for one failed commit."""
 _ADVICE: Final = "keep polling and committing after errors, and end the process when its consumer thread dies"
 _OWN_PARTITIONS: Final = "commit only the offsets of partitions that the consumer still owns"
 
 
 @dataclass(slots=True)
 class _Committed:
-    """A group's offset in one partition, and the sizes of its latest advances."""
+    """A group's committed offset in one partition. `steps` has the amounts by which recent commits raised it."""
 
     topic: str
     offset: int
@@ -48,7 +48,10 @@ class Lag(NamedTuple):
 
 
 class GroupCommits:
-    """The commits of one group. `failed_s` is the time of the first failed commit since the last advance."""
+    """Tracks the offset commits of one consumer group.
+
+    `failed_s` is the time of the first failed commit since a committed offset last increased.
+    """
 
     def __init__(self, name: str, client: str, now_s: float) -> None:
         self.name, self.client = name, client

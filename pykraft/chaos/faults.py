@@ -61,9 +61,10 @@ Configs: TypeAlias = Annotated[dict[str, str | int | float | bool] | None, _abou
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A fault with its options. `sentence` says what happens, with `{subject}` for the brokers or partitions hit.
+    """The base class of injectable faults. A subclass's fields are the fault's options.
 
-    `harms` are what the fault can do to clients.
+    `sentence` is the template of its description, with `{subject}` for the affected brokers or partitions. `harms` are
+    its possible effects on clients.
     """
 
     name: ClassVar[str]
@@ -85,7 +86,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Lasting(Fault, frozen=True, kw_only=True):
-    """A fault that lasts until it is ended."""
+    """The base of faults that stay active for `for_s` seconds, or until they are explicitly ended."""
 
     for_s: ForSeconds = None
 
@@ -176,7 +177,7 @@ def _changes(fault: Comeback | RollingRestart, *more: str) -> str:
 
 
 def _cut_links(aimed: Sequence[int], others: Sequence[int]) -> Impaired:
-    """Return the impairments with which the `aimed` brokers and the `others` cannot reach each other."""
+    """Return (broker id, impairment) pairs that block traffic both ways between the brokers `aimed` and `others`."""
     links = [link for one in aimed for other in others if one != other for link in ((one, other), (other, one))]
     return [(near, Impairment(Conditions(unreachable=frozenset({far})))) for near, far in links]
 
@@ -465,7 +466,7 @@ class ElectLeaders(Fault, frozen=True, kw_only=True):
 
 
 class OfReplicas(Fault, frozen=True, kw_only=True):
-    """A fault of some replicas of one broker."""
+    """The base of faults that affect one broker's replicas of the given partitions."""
 
     broker: Annotated[Number, _about("the broker id")]
     partitions: Partitions

@@ -54,11 +54,11 @@ class Ledger:
         self.transactions = Transactions()
         self.writes: dict[TopicPartition, PartitionWrites] = {}
         self.bounds: dict[TopicPartition, Bounds] = {}
-        """The last known offsets of each partition that clients have used."""
+        """The last known log start, high watermark and last stable offset of each partition that clients have used."""
         self.contents: dict[TopicPartition, Contents] = {}
         """The committed and aborted offsets of each used partition at the end of the run."""
         self.shrunk_topics: set[str] = set()
-        """The topics from which a deletion or compaction has removed records of the run."""
+        """The topics in which records written during the chaos run were deleted or compacted away."""
         self.attempts = 0
         self.first_use_s: float | None = None
         self.acknowledged = Counter[int]()
@@ -79,7 +79,7 @@ class Ledger:
         return bool(self.absences) and self.absences[-1][1] == math.inf
 
     def on_input_committed(self, key: TopicPartition, offset: int, now_s: float) -> None:
-        """Note an accepted commit in a partition of the input."""
+        """Record the time of an accepted offset commit for an input partition, if the offset is the highest so far."""
         commits = self._input_commits[key]
         if not commits or offset > commits[-1][0]:
             commits.append((offset, now_s))
@@ -122,7 +122,9 @@ class Ledger:
         return self.bounds.get(key) or Bounds(key.topic_id, 0, 0, 0)
 
     def read_bounds(self, topic_ids: dict[str, bytes]) -> dict[PartitionName, Bounds]:
-        """Return the offsets of the existing partitions that consumers have fetched."""
+        """Return the log start, high watermark and last stable offset of each existing partition that consumers
+        read.
+        """
         return {
             (topic, partition): self.bounds_of(TopicPartition(topic_ids[topic], partition))
             for topic, partition in self.consumers.partitions
@@ -165,11 +167,16 @@ class Ledger:
         return self.of_records(self.consumers.skipped({key: bounds.end for key, bounds in self.bounds.items()}))
 
     def left_open(self, since_s: float) -> list[Evidence]:
-        """Return the transactions from before `since_s` that their producers have not ended."""
+        """Return evidence of transactions that began before `since_s` and that their producers have left open.
+
+        A transaction that may have ended unobserved counts only if it still blocks read_committed consumers.
+        """
         return list(self.transactions.left_open(since_s, lambda key: self.bounds_of(key).stable))
 
     def has_orphans(self) -> bool:
-        """Return whether a transaction from before a restart still holds back consumers."""
+        """Return whether a transaction left open by a stopped application instance still blocks the last stable
+        offset.
+        """
         return self.transactions.has_orphans(lambda key: self.bounds_of(key).stable)
 
     def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:

@@ -19,13 +19,16 @@ class _Marker(NamedTuple):
 
 
 class Markers:
-    """The markers of one partition, by producer id. A record belongs to the transaction that the next marker ends."""
+    """The transaction markers of one partition, by producer id.
+
+    A record is committed or aborted by its producer's next marker.
+    """
 
     def __init__(self) -> None:
         self._markers = defaultdict[int, list[_Marker]](list)
 
     def add(self, header: BatchHeader, batch: bytes) -> None:
-        """Note a control batch. Compaction may have left it empty."""
+        """Store the transaction marker in a control batch, unless compaction has removed it."""
         if (marker := read_marker(batch)) is not None:
             found = _Marker(header.base_offset, header.max_timestamp_ms, marker.is_commit)
             self._markers[header.producer_id].append(found)

@@ -121,7 +121,7 @@ class Producers:
         return {key for key in self._producers if isinstance(key, str)}
 
     def on_restart(self, open_peers: Container[str]) -> None:
-        """Forget the producers of an instance that has been ended: those whose last connection is no longer open."""
+        """After an application restart, forget the producers whose last connection is not in `open_peers`."""
         self._producers = {key: producer for key, producer in self._producers.items() if producer.peer in open_peers}
 
     def _producer(self, request: Attempt | ProducerRequest, producer_id: int, peer: str) -> _Producer:
@@ -184,10 +184,11 @@ class Producers:
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
 
     def possible_drops(self) -> Iterator[Doubt]:
-        """Yield a Doubt for each producer that may have dropped records before any broker received them.
+        """Yield a `Doubt` (an inconclusive check) for each sign that a producer dropped records that no broker
+        received.
 
-        There are two signs: a producer that writes steadily has paused for longer than any of its records was queued,
-        or a request may have been sent on a connection that the broker had closed.
+        One sign is an unusual pause in its writes that is too long to be explained by queueing. The other is a
+        reconnect by a non-idempotent producer that has had no failed Produce request to show whether it retries.
         """
         for producer in self._producers.values():
             if producer.has_reconnected and not producer.has_failed:

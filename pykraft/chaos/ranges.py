@@ -41,5 +41,8 @@ class Ranges:
 
 
 def _if_in_gap(offset: int, bounds_before: int) -> list[int]:
-    """Return the offset as a new bound if it lies outside all ranges, that is, after an even number of bounds."""
+    """Return `[offset]` if the offset lies outside all ranges, or else an empty list.
+
+    It lies outside if `bounds_before`, the number of range starts and ends before it, is even.
+    """
     return [offset] if bounds_before % 2 == 0 else []

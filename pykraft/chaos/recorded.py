@@ -28,7 +28,7 @@ from pykraft.log_tools.reader import Progress, StoredLog
 GAP_S: Final = 10.0
 """The default limit to which a quiet period between two recorded events is shortened."""
 CATCH_UP_MS: Final = 5_000
-"""A replica that was able to catch up, but took longer than this to join its ISR, is held back by a step."""
+"""How long a replica that can fetch may take to rejoin the ISR. A longer lag is reproduced with `hold_replicas`."""
 TOGETHER_MS: Final = 1_000
 """Partition changes up to this long before a broker's fencing record count as effects of that fencing."""
 _SETTLE_S: Final = {"start": 2.5, "shut_down": 2.0, "add_broker": 2.0, "fail_log_dir": 2.0}
@@ -214,7 +214,7 @@ class _Incident:
             lag.enabled_ms = None
 
     def _explain_lags(self, key: int) -> None:
-        """Attribute a broker's recent ISR departures to its failure, so that they need no steps of their own."""
+        """Attribute broker `key`'s recent removals from ISRs to its failure, not to separate replication faults."""
         for lag in self._brokers[key].lags.values():
             if lag.has_dropped_out and self._time_ms - lag.time_ms <= TOGETHER_MS:
                 lag.position, lag.enabled_ms, lag.has_dropped_out, lag.is_slow = (
@@ -279,7 +279,9 @@ class _Incident:
                     self._add("release_replicas", broker=key, partitions={name[0]: [name[1]]})
 
     def _hold(self, key: int, name: tuple[str, int], lag: _Lag) -> bool:
-        """Add a `hold_replicas` event if the replica's lag needs one, and return whether the replica is held back."""
+        """Return whether reproducing a replica's lag needs a `hold_replicas` fault, and add it unless already
+        active.
+        """
         is_needed = (lag.is_slow or lag.has_dropped_out) and self._brokers[key].is_known
         if is_needed and not lag.is_held:
             options = {"broker": key, "partitions": {name[0]: [name[1]]}}
@@ -314,7 +316,7 @@ def _merged(events: list[_Event]) -> list[_Event]:
 
 
 def _place(events: list[_Event], session_s: float, gap_s: float) -> float:
-    """Give each event its time in the schedule, and return the schedule's duration."""
+    """Set each event's start time `at_s` in the fault schedule, and return the schedule's duration in seconds."""
     at_s, before = 1.0, None
     for event in events:
         if before is not None:

@@ -171,7 +171,10 @@ class Recorder:
         return None if topic is None or topic.name in INTERNAL_TOPICS else (topic.name, topic.id)
 
     def bounds(self, key: TopicPartition) -> Bounds:
-        """Return a partition's offsets; while it has no leader, the last known ones."""
+        """Return a partition's log start offset, high watermark and last stable offset.
+
+        Without a leader, returns the last known values, or zeros if there are none.
+        """
         if (leader := self._leader_of(key)) is not None:
             log = leader.log
             self.ledger.bounds[key] = Bounds(key.topic_id, log.start_offset, log.high_watermark, log.last_stable_offset)
@@ -386,8 +389,10 @@ class Recorder:
     def _accepted(
         self, exchange: Exchange, client: str, request: Any, response: Any
     ) -> Iterator[tuple[str, TopicPartition, int]]:
-        """Yield the topic, partition and offset of each success in an OffsetCommit or TxnOffsetCommit, and note the
-        failures."""
+        """Yield (topic, partition, offset) for the offsets that an OffsetCommit or TxnOffsetCommit has stored.
+
+        The others are recorded as failed commits. Negative offsets and unknown or internal topics are ignored.
+        """
         topics = () if response is None else response.topics
         done = {
             (t.name, t.topic_id, partition.partition_index)

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from typing import Final
 
 AFTERMATH_S: Final = 10.0
-"""For this long after a redelivery, an output record that carries no input record's id may be a result of it."""
+"""How long after input is redelivered any output record without an input id may be put down to reprocessing."""
 
 
 class Redeliveries:

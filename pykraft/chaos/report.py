@@ -161,7 +161,10 @@ def check_rows(report: ChaosReport) -> list[tuple[str, str]]:
 
 
 def blind_spots(report: ChaosReport) -> list[str]:
-    """Return the report's note on undetectable losses, or nothing if the run compared an input with an output."""
+    """Return a list with a note about the losses that a chaos run cannot detect without comparing input and output.
+
+    The list is empty if the run made that comparison, has no checks, or saw no client traffic.
+    """
     return [_UNSEEN] if report.checks and report.was_used and report.figures.inputs_found is None else []
 
 

@@ -65,7 +65,7 @@ class Schedule(NamedTuple):
 
     @property
     def moves_ports(self) -> bool:
-        """Whether brokers come back on other ports, so that clients need a bootstrap address that stays."""
+        """Whether any fault restarts a broker on another port, so that clients need a stable bootstrap address."""
         return any(getattr(each, "port", None) is not None for each in self.faults)
 
     def lasting(self, duration_s: float) -> Schedule:

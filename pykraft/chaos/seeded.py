@@ -100,10 +100,10 @@ def _track(
     lasts_s: tuple[float, float],
     pause_s: tuple[float, float],
 ) -> Iterator[Step]:
-    """Yield a random sequence of non-overlapping faults.
+    """Yield a random sequence of schedule steps whose faults do not overlap.
 
-    Each factory in `draws` is used once before any is repeated. The alternatives in `with_transactions` are used in
-    order.
+    Each fault factory in `draws` is used once before any is repeated. The factories in `with_transactions` take turns
+    to supply each step's alternative fault for transactional applications.
     """
     at_s, deck, others = random.uniform(0.5, min(2.0, duration_s / 2)), list[_Draw](), cycle(with_transactions)
     while at_s < duration_s - 0.5:

@@ -126,10 +126,11 @@ class Service:
                 yield Doubt(("stalled",), reason)
 
     def had_further_work(self, failure: Evidence, since_s: float) -> bool:
-        """Return whether a failed producer had something to write after extra input began at `since_s`.
+        """Return whether a failed producer should have had more to write after extra input began at `since_s`.
 
-        This is assumed if it tried to write. It is also assumed if there are more extra input records than ever arrived
-        between two earlier writes to the producer's topic.
+        True if a write to its topic has failed since then. Otherwise, if no write has ever succeeded, true unless
+        `failure` is about a Produce request. In all other cases, true if there are more extra input records than ever
+        arrived between two writes to the topic.
         """
         partitions = (writes for writes in self._ledger.writes.values() if failure.topic in (None, writes.topic))
         attempts = [attempt for writes in partitions for attempt in writes.attempts]

@@ -34,14 +34,17 @@ class Moment(Enum):
 
 
 class SignalTrigger(NamedTuple):
-    """When to signal the application: once `moments` have occurred in order. `held` requests never reach the broker."""
+    """The sequence of events (`moments`), such as a write and a commit, after which the application gets a signal.
+
+    `held` is the kind of request to withhold from the broker, if any.
+    """
 
     moments: tuple[Moment, ...]
     held: Moment | None = None
 
     @property
     def needs_coordinator(self) -> bool:
-        """Whether the signal can expose a bug in the application only if the preceding offset commit succeeds."""
+        """Whether this trigger needs a working group coordinator, because an offset commit must succeed first."""
         return self.held is Moment.WRITING or self.moments == (Moment.COMMITTING,)
 
 
@@ -53,7 +56,7 @@ class Behaviour:
     """Whether the application has a single instance, so that every request is from the process that is signalled."""
     is_exactly_once: bool
     turn: int
-    """A number that varies the moment of the signal between runs."""
+    """A number that differs between runs, so that they signal the application at different points in its work."""
     kills: int = 0
     consumes: bool = False
     writes_output: bool = False
@@ -79,10 +82,10 @@ class Behaviour:
 
 
 class Trap:
-    """Watches the application's requests and calls `fire` once, at the best moment to send the application a signal.
+    """Watches the application's requests, and calls `fire` once to signal it when that is most likely to expose a bug.
 
-    If that moment does not come in time, `fire` is called at the next activity. If the deadline `in_fault_s` is given,
-    `fire` is called at the first activity or at the deadline, whichever comes first.
+    If that moment does not come in time, the next fetch, completed write or commit triggers `fire`. With the deadline
+    `in_fault_s`, the first such request or the deadline triggers it, whichever comes first.
     """
 
     def __init__(
@@ -101,11 +104,14 @@ class Trap:
 
     @property
     def needs_commit(self) -> bool:
-        """Whether the offset commit that has just arrived must be applied for the signal to expose a bug."""
+        """Whether the current offset commit must succeed, so that stopping the application can expose a bug in it."""
         return self.fired_at is Moment.COMMITTING or self._held_since_s < math.inf
 
     def on_moment(self, moment: Moment, now_s: float) -> bool:
-        """Send the signal if it is due, and return whether the current request must be kept from the broker."""
+        """Handle an application request, and signal the application's process if this is the awaited moment.
+
+        Returns whether the request must be withheld from the broker.
+        """
         if self.fired_at is None:
             self._first_work_s = min(self._first_work_s, now_s)
             if self._is_due(moment, now_s - self._first_work_s):
@@ -122,7 +128,7 @@ class Trap:
         return True
 
     def on_time(self, now_s: float) -> None:
-        """Send the signal if a deadline has passed. A fault or a withheld request may prevent the intended trigger."""
+        """Signal the application if a deadline has passed, since the request that should trigger it may never come."""
         if self.fired_at is None and now_s >= self._held_since_s + self._hold_s:
             self._fire_at(Moment.WRITING)
         elif self.fired_at is None and self._in_fault_s is not None and now_s >= self._in_fault_s:

@@ -21,7 +21,10 @@ _LATEST: Final = -1
 
 @dataclass(slots=True)
 class _Search:
-    """A client's search for its first offset. `listed_s` is the time of its last ListOffsets."""
+    """The progress of a consumer without a committed offset in looking up where to start a partition.
+
+    `listed_s` is the time of its last ListOffsets request.
+    """
 
     group: str
     listed_s: float | None = None
@@ -37,7 +40,7 @@ class Starts:
 
     @property
     def is_searching(self) -> bool:
-        """Whether any client has found no commit, and has not fetched since."""
+        """Whether any consumer has found no committed offset for a partition, and has yet to start fetching it."""
         return bool(self._searches)
 
     def on_offset_fetch(
@@ -88,9 +91,9 @@ class Starts:
     def on_fetch(
         self, client: str, topic: str, partition: int, offset: int, arrived_s: float, position: int | None = None
     ) -> str | None:
-        """Return the client's group if this Fetch starts at the log end for lack of a commit, or else None.
+        """Detect a Fetch that starts at the log end because the consumer's group has no committed offset.
 
-        `position` is the offset at which the client's previous Fetch ended.
+        Returns the group id in that case, or else None. `position` is where the client's previous Fetch ended.
         """
         search = self._searches.get((client, topic, partition))
         if search is None or search.listed_s is None or arrived_s < search.listed_s:

@@ -324,9 +324,9 @@ def _times_meant(sends: list[Send]) -> int:
 
 
 class _Order:
-    """Finds records that overtook a retried record.
+    """Detects reordering: a retried record that is stored after a record that was produced later.
 
-    It compares by connection, since producers may share a client id.
+    Producers are identified by their connections, since they may share a client id.
     """
 
     def __init__(self, stored: Iterable[Attempt], sends: Mapping[Hashable, list[Send]]) -> None:

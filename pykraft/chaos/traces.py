@@ -27,9 +27,9 @@ _HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Ha
 
 
 class Tracer:
-    """Explains why input records are missing or repeated in the output.
+    """Explains why input records are missing or repeated in the application's output.
 
-    `on_the_wire` is the evidence from requests and logs.
+    `on_the_wire` has the problems already found in the clients' requests and the partitions' logs.
     """
 
     def __init__(
@@ -211,7 +211,7 @@ class Tracer:
         return self._following(Evidence(kind, what, remedy, time_s, time_s, harm=harm), kind, record, what)
 
     def _following(self, earlier: Evidence, kind: Kind, record: Input, what: str) -> Evidence:
-        """Derive evidence about an input record from the `earlier` evidence, whose cause and advice it keeps."""
+        """Return a copy of the `earlier` evidence that refers to the input `record`, with the same cause and advice."""
         return earlier._replace(
             kind=kind,
             what=what,

@@ -38,7 +38,7 @@ class _Open:
 
 
 class Transactions:
-    """The transactions by transactional id, as far as requests and their responses show them."""
+    """Tracks producers' open transactions by transactional id, from the observed requests and responses."""
 
     def __init__(self) -> None:
         self._open: dict[str, _Open] = {}
@@ -60,7 +60,9 @@ class Transactions:
             transaction.was_told_to_end = True
 
     def has_orphans(self, stable_offset: Callable[[TopicPartition], int]) -> bool:
-        """Return whether a transaction from before a restart still holds back consumers."""
+        """Return whether a transaction left open by a stopped application instance still blocks the last stable
+        offset.
+        """
         return any(stable_offset(key) <= offset for _, key, offset in self._orphans)
 
     def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:
@@ -77,7 +79,7 @@ class Transactions:
     def on_records(
         self, transactional_id: str, client: str, arrived_s: float, topic: str, key: TopicPartition, offset: int
     ) -> None:
-        """Note an acknowledged batch."""
+        """Add an acknowledged Produce batch to its producer's transaction, unless that has ended since it arrived."""
         if (found := self._use(transactional_id, client, arrived_s)) is not None:
             found.first = found.first or (topic, key, offset)
 
@@ -105,9 +107,11 @@ class Transactions:
         return {} if found is None else found.offsets
 
     def left_open(self, since_s: float, stable_offset: Callable[[TopicPartition], int]) -> Iterator[Evidence]:
-        """Yield evidence for each transaction that began before `since_s` and that its producer has not ended.
+        """Yield evidence of transactions that began before `since_s` and that their producers have left open.
 
-        This includes transactions that the coordinator has aborted after a timeout.
+        This includes transactions that the coordinator has aborted after a timeout. A transaction that may have ended
+        unobserved, after a failed EndTxn or an application pause, counts only if it still blocks read_committed
+        consumers.
         """
         for transactional_id, transaction in self._open.items():
             is_blocking = transaction.first is not None and stable_offset(transaction.first[1]) <= transaction.first[2]

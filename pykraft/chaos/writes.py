@@ -88,7 +88,10 @@ class Attempt:
 
 
 class _Stored(NamedTuple):
-    """A batch in the log. A marker has no `records`; `producer_id` is None outside a transaction."""
+    """A batch in a partition's log.
+
+    A transaction marker has no `records`, and `producer_id` is None for a non-transactional batch.
+    """
 
     base_offset: int
     next_offset: int
