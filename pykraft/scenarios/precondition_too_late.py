@@ -1,4 +1,4 @@
-"""A wrong setting is detected late, through an unrelated error."""
+"""A broker that is misconfigured for the migration fails minutes later, with an unrelated error."""
 
 from __future__ import annotations
 

@@ -82,8 +82,9 @@ class ScenarioRun:
 
     @contextmanager
     def controller(self, **options: Any) -> Iterator[Controller]:
-        """Run a controller that migrates the cluster during the block. `options` are as in
-        `pykraft.testing.controller`.
+        """Run a KRaft controller in migration mode for the duration of the `with` block.
+
+        `options` are as in `pykraft.testing.controller`.
         """
         controllers = self._cluster.groups[Kind.CONTROLLER]
         assert isinstance(controllers, ThreadControllers)

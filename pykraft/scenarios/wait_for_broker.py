@@ -1,4 +1,4 @@
-"""The migration does not begin, and nothing says why."""
+"""The migration waits for a broker, and the controller does not say which one."""
 
 from __future__ import annotations
 
