@@ -103,7 +103,10 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
 def _use_simulated_readers(
     zookeeper: FakeZooKeeper, nodes: SimulatedNodes, cluster: PlannedCluster, *, has_faults: bool
 ) -> None:
-    """Make the orchestrator read simulated nodes directly. Without faults, it caches ZooKeeper reads until the copy."""
+    """Make the orchestrator read the simulated nodes directly.
+
+    If no faults are injected, also cache its ZooKeeper reads until a KRaft controller takes over ZooKeeper.
+    """
     read_znodes = partial(simulated_behaviour.read_zookeeper, zookeeper)
     if has_faults:
         cluster.behaviour.observe = partial(simulated_behaviour.observe, read_znodes, nodes)
@@ -137,7 +140,10 @@ def _is_claimed(zookeeper: FakeZooKeeper) -> bool:
 
 @contextmanager
 def real_lab(source: Source, release: str, *, pykraft: bool = False, like_kafka: bool = False) -> Iterator[Stages]:
-    """Run Apache Kafka's brokers, with its controllers or with `pykraft` controllers. Raises LabError, NoKafkaError."""
+    """Run a lab copy of the `source` cluster with real Apache Kafka brokers. Raises LabError, NoKafkaError.
+
+    The controllers are Apache Kafka's too, unless `pykraft` is true.
+    """
     version, copy = require_kafka(release), source.copy
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name, Lab(name, version) as lab:
         address = lab.zookeeper().address

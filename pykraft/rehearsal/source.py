@@ -53,12 +53,15 @@ class Source:
 
     @property
     def chroot(self) -> str:
-        """The chroot of the plan's ZooKeeper, with its slash, or an empty text."""
+        """The chroot in the migration plan's ZooKeeper connect string, such as `/kafka`, or an empty string."""
         return "".join(self.plan.zookeeper.partition("/")[1:]).rstrip("/")
 
 
 async def read_zookeeper(plan: Plan, directory: Path, report: Callable[[str], None]) -> Survey:
-    """Read Kafka's znodes, and the agents' reports. Raises SecurityError, UserFileError, ZooKeeperError."""
+    """Read Kafka's znodes and, if the plan uses migration agents, the znodes in which they report node settings.
+
+    Raises SecurityError, UserFileError, ZooKeeperError.
+    """
     security = zookeeper_security(plan, directory)
     async with zk_survey.zookeeper(plan.zookeeper, security) as port:
         survey = await zk_survey.survey(ReportingPort(port, report), security)
@@ -67,9 +70,10 @@ async def read_zookeeper(plan: Plan, directory: Path, report: Callable[[str], No
 
 
 def load_source(plan: Plan, directory: Path, survey: Survey) -> Source:
-    """Read the files of the plan's nodes, and check them and the znodes as a dry run does.
+    """Load the settings of the nodes in a migration plan, and run the dry run's checks on them and on the znodes.
 
-    Raises ConfigError, FormatVersionError, PlanError, SettingsError, UserFileError, ZnodeError.
+    If any node's settings are missing, uses default settings and checks only the znodes. Raises ConfigError,
+    FormatVersionError, PlanError, SettingsError, UserFileError, ZnodeError.
     """
     nodes, missing = _reports(plan, survey.tree) if plan.agents else _files(plan, directory)
     if missing:
