@@ -51,9 +51,10 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "survive a controller failover": ("B-LDR-01", "B-LDR-03"),
     "shut down cleanly": ("B-SHD-03 Z-STP-09", "B-SHD-01 Z-STP-07"),
 }
-"""Maps each ability to two lists of case ids: any case of the first shows that it works; the second tests details.
+"""Maps each ability in a report, such as "serve snapshots", to the ids of its main and its secondary cases.
 
-Controllers come first, then brokers, each in the order in which most are implemented.
+An ability works if one main case passes, or all of them if it is in NEEDS_ALL. Controller abilities come before broker
+abilities, each in the order in which they are usually implemented.
 """
 NEEDS_ALL: Final = frozenset({"migrate from ZooKeeper", "migrate ACLs"})
 """The abilities in a report that count as working only if all their main cases pass, not just one.
@@ -74,7 +75,10 @@ _NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
 def abilities(results: Sequence[Result]) -> list[Ability]:
-    """Decide from the results which abilities the target has. Abilities without a relevant result are left out."""
+    """Summarize case results as what the target can and cannot do, such as "register a broker".
+
+    An ability is left out if none of its main cases has a result.
+    """
     by_id, found = {each.id: each for each in results}, []
     for name, ids in ABILITIES.items():
         proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)

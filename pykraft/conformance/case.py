@@ -48,7 +48,7 @@ class Option(StrEnum):
     HOSTILE = "--hostile"
     """The case may crash the target's process."""
     SLOW = "--slow"
-    """The case waits a minute for a timeout of the target."""
+    """The flag for cases that wait a minute for one of the target's timeouts to expire."""
     ZOOKEEPER = "--zookeeper"
     """The case fills an empty ZooKeeper and migrates from it."""
     RESTART_COMMAND = "--restart-command"
@@ -61,9 +61,10 @@ class Option(StrEnum):
 
 
 class FailedError(PykraftError):
-    """The target did not do what the case expects. `expected` and `got` are the values of `field`, or several fields.
+    """The target did not do what the case expects.
 
-    `cause` describes a fault that other cases meet, too, and `missing` names the APIs whose absence is the failure.
+    `expected` and `got` are the compared values of `field`, or of several fields. `cause` describes a defect that can
+    fail other cases too. If the case failed because APIs are missing, `missing` lists them.
     """
 
     def __init__(
@@ -88,7 +89,10 @@ class FailedError(PykraftError):
 
 
 class SkippedError(PykraftError):
-    """The case cannot run against this target. The message says why, and `cause` names a fault that is to blame."""
+    """The case cannot run against this target. The message says why.
+
+    If a defect of the target is the reason, `cause` describes it.
+    """
 
     def __init__(self, reason: str, *, cause: str | None = None) -> None:
         super().__init__(reason)
@@ -129,7 +133,7 @@ _departures: Final = ContextVar[list[FailedError]]("departures")
 
 @contextmanager
 def collected_departures() -> Iterator[list[FailedError]]:
-    """Yield a list that receives the failures of `recommended` in the block."""
+    """Yield a list that collects the failed checks that `recommended()` turns into warnings during the block."""
     token = _departures.set([])
     try:
         yield _departures.get()
@@ -206,7 +210,7 @@ class Case(Generic[T]):
 
     @property
     def options(self) -> list[Option]:
-        """All flags that the case needs."""
+        """The command-line flags, such as --disruptive, without which the case is skipped."""
         return [each for each in (self.needs, Option.DISRUPTIVE if self.deposes else None) if each is not None]
 
     def applies_to(self, release: Release) -> bool:
@@ -216,7 +220,10 @@ class Case(Generic[T]):
 
 @dataclass(frozen=True)
 class EarlyStart(Generic[T]):
-    """A group's long wait, started early to save time: `start` runs when the earlier group `beside` begins."""
+    """A slow scenario that is started in the background ahead of its group of cases, to save time.
+
+    The runner calls `start` when it reaches the earlier group whose id is `beside`.
+    """
 
     beside: str
     start: Callable[[T, trio.Nursery], None]
@@ -286,12 +293,15 @@ class Group(Generic[T]):
 
 
 def on(api: str, **options: object) -> Mutant:
-    """Return a mutant that applies a fault rule to every request of an API, such as `change={"error_code": "NONE"}`."""
+    """Return the options of a fault rule for every request of an API, to check that a case detects that fault.
+
+    An example of `options` is `change={"error_code": "NONE"}`.
+    """
     return {"api": api, "times": None, **options}
 
 
 def defect(name: str) -> Mutant:
-    """Return a mutant (a fault that must fail the case) that is inside the target, not in its network traffic."""
+    """Return a fault that switches on the named bug inside the target, to check that a case detects it."""
     return {"defect": name}
 
 

@@ -19,7 +19,7 @@ _VALUES: Final = {Option.ZOOKEEPER: "HOST:PORT", Option.RESTART_COMMAND: "COMMAN
 
 
 def command(case: Case[Any]) -> str:
-    """Return the command that runs this case alone, with placeholders in capitals for what only its user knows."""
+    """Return the command line that runs only this case, with upper-case placeholders for the user to fill in."""
     kind, target = _COMMANDS[case.id[0]]
     arguments = ["pykraft conformance", kind, "--case", case.id]
     if case.level is Level.KAFKA:

@@ -34,14 +34,14 @@ RELAXED: Final = frozenset(
     C-ISR-08 C-ISR-10
     """.split()  # noqa: SIM905 - a table
 )
-"""The cases whose rule was relaxed.
+"""The ids of the cases that are more lenient than in earlier versions of the suite.
 
-If one passes while an older known-failures file lists it, that is only a warning.
+If one passes although a known-failures file lists it, the result is a warning instead of a failure.
 """
 RELAXED_GROUP: Final = "C-MIG"
-"""The group of cases that only get a warning if they pass although a known-failures file lists them.
+"""The group whose cases get a warning, not a failure, if they pass although a known-failures file lists them.
 
-This applies to the whole group, because its cases share one ZooKeeper reader and one set of quotas.
+Its cases share one ZooKeeper reader and one set of quotas, so making those more lenient can affect any of them.
 """
 
 
@@ -51,8 +51,10 @@ class KnownFailures:
 
     listed: dict[str, str] = field(default_factory=dict)
     is_strict: bool = False
-    """Whether a listed case that passes is a failure, which keeps a user's list current. Kafka's lists are not strict:
-    they cover all releases, and implementations that only look like Kafka."""
+    """Whether a case that is listed as a known failure is reported when it passes, to keep the list current.
+
+    The bundled lists for Kafka are not strict: they cover all releases, and implementations that only look like Kafka.
+    """
     accepts_new_failures: bool = False
     """Whether every failure counts as known, so that the list can be rewritten."""
 

@@ -40,7 +40,7 @@ class Row(NamedTuple):
 
     @property
     def is_blocked(self) -> bool:
-        """Whether a missing API or a fault kept the case from running somewhere."""
+        """Whether, in any of the reports, the case was skipped because of a missing API or a defect of the target."""
         return any(each is not None and is_blocked(each) for each in self.results)
 
 
@@ -76,9 +76,10 @@ class Matrix:
         return not Row(row.case, [row.results[number] for number in self._own]).is_same
 
     def markdown(self, *, brief: bool = False) -> str:
-        """Return a table of all groups with the cases that did not pass everywhere, followed by their outcomes.
+        """Render the matrix as Markdown: pass counts for each group, then details of the cases that did not always
+        pass.
 
-        With `brief`, a row of totals replaces the groups that passed everywhere, and there is no legend.
+        With `brief`, a row of totals replaces the groups that passed in every report, and there is no legend.
         """
         lines = [f"| | {' | '.join(map(escape_markdown, self.reports))} |", "|---" + "|:-:" * len(self.reports) + "|"]
         rows = {group: [row for row in found if not row.is_same] for group, found in self.groups.items() if found}

@@ -114,7 +114,10 @@ class CaseReplay:
         """The topics that the replay has created."""
 
     async def run(self, wire: list[Exchange], *, is_cut: bool = False) -> None:
-        """Send all requests. Raises OSError when the controller cannot be reached."""
+        """Resend the recorded requests with their original timing, and compare the responses with the recorded ones.
+
+        Raises OSError when the controller cannot be reached.
+        """
         begun_s = trio.current_time()
         wire, self._waiting = _without_polls(wire)
         async with AsyncExitStack() as exits:

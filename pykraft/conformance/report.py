@@ -31,7 +31,7 @@ FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
 REPORT_BYTES_MAX: Final = 128 * MIB
 CONNECT: Final = "connect"
-"""The key in `Result.stops` for clients that cannot connect. A report names them apart from the list of abilities."""
+"""The key under which `Result.stops` lists the client libraries that cannot connect at all."""
 
 
 class Verdict(StrEnum):
@@ -96,7 +96,7 @@ class Result(msgspec.Struct):
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
-    """Set if `wire` has only the beginning of a long case that has passed."""
+    """True if the recorded traffic in `wire` was truncated, as it is for long cases that passed or were skipped."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET
@@ -104,7 +104,10 @@ class Result(msgspec.Struct):
     rerun: str | msgspec.UnsetType = msgspec.UNSET
     """For an endpoint result, the command that reproduces the difference."""
     stops: dict[str, list[str]] | msgspec.UnsetType = msgspec.UNSET
-    """Maps each ability of an endpoint, and `connect`, to the clients for which this result's difference breaks it."""
+    """The client libraries that this failure breaks, keyed by the endpoint feature that they cannot use.
+
+    Libraries that cannot even connect are under the key `connect`.
+    """
 
 
 class CauseKind(StrEnum):
@@ -127,11 +130,11 @@ class Cause(msgspec.Struct):
 
 
 class Ability(msgspec.Struct):
-    """Something that the target can do or cannot do yet, according to `cases`.
+    """A feature such as "register a broker", and whether it works on the target according to `cases`.
 
-    `works` is None if it was not tested. `departures` are the cases that did not pass although it works.
-    An endpoint's ability does not work if it fails for a client with default settings; `works_for_some` is then true
-    if the requests of another client got through.
+    `works` is None if it was not tested. If it works, `departures` lists the related cases that still did not pass. For
+    an endpoint, `works` is false if the feature fails for any client library with default settings, and
+    `works_for_some` says whether it works for another library.
     """
 
     name: str
@@ -153,9 +156,10 @@ class Coverage(msgspec.Struct):
 
 
 class Target(msgspec.Struct):
-    """The `controller`, `broker` or `endpoint` under test.
+    """A report's description of the system under test. `kind` is `controller`, `broker` or `endpoint`.
 
-    `name` and `version`, such as `kafka` and `3.9`, are inferred. An endpoint has the version of its reference.
+    `name` and `version`, such as `kafka` and `3.9`, are inferred. For an endpoint, `version` is the Kafka release that
+    it was compared with.
     """
 
     kind: str
@@ -184,9 +188,9 @@ class Report(msgspec.Struct):
     format: int = FORMAT
     abilities: list[Ability] = []
     causes: list[Cause] = []
-    """The causes of failures, with the most cases first.
+    """The causes of failures, starting with the one that affects the most cases.
 
-    Like `abilities`, it derives from `cases` and may be absent.
+    This field and `abilities` are computed from `cases`, and may be absent from a stored report.
     """
     coverage: list[Coverage] = []
     notes: list[str] = []
@@ -215,7 +219,7 @@ def applicable(since: object, until: object) -> str:
 
 
 def reason(result: Result) -> str:
-    """Return `result.reason` for display. Reports store the reasons for skipped cases in a short, stable form."""
+    """Return `result.reason` for display, expanding a short stored skip reason: `--slow` becomes `needs --slow`."""
     stored = result.reason or ""
     if stored == applicable(result.since, result.until):
         return f"only for {releases(result)}"
@@ -265,10 +269,10 @@ def outcome(result: Result) -> str:
 
 
 def exchanges(sent: Iterable[Sent], bytes_max: float = math.inf) -> list[Exchange]:
-    """Return the frames in order of time, with the API of each request, up to a total of `bytes_max` bytes.
+    """Convert recorded traffic to a report's list of frames, in time order and up to `bytes_max` bytes in total.
 
-    Secrets in the target's responses are blanked, as in a journal. Requests stay unchanged for `replay`: the target's
-    requests already come from a journal, and the suite's contain only made-up values.
+    Secrets in the target's responses are blanked. Requests are kept intact, so that they can be replayed. That is safe:
+    the target's requests come from a journal, which blanks secrets, and the suite's contain only made-up values.
     """
     found, size = [], 0
     requests: dict[tuple[int, bytes], bytes] = {}

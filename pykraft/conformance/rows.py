@@ -21,10 +21,10 @@ UUID_BYTES: Final = 16
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """One row of a verdict. All values are texts, with the names of error codes.
+    """One field's expected and actual value, formatted as text for a report. Error codes include their names.
 
-    `field` is a path such as `FetchResponse.responses[].partitions[].errorCode`, or a description where the value is
-    no single field. `part` names the request, in a case that sends several and compares the same field of each.
+    `field` is a path such as `FetchResponse.responses[].partitions[].errorCode`, or a description if the value is not a
+    single field. `part` labels the request, if a case compares the same field for several requests.
     """
 
     field: str

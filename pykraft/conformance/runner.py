@@ -40,9 +40,9 @@ STALL_S: Final = 0.2
 TICK_S: Final = 0.05
 ATTEMPTS: Final = 3
 PASSED_BYTES_MAX: Final = 1 << 16
-"""The most bytes of traffic kept for a passed or skipped case, and for a failure of an endpoint.
+"""The most bytes of traffic that a report keeps for a passed or skipped case, or for a failed endpoint case.
 
-Some cases read a large cluster's whole metadata log.
+The limit is needed because some cases read a large cluster's whole metadata log.
 """
 NO_CONNECTION: Final = "no connection"
 """The reason for skipping all cases after one that could not connect to the target."""
@@ -50,10 +50,10 @@ UNREACHABLE: Final = "the target accepts no more connections"
 
 
 class Target(Protocol):
-    """The controller or broker under test, of `release`.
+    """The interface through which the runner uses the controller or broker under test.
 
-    A failed case runs again if `leader_epoch` changed, unless the case forced the election itself. It also runs again
-    if it took longer than `session_s`, because its brokers were fenced meanwhile.
+    `release` selects the cases that apply. A failed case is retried if `leader_epoch` changed, unless the case forced
+    the election itself. It is also retried if it took longer than `session_s`, since its brokers may have been fenced.
     """
 
     release: Release
@@ -131,7 +131,10 @@ class Selection:
             raise SelectionError("--skip leaves no case to run")
 
     def arguments(self) -> Iterator[str]:
-        """Yield the command-line arguments of this selection, except the flags of `allowed` that take a value."""
+        """Yield the command-line arguments that reproduce this selection of cases.
+
+        Opt-in flags that take a value, such as --zookeeper, are left out.
+        """
         for name, patterns in ("--case", self.run), ("--skip", self.skip):
             for pattern in patterns:
                 yield from (name, pattern)
@@ -170,7 +173,9 @@ class Watcher:
         """Report that the target's process has ended by itself."""
 
     def discarded(self, note: str) -> None:
-        """Report a failure that is ignored, because the case was disturbed and its rerun gave another verdict."""
+        """Report that a case's failure is ignored, because a retry gave another verdict. `note` says why it was
+        retried.
+        """
 
 
 async def run(
@@ -181,7 +186,11 @@ async def run(
     watcher: Watcher | None = None,
     attempts: int = ATTEMPTS,
 ) -> list[Result]:
-    """Run the selected cases. A case that fails while it is disturbed runs again, up to `attempts` times in all."""
+    """Run the selected cases, and return their results.
+
+    A failed case gets up to `attempts` tries in all if an unplanned election, a stall of this process or an expired
+    broker session may have caused the failure.
+    """
     known, watcher = known or KnownFailures(), watcher or Watcher()
     async with trio.open_nursery() as nursery:
         results = await _run_groups(

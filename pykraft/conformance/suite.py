@@ -74,9 +74,10 @@ async def run_suite(
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.
 
-    `target_arguments` name the target on the command line. Raises SelectionError, also after a run that skipped
-    every case, SkippedError for a target that is refused, UserFileError, FormatVersionError, and OSError for a file
-    that cannot be written.
+    `target_arguments` are the command-line arguments that identify the target.
+
+    Raises SelectionError if the selection is invalid or every case was skipped, SkippedError if the target is
+    unsuitable, and OSError if a file cannot be written. Also raises UserFileError and FormatVersionError.
     """
     output.check_files()
     facts = await target.facts()
@@ -127,7 +128,7 @@ async def run_suite(
 
 
 def _write_private(path: Path, data: bytes, mode: str = "wb") -> None:
-    """Write a file with recorded frames. Like a journal, a new one can be read only by its owner. Raises OSError."""
+    """Write a file. A new file is readable only by its owner, since it holds recorded traffic. Raises OSError."""
     write_whole(path, data, mode, open_private)
 
 

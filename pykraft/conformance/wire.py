@@ -63,7 +63,7 @@ class Traffic:
         return iter(self._kept)
 
     def include(self, earlier: Iterable[Sent]) -> None:
-        """Prepend traffic from before the case, because the case checks it."""
+        """Prepend traffic that was recorded before the case began, but on which its verdict depends."""
         self._kept[:0] = earlier
 
     def connection(self) -> int:

@@ -41,7 +41,10 @@ and the cordoned log directories.
 
 
 def offer(key: ApiKey, more: int) -> Any:
-    """Return a `change` for an ApiVersions rule that adds `more` to the MaxVersion of an API."""
+    """Return a fault rule callback that adds `more` to an API's MaxVersion in ApiVersions responses.
+
+    The version is left unchanged if it would fall below MinVersion.
+    """
 
     def change(_: Request, response: Any) -> None:
         for each in response.api_keys:

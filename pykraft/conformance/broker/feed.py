@@ -1,4 +1,4 @@
-"""Decides which part of the metadata log the broker under test gets, and how much of it counts as committed."""
+"""Edits metadata Fetch responses, to control the records and the high watermark that the broker under test sees."""
 
 from __future__ import annotations
 
@@ -38,10 +38,11 @@ def _raise_byte_limits(fetch: Request) -> None:
 
 
 class Feed:
-    """Edits the successful responses to the broker's metadata Fetch, until the case ends.
+    """Edits the successful responses to the broker's metadata Fetch requests, until the case ends.
 
-    While `is_frozen`, they have no records. The high watermark does not advance beyond `commit_limit`, so 0 holds it
-    where it is. `change` edits the partition of each response last, in the controller's thread.
+    While `is_frozen` is set, their records are removed. The high watermark does not advance beyond `commit_limit`; set
+    that to 0 to stop it advancing. The optional callback `change` makes a final edit to each response's partition, in
+    the controller's thread.
     """
 
     def __init__(self, broker: Broker) -> None:
@@ -58,7 +59,10 @@ class Feed:
 
     @classmethod
     async def of_serving(cls, broker: Broker) -> Feed:
-        """Bring the broker to SERVING, and return a Feed once it has edited a first response. Raises FailedError."""
+        """Wait until the broker serves clients, then return a Feed that edits its metadata Fetch responses.
+
+        Starts the broker if needed, and waits until the first response has been edited. Raises FailedError.
+        """
         await broker.serving()
         feed = cls(broker)
         await broker.until(lambda: feed._high_watermark >= 0 or None, "a Fetch without an error")
@@ -119,7 +123,10 @@ class Feed:
         return partition_of(await broker.next("Fetch", await broker.next("Fetch", broker.requests.latest)))
 
     async def fail_over(self) -> int:
-        """Restart the controller, and return its new epoch once the broker fetches in it. Records stay withheld."""
+        """Restart the controller, and return its new leader epoch once the broker's Fetch requests use that epoch.
+
+        Sets `is_frozen`, so the broker gets no records until the caller clears it.
+        """
         self.is_frozen = True
         epoch = await self._broker.fail_over()
         await fetches_in(self._broker, epoch)

@@ -23,7 +23,7 @@ HEARTBEATS: Final = 12
 REQUEST_TIMEOUT_MS: Final = 1000
 """The broker's controller.socket.timeout.ms, lowered to shorten the wait for a heartbeat without a response."""
 BURST_MIN: Final = 3
-"""The number of additional heartbeats in one quiet period that counts as a burst."""
+"""The margin for detecting a burst of heartbeats: a burst is at least twice the usual count plus this number."""
 SESSION_S: Final = 9.0
 """Kafka's default of broker.session.timeout.ms."""
 INTERVAL_S_MAX: Final = SESSION_S / 3

@@ -21,9 +21,9 @@ def gives_up(api: str, after: str) -> Mutant:
 
 
 def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
-    """Return a mutant (a deliberately faulty broker) that sends an API's requests but does not await the response.
+    """Return a fault that imitates a broker which does not wait for the controller's responses to an API.
 
-    It acts on the result of `response` instead.
+    The broker acts on `response(request)` instead.
     """
     return {"assumes": api, "response": response}
 

@@ -18,7 +18,7 @@ from pykraft.lab.process import Process
 STOP_COMMAND_TIMEOUT_S: Final = 60.0
 ATTACHED_INTERVAL_S: Final = 0.2
 NAMES: Final = ("properties", "node_id", "host", "port", "data", "cluster_id", "voters")
-"""The placeholders that a command can have in braces."""
+"""The names of the placeholders, such as `{port}`, in the commands that start and stop the broker."""
 
 
 class BrokerProcess(Protocol):
@@ -30,7 +30,7 @@ class BrokerProcess(Protocol):
     sees_end: bool
 
     async def start(self, values: Mapping[str, str]) -> None:
-        """Start the broker. `values` has a text for each of NAMES."""
+        """Start the broker. `values` fills in the command placeholders, such as `{port}`, that NAMES lists."""
 
     async def stop(self) -> None:
         """Begin a controlled shutdown, as SIGTERM does, without waiting for the exit."""
@@ -44,7 +44,10 @@ class BrokerProcess(Protocol):
 
 
 class CommandProcess:
-    """A broker that `command` starts. SIGTERM stops it, or `stop_command` where the signal does not reach it."""
+    """A broker process that is started by running `command`, and stopped with SIGTERM.
+
+    If `stop_command` is given, it is run instead, for brokers that the signal would not reach.
+    """
 
     sees_end = True
 

@@ -1,4 +1,4 @@
-"""Changes the metadata records that a broker reads."""
+"""Rewrites the metadata records in the Fetch responses that the broker under test receives."""
 
 from __future__ import annotations
 

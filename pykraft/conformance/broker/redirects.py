@@ -27,7 +27,7 @@ THIRD_LEADER: Final = 3
 ADDRESSES_FROM: Final = 16
 """The first version of Fetch whose responses have NodeEndpoints. Source: FetchResponse.json."""
 FETCHES: Final = 3
-"""How often a broker must fetch from a new leader to show that it stays there."""
+"""The number of Fetch requests that show that the broker has switched to a new quorum leader for good."""
 
 
 def ignores_new_leader(_: Request, response: Any) -> None:

@@ -45,9 +45,9 @@ async def registrations(broker: Broker) -> list[BrokerRegistrationRequestData]:
 
 
 async def _across_a_restart(broker: Broker) -> list[BrokerRegistrationRequestData]:
-    """Return the registrations of the current and earlier incarnations.
+    """Return BrokerRegistration requests from the broker's current and earlier incarnations.
 
-    Restarts the broker if it has had only one, unless the user controls its process (--attach).
+    Restarts the broker if it is in its first incarnation, unless the user controls its process (--attach).
     """
     await broker.registering()
     if len(broker.incarnations) == 1 and broker.settings.process.sees_end:

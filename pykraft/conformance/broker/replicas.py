@@ -53,7 +53,10 @@ def proposals(partition: Topic, after: Request) -> list[PartitionData]:
 
 
 async def proposal(partition: Topic, after: Request) -> PartitionData:
-    """Wait for the partition's first AlterPartition entry after a request, and return it. Raises FailedError."""
+    """Wait for the broker to propose an ISR for the partition, and return that AlterPartition entry.
+
+    Only requests later than `after` count. Raises FailedError.
+    """
     return (
         await partition.broker.until(lambda: proposals(partition, after) or None, f"AlterPartition for {partition}")
     )[0]
@@ -109,7 +112,7 @@ async def followed(broker: Broker) -> list[Topic]:
 async def lagging(partitions: Sequence[Topic]) -> Request:
     """Make the peer broker's replicas fall behind.
 
-    Returns the last request to the controller before that, as a starting point for searches.
+    Returns the controller's last recorded request before this call. Pass it as `after` to find later requests.
     """
     broker = partitions[0].broker
     latest = broker.requests.latest
@@ -132,7 +135,7 @@ async def remove_peer(partitions: Sequence[Topic]) -> None:
 async def catch_up(broker: Broker) -> Request:
     """Unfence the peer broker and resume its replication.
 
-    Returns the last request to the controller before that, as a starting point for searches.
+    Returns the controller's last recorded request before this call. Pass it as `after` to find later requests.
     """
     latest = broker.requests.latest
     await broker.cluster.unfence_peer()
@@ -317,9 +320,9 @@ async def _not_acknowledged(partitions: Sequence[Topic]) -> AsyncIterator[None]:
 
 
 async def _stays_undecided(partitions: Sequence[Topic], rule: AsyncRule, *rejections: ErrorCode) -> AsyncRule:
-    """Check that acks=all stays unacknowledged while AlterPartition gets errors that do not confirm the ISR change.
+    """Check that the broker acknowledges no acks=all write while its AlterPartition requests keep failing.
 
-    Replaces the fault `rule` once for each error, and returns the last rule.
+    For each error to try, the fault `rule` is replaced by one that returns that error. Returns the last rule.
     """
     broker = partitions[0].broker
     for error in (ErrorCode.UNKNOWN_SERVER_ERROR, *rejections, ErrorCode.INVALID_UPDATE_VERSION):
@@ -343,7 +346,10 @@ async def _acknowledged_after(rule: AsyncRule, partitions: Sequence[Topic]) -> N
 
 
 async def retries_expansion(broker: Broker, **fault: Any) -> None:
-    """Apply a fault to AlterPartition several times. Raises FailedError unless retries add the peer to each ISR."""
+    """Check that the broker retries an ISR expansion until it succeeds. Raises FailedError.
+
+    `fault` is injected into the first few AlterPartition requests.
+    """
     partitions = await out_of_sync(broker)
     rejected = broker.on("AlterPartition", times=2 * RETRIES, **fault)
     await catch_up(broker)

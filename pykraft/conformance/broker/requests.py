@@ -23,11 +23,11 @@ class BrokerRequests:
         self._journal = journal
         self._broker_id = broker_id
         self._by_api: defaultdict[int, deque[Request]] = defaultdict(partial(deque, maxlen=REQUESTS_KEPT_MAX))
-        """The requests since the incarnation began, so that a poll need not search the whole journal."""
+        """The recent requests of the broker's current incarnation, indexed by API key for fast searches."""
         self._last_number = 0
 
     def begin_incarnation(self) -> None:
-        """Ignore all requests so far."""
+        """Forget the requests recorded so far, so that searches find only those of the broker's new incarnation."""
         self._read_journal()
         self._by_api.clear()
 

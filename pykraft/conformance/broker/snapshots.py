@@ -79,7 +79,10 @@ class Snapshots:
         await self.expect_loaded()
 
     async def expect_loaded(self) -> None:
-        """Raises FailedError unless the broker has all of the last snapshot, and has fetched the log from its end."""
+        """Check that the broker has loaded the last offered snapshot, and resumed fetching at its end offset.
+
+        Raises FailedError.
+        """
         broker, snapshot = self._broker, self.named[-1]
         await (await Topic.create(broker)).shown(leader_id=broker.id)
         await broker.next("FetchSnapshot")

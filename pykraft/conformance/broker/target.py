@@ -1,4 +1,4 @@
-"""The broker under test: brings it to the stage that a case needs, and waits for what it does."""
+"""Controls the lifecycle of the broker under test, injects faults, and waits for the broker's requests."""
 
 from __future__ import annotations
 
@@ -102,7 +102,9 @@ class Broker:
     leader_epoch: ClassVar[int] = 0
     """The epoch by which the runner detects unplanned elections. It is constant, since broker tests have none."""
     session_s: ClassVar[float] = math.inf
-    """How long a case may take before its brokers are fenced: unlimited, since this broker sends its own heartbeats."""
+    """The session timeout by which the runner detects slow cases. Infinite, because this broker sends its own
+    heartbeats.
+    """
 
     def __init__(
         self, settings: Settings, controller: AsyncController, release: Release, nursery: trio.Nursery
@@ -125,7 +127,7 @@ class Broker:
         self._versions: NodeApiVersions | None = None
         """The APIs of the client listener, once a case has connected to the serving broker."""
         self._hold: tuple[str, dict[str, Any]] | None = None
-        """The API and options of the fault rule that holds the broker at its stage."""
+        """The API and options of the fault rule that keeps the broker from advancing to its next lifecycle stage."""
         self._holding: AsyncRule | None = None
         self._begin_case()
 
@@ -190,7 +192,7 @@ class Broker:
                 nursery.cancel_scope.cancel()
 
     async def running(self) -> None:
-        """Start the broker unless it runs, at any stage. Raises FailedError."""
+        """Start the broker if it is stopped, stopping or has exited; otherwise do nothing. Raises FailedError."""
         if self.stage in (BrokerStage.STOPPED, BrokerStage.STOPPING) or self.settings.process.ended:
             await self.restart()
 
@@ -201,7 +203,7 @@ class Broker:
         return await self.next("BrokerRegistration")
 
     async def starting(self) -> None:
-        """Bring the broker to STARTING. Raises FailedError."""
+        """Bring the broker to the STARTING stage: registered, but still fenced. Raises FailedError."""
         if self.stage not in (BrokerStage.REGISTERING, BrokerStage.STARTING) or self.settings.process.ended:
             await self.restart()
         if self.stage is BrokerStage.REGISTERING:
@@ -338,9 +340,9 @@ class Broker:
         self._renew_hold()
 
     def _renew_hold(self) -> None:
-        """Replace the fault rule that keeps the broker at its lifecycle stage.
+        """Recreate the fault rule that keeps the broker at its lifecycle stage.
 
-        This releases the held requests, so that the broker's retries hit the current rules.
+        Removing the old rule releases any requests that it was delaying, so the broker's retries hit the current rules.
         """
         last, self._holding = self._holding, None
         if self._hold is not None:
@@ -429,7 +431,10 @@ class Broker:
     async def next(
         self, api: str, after: Request | None = None, *, within_s: float | None = None, **fields: Any
     ) -> Request:
-        """Wait for the first request of this incarnation, or the first one after `after`. Raises FailedError."""
+        """Wait for the broker's first `api` request that matches `fields`, and return it. Raises FailedError.
+
+        Only requests of the current incarnation count and, if `after` is given, only those that follow that request.
+        """
 
         def found() -> Request | None:
             return next(iter(self.requests.sent(api, after, **fields)), None)

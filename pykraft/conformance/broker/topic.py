@@ -1,4 +1,4 @@
-"""A topic of a case, as clients see it through the broker under test."""
+"""Creates test topics, and checks their Metadata, Produce and Fetch responses at the broker under test."""
 
 from __future__ import annotations
 
@@ -124,7 +124,9 @@ class Topic:
         return await self.broker.controller.read(lambda image: image.topics_by_id[self.id].partitions[self.index])
 
     async def add_partition(self) -> Topic:
-        """Add a partition with the replicas of this one, which must be the last."""
+        """Add a partition with the same replicas as this one, and return it. Call this on the topic's last
+        partition.
+        """
         replicas = list((await self.state()).replicas)
         grown = CreatePartitionsTopic(self.name, self.index + 2, [CreatePartitionsAssignment(replicas)])
         await self.broker.cluster.send(CreatePartitionsRequestData([grown], TIMEOUT_MS))
@@ -246,7 +248,10 @@ class Topic:
         return _fetched(await self.broker.client.send(self._fetch_request(offset, leader_epoch, replica_id), *_FETCH))
 
     async def fetch_in_each_version(self, leader_epoch: int = -1) -> list[PartitionData]:
-        """Fetch from offset 0 as a consumer, also in the versions with topic ids. Raises FailedError."""
+        """Fetch from offset 0 in each supported version from 9 on, and return the partition's responses.
+
+        Raises FailedError.
+        """
         responses = await self.broker.client.in_each_version(self._fetch_request(0, leader_epoch, -1), _FETCH[0])
         return list(map(_fetched, responses))
 
@@ -274,10 +279,10 @@ def _fetched(response: Any) -> PartitionData:
 
 
 async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int] = ()) -> list[Topic]:
-    """Create two topics that the broker leads, with the followers `first` and `second`; return their partitions.
+    """Create two topics that the broker leads, write a record to each of their four partitions, and return these.
 
-    Each topic has two partitions with one record each. If Produce fails for any partition but the first, only the first
-    is returned; a separate case reports this defect.
+    `first` and `second` are the follower ids of the two topics. If only a later partition's Produce fails, just the
+    first partition is returned, because a separate case reports that defect.
     """
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)

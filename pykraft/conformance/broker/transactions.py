@@ -45,7 +45,10 @@ async def _in_one_batch(broker: Broker, feed: Feed) -> AsyncIterator[None]:
 
 
 async def _begin(broker: Broker, feed: Feed) -> tuple[Topic, list[Topic]]:
-    """Begin a transaction that spans several responses, and return the topics that it deletes and creates."""
+    """Open a metadata transaction that spans several Fetch responses, and check that it has no effect yet.
+
+    Returns the topic that the transaction deletes and the topics that it creates.
+    """
     async with _in_one_batch(broker, feed):
         removed = await Topic.create(broker)
         await feed.inject(BeginTransactionRecord(name="conformance"))
@@ -82,10 +85,10 @@ async def _short_transaction(broker: Broker, feed: Feed, end: Message) -> Topic:
 
 
 async def _finish(broker: Broker, feed: Feed, end: Message) -> Topic:
-    """End a transaction, and return a topic that follows it in the log, but is committed later.
+    """End the open metadata transaction with the record `end`, then create a topic and return it.
 
-    Kafka's broker applies an aborted transaction if later records are committed together with its end
-    (MetadataBatchLoader.replay).
+    The topic is committed separately, because Kafka's broker applies an aborted transaction if later records are
+    committed together with its end (MetadataBatchLoader.replay).
     """
     feed.commit_limit = 0
     offset = await feed.inject(end)

@@ -243,9 +243,10 @@ async def invalid_isr(controller: Controller) -> None:
 
 
 async def _expect_ineligible(partition: Partition, ineligible: Broker, follower: Broker, **options: Any) -> None:
-    """Expect INELIGIBLE_REPLICA for each proposed ISR that contains the `ineligible` broker.
+    """Check that AlterPartition gets INELIGIBLE_REPLICA for several ISRs that contain the `ineligible` broker.
 
-    The broker is tried at each position, in place of a follower, and without the members' epochs.
+    The ISRs have it at different positions, with and without `follower`. If the version has broker epochs, one more
+    request sets them to -1.
     """
     leader, code = partition.replicas[0], ErrorCode.INELIGIBLE_REPLICA
     for isr in (

@@ -94,7 +94,10 @@ def change(
 
 
 async def alter(controller: Controller, request: IncrementalAlterConfigsRequestData) -> int:
-    """Send the request and return the error code of its only resource. Raises FailedError for another resource."""
+    """Send an IncrementalAlterConfigs request for one resource, and return that resource's error code.
+
+    Raises FailedError if the response is for a different resource.
+    """
     found = only((await controller.send(request)).responses)
     resource = request.resources[0]
     expect(found, resource_type=resource.resource_type, resource_name=resource.resource_name)

@@ -20,9 +20,9 @@ from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
 CONTROLLER_APIS: Final = (ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.VOTE)
-"""A listener with one of these belongs to a controller, even if it serves clients too."""
+"""The APIs that identify a listener as a controller's, even if it also serves clients. Any one is enough."""
 UNKNOWN_QUORUM: Final = QuorumFacts(-1, 0, -1, {}, {})
-"""The quorum of a controller that has neither DescribeQuorum nor Fetch."""
+"""The placeholder for the quorum's state when neither DescribeQuorum nor Fetch reveals it."""
 
 
 class AdminBroker(NamedTuple):

@@ -29,15 +29,18 @@ NOT_FENCED: Final = "fencing is not written to the metadata log"
 NO_ISR_CHANGE: Final = "ISR changes are not written to the metadata log"
 STILL_LEADS: Final = "fenced brokers keep their leaderships"
 _SET_UP: Final = (NOT_REGISTERED, NOT_UNFENCED, NOT_CREATED)
-"""The failure causes for missing records of routine set-up: registering, unfencing and creating a topic.
+"""The failure causes that mean that the log lacks a broker registration, an unfencing or a topic creation.
 
-Nearly every case takes these steps, so the causes are reported only for cases that have read the metadata log.
+Nearly every case makes these changes, so they are blamed only if the failed case has read the metadata log.
 """
 _FENCE: Final = 1
 """The value of Fenced in a BrokerRegistrationChangeRecord; -1 unfences."""
 
 Effect = tuple[str, object]
-"""An acknowledged change: the cause to report if the log lacks it, and its broker id, topic name or topic id."""
+"""A change that the controller has acknowledged, as a pair (cause, subject).
+
+The cause is reported if the metadata log lacks the change. The subject is a broker id, topic name or topic id.
+"""
 
 
 class Effects:

@@ -97,7 +97,10 @@ async def old_header(controller: Controller) -> None:
 
 
 async def _expect_alike(controller: Controller, *, in_body: bool = False, **header_fields: Any) -> None:
-    """Check that these header fields, or unknown tagged fields in the body, change no API's error codes."""
+    """Check that sample requests get the same error codes when `header_fields` are set in their headers.
+
+    With `in_body`, unknown tagged fields are added to their bodies.
+    """
     connection = await controller.connect()
     has_tags = in_body or "unknown_tagged_fields" in header_fields
     for request, version, usual in await answered_samples(controller, listed_apis(controller)):

@@ -100,9 +100,9 @@ async def brokers(controller: Controller) -> None:
 
 
 async def _admin_requests(controller: Controller) -> list[tuple[Message, int]]:
-    """Create two topics, and return admin requests about two topics each, paired with each API version.
+    """Return (request, version) pairs of CreateTopics, DeleteTopics and IncrementalAlterConfigs for followers.
 
-    Waits until the follower controllers know the topics.
+    First creates two topics for these requests, and waits until the follower controllers know them.
     """
     brokers = await controller.live_brokers(1)
     names = await controller.topics([brokers], [brokers])

@@ -199,8 +199,9 @@ async def leader_changes(controller: Controller) -> None:
 
 
 async def _beginnings(controller: Controller) -> list[Sequence[Record]]:
-    """Return three record lists, if available: what a new broker reads, the latest snapshot, and the log from its
-    start.
+    """Read the metadata in up to three ways, and return a list of records for each.
+
+    The ways are: as a new broker would, from the latest snapshot, and from the start of the log.
     """
     await controller.log.read()
     found: list[Sequence[Record]] = [controller.log.records]

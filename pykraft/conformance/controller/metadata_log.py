@@ -79,11 +79,11 @@ def _decoded(value: bytes) -> tuple[Message, int]:
 
 
 class MetadataLog:
-    """The committed records that were read so far, and their image.
+    """Fetches a controller's metadata log, and keeps the committed records and the resulting metadata image.
 
-    `snapshot` is set if reading began with a snapshot, whose records all have its last offset. `batches` are the
-    batches after it, and `control_batches` the control batches among them. `irregularities` has the first
-    occurrence of each kind, and `counts` how often it occurred.
+    `snapshot` is set if reading began with a snapshot; each of its records is given the snapshot's last offset.
+    `batches` are the batches after it, and `control_batches` the control batches among them. For each kind of deviation
+    from what Kafka writes, `irregularities` describes the first occurrence, and `counts` has the total.
     """
 
     def __init__(

@@ -21,9 +21,9 @@ Omissions: TypeAlias = defaultdict[str, list[tuple[str, Exception]]]
 
 
 class Observation:
-    """Runs `watch` in the first case that needs it, and keeps its results for the other cases.
+    """Runs a scenario (`watch`) for the first case that needs it, and caches its results for other cases.
 
-    After a failed case the scenario runs again for the next case, unless it can run `only_once` for a controller.
+    When a case fails, the cache is cleared so that the next case reruns the scenario, unless `only_once` is set.
     """
 
     def __init__(
@@ -59,7 +59,10 @@ class Observation:
         self._early_run_ended[controller].set()
 
     def _report_early_failure(self, controller: Controller, name: str) -> None:
-        """Note in the case's result if the check `name`, or the shared set-up, failed in the earlier background run."""
+        """Add a note to the case's result if its check `name` failed when the scenario first ran in the background.
+
+        A failure of the whole scenario is noted too.
+        """
         outcome = self._early_outcomes.get(controller)
         error = outcome.get(name) if isinstance(outcome, Mapping) else outcome
         if isinstance(error, Exception) and not isinstance(error, SkippedError):

@@ -328,9 +328,9 @@ async def partition_with_twins(controller: Controller, *replicas: Broker) -> Par
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
     """Create a partition. Its unfenced replicas are in sync, and the first of them leads.
 
-    If `controller.is_varied`, similar partitions are created beside it. If all replicas are active, its leadership is
-    then also moved once, so that its epochs differ from each other and from 0, and its ISR has another order than its
-    replicas.
+    The richer set-up (`controller.is_varied`) adds similar partitions. If there are several replicas, all active, it
+    also tries to move the leadership once. That makes the leader and partition epochs distinct and non-zero, and orders
+    the ISR differently from the replicas.
     """
     if not controller.is_varied:
         topic = await controller.topic(replicas)

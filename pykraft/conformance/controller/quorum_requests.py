@@ -162,7 +162,7 @@ def end_epoch(
 
 
 async def every_controller(controller: Controller) -> list[Send]:
-    """Return a sender for the leader, and one for each other bootstrap controller that accepts connections."""
+    """Return one send function for the quorum leader, and one for each other reachable bootstrap controller."""
     senders: list[Send] = [controller.send]
     for address in controller.settings.addresses:
         if address != controller.address:

@@ -66,7 +66,7 @@ async def rejects(controller: Controller, request: Message, error_code: int, **w
 
 
 async def other_cluster_ids(controller: Controller) -> list[str]:
-    """Return a random cluster id, and ids that a careless comparison takes for the controller's."""
+    """Return wrong cluster ids: a random one, an empty one and, if the real id is known, near misses of it."""
     ids = [uuid_to_text(random_uuid(controller.random)), ""]
     with suppress(SkippedError):
         own = await controller.cluster_id()

@@ -31,8 +31,8 @@ class Renewal(NamedTuple):
 class Renewals:
     """Keeps sessions alive by repeating the last accepted heartbeat of each unfenced broker.
 
-    A stopping broker is left out, because its heartbeat would complete the shutdown. A repeated heartbeat is never in
-    flight together with a request of the case about that broker, which it could undo.
+    A stopping broker is left out, because its heartbeat would complete the shutdown. No heartbeat is repeated while the
+    case has its own request for that broker in flight, because it could undo that request's effect.
     """
 
     def __init__(self, send: Callable[[Message, int], Awaitable[Any]]) -> None:
@@ -43,11 +43,15 @@ class Renewals:
         self._requests_in_flight = Counter[int]()
 
     def let_expire(self, broker_ids: Iterable[int]) -> None:
-        """Repeat no heartbeat of these brokers."""
+        """Stop the background heartbeats of these brokers, so that their sessions can expire."""
         self._expiring.update(broker_ids)
 
     async def watch(self, request: Message, version: int, send: Callable[[], Awaitable[Any]]) -> Any:
-        """Call `send` and return the response; start or stop the broker's background heartbeats accordingly."""
+        """Send a request with `send`, update its broker's background heartbeats, and return the response.
+
+        An accepted heartbeat of an unfenced broker that wants to stay so is repeated from then on. Other accepted
+        requests that change the broker's state stop the repetition.
+        """
         if not isinstance(request, _OF_A_BROKER):
             return await send()
         broker_id = request.broker_id

@@ -1,9 +1,11 @@
 """Runs a MUST case several times, because a target often breaks a rule only for some data or in some version.
 
-The first round has the least data and the newest versions, so that a failure is easy to read. The second round has the
-oldest versions and a *varied* set-up: brokers that have restarted and have racks and several listeners, and partitions
-that are not alone and have had another leader. A case that registers no broker is quick, and gets a round for each
-version. The other cases send only the requests that must be rejected in each version.
+The first round has the least data and the newest API versions, so that a failure is easy to read. The second round has
+the oldest versions and a richer (*varied*) set-up: restarted brokers with racks and several listeners, and several
+partitions whose leader has changed.
+
+A case that registers no broker is quick, so it gets a round for each version. Other cases stop after the second round,
+and try each version only for requests that must be rejected.
 """
 
 from __future__ import annotations

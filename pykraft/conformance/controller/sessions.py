@@ -42,7 +42,7 @@ WATCHED_SESSIONS: Final = 1.2
 PROBES_IN_SESSION: Final = 30
 SLACK: Final = 0.25
 SLACK_S: Final = 1.0
-"""A session may expire late by the fraction SLACK of its length, plus SLACK_S."""
+"""The seconds by which a broker session may expire late, on top of the relative tolerance SLACK."""
 EARLY: Final = 0.98
 """The fraction of the session timeout that must pass before a session may expire.
 
@@ -198,7 +198,11 @@ async def _serves(
     is_old: bool = False,
     want_shut_down: bool = False,
 ) -> None:
-    """Send heartbeats for longer than a session, with a `pause` that is a fraction of the session."""
+    """Check that a broker which keeps sending heartbeats stays unfenced for longer than the session timeout.
+
+    `pause` is the heartbeat interval, as a fraction of that timeout. With `want_shut_down`, ShouldShutDown ends the
+    check.
+    """
     version = controller.each_version(ApiKey.BROKER_HEARTBEAT)[0] if is_old else None
     send = partial(
         broker.heartbeat,
@@ -234,10 +238,10 @@ SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
     "serves": (_serves, partial(_serves, pause=0.6, is_old=True), partial(_serves, want_shut_down=True)),
     "stops fetching": (partial(_serves, is_stuck=True),),
 }
-"""Maps each check of broker sessions to the scenarios that test it.
+"""Maps the name of each broker session check to the scenarios that test it.
 
-Each scenario gets its own broker. That broker leads a partition, except in the first scenario of a check. The broker
-whose metadata offset is stuck delays every controlled shutdown.
+Each scenario gets its own broker, which leads a partition unless the scenario is the first in its list. The broker of
+"stops fetching" never advances its metadata offset, so it delays the other brokers' controlled shutdowns.
 """
 
 

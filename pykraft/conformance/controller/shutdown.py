@@ -36,9 +36,9 @@ GROUP: Final = Group[Controller]("C-SHD", "controlled shutdown", runs=in_rounds)
 PAUSE_S: Final = 0.02
 """The heartbeat interval of a broker that waits for its shutdown."""
 REAL_BROKER_FACTOR: Final = 6
-"""The multiplier of the shutdown timeout when the cluster has real brokers.
+"""The multiplier of the controlled shutdown timeout when the cluster has real brokers.
 
-A shutdown waits until every broker has applied it, and a real one may still be busy with the topics of C-HB-12.
+A shutdown waits for every broker to catch up, and a real one may still be creating an earlier case's topics (C-HB-12).
 """
 STAYS_UP: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": False})
 STOPS_AT_ONCE: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": True})

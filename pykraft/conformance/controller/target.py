@@ -119,9 +119,9 @@ class Settings:
     brokers: Sequence[str] = ()
     """Brokers of the cluster, through one of which topics are created."""
     is_selected: Callable[[Case[Any]], bool] = lambda _: True
-    """Returns whether the user has selected a case and given the flags that it needs.
+    """A predicate for whether the user has selected a case and given the flags that it needs.
 
-    The migration cases force a controller failover only for such a case.
+    A migration step that forces a controller failover runs only if this is true for its case.
     """
 
 
@@ -144,7 +144,9 @@ class Controller:
         self.versions = NodeApiVersions.of(versions)
         self.looks_like = next((each for each in reversed(RELEASES) if dict(each.apis) == self.versions), None)
         self.release = settings.like_kafka or self.looks_like or RELEASES[-1]
-        """The release whose cases apply."""
+        """The Kafka release that decides which cases apply: the user's choice, else the detected one, else the
+        latest.
+        """
         self._generation = settings.like_kafka or _generation(versions)
         self.is_migrating = versions.zk_migration_ready
         self.features = _broker_features(versions)
@@ -152,7 +154,7 @@ class Controller:
         self.prefix = "pykraft-" + "".join(self.random.choices(string.ascii_lowercase, k=8)) + "-"
         """The prefix of the topic names of this run."""
         self.observer_id = self.random.choice(BROKER_IDS)
-        """The ReplicaId with which cases fetch as an observer when `is_varied` is set."""
+        """The ReplicaId for metadata fetches when a case is repeated with the richer set-up (`is_varied`)."""
         self.traffic = Traffic()
         self.log = MetadataLog(self.send, quorum.leader_epoch)
         self.finalized = {each.name: each.max_version_level for each in versions.finalized_features}
@@ -296,9 +298,9 @@ class Controller:
         return await self._exits.enter_async_context(connection)
 
     def version(self, key: int, at_least: int = 0, *, exactly: int | None = None) -> int:
-        """Return the version in which to send an API now, within the limits.
+        """Return the version of an API to send: `exactly` if given, else the one under test, but at least `at_least`.
 
-        Raises MissingApiError if there is none.
+        Raises MissingApiError if the target supports no such version.
         """
         if exactly is None and self._round_versions.get(key, -1) >= at_least:
             return self._round_versions[key]
@@ -654,9 +656,9 @@ def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at
 
 
 def _generation(response: ApiVersionsResponseData) -> Release:
-    """Return the oldest Kafka release that supports the controller's highest metadata.version.
+    """Return the oldest Kafka release that supports the controller's highest metadata.version, or else the latest.
 
-    Only the APIs of that release are reported as missing.
+    An API that the controller lacks is reported as missing only if that release has it.
     """
     highest = next((each.max_version for each in response.supported_features if each.name == FEATURE_NAME), None)
     able = (each for each in RELEASES if highest is not None and each.metadata_versions[-1] >= highest)

@@ -1,7 +1,7 @@
 """C-TIM: broker sessions, election timeouts and durability.
 
-The scenarios of all cases that need a whole session run concurrently, if possible beside earlier groups. These cases
-only report their results.
+To save time, the scenarios that wait out a session timeout run concurrently, if possible in the background during
+earlier groups of cases. Their cases then only report the stored results.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ WITHOUT_LEADER_S_MAX: Final = 3.0
 RESTART_S_MAX: Final = 60.0
 TOPICS_BEFORE_RESTART: Final = 50
 AFTER_ELECTION_OFFSET: Final = CAUGHT_UP_OFFSET - 1
-"""The CurrentMetadataOffset that marks the first heartbeats after an election."""
+"""A distinctive CurrentMetadataOffset for the first heartbeats after an election, so a fault rule can match them."""
 
 
 @GROUP.case(

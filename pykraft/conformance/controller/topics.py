@@ -86,10 +86,11 @@ async def create(
 
 
 async def expect_rejected(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
-    """Check that CreateTopics with ValidateOnly rejects each topic with `code`. The keys describe what is invalid.
+    """Check that CreateTopics with ValidateOnly rejects each of `topics` with `code`. The keys label the topics.
 
-    If `controller.is_varied`, the topics are sent in one request between valid topics, in each version, so their names
-    must differ. Those with this run's name prefix are then also sent without ValidateOnly.
+    In the richer set-up (`controller.is_varied`), each version is tested with one request that has all the topics and
+    two valid ones, so names must be distinct. Topics with this run's name prefix are then also sent without
+    ValidateOnly.
     """
 
     async def send(checked: Mapping[str, CreatableTopic], *valid: CreatableTopic, **options: Any) -> dict[str, int]:

@@ -256,7 +256,10 @@ async def announced_again(controller: Controller) -> None:
 
 
 async def expect_new_leader(controller: Controller, **log: Any) -> None:
-    """Send a non-voter's Vote for the next epoch, then check that the quorum has a leader that knows the brokers."""
+    """Send a non-voter's Vote for the next epoch, then check that the quorum still works.
+
+    It must have a leader that accepts the heartbeats of brokers that registered before the Vote.
+    """
     brokers = await controller.brokers(live=2, fenced=1)
     before = await describe(controller)
     partition = await partition_of(controller, vote(**await candidacy(controller, 1) | log))

@@ -31,4 +31,4 @@ ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
     "run transactions": ([K.ADD_PARTITIONS_TO_TXN, K.END_TXN], [K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS]),
     "commit offsets in transactions": ([K.ADD_OFFSETS_TO_TXN, K.TXN_OFFSET_COMMIT], []),
 }
-"""Maps each ability to the APIs that must all work for it, and to further APIs that only affect its details."""
+"""Maps each endpoint feature in a report, such as "manage topics", to (required APIs, related optional APIs)."""

@@ -1,7 +1,7 @@
-"""A fixed case for classic groups, in which the requests of several members wait at the same time.
+"""A scripted test of classic group rebalances, in which the requests of several members block at the same time.
 
-A coordinator may choose any leader and any numbers for its generations. But all members of a generation must learn of
-the same leader, that leader must learn of all members, and each member must get what the leader has assigned to it.
+A coordinator may choose any leader and any generation ids. But all members of a generation must learn of the same
+leader, that leader must learn of all members, and each member must get what the leader has assigned to it.
 """
 
 from __future__ import annotations

@@ -62,7 +62,10 @@ _WHILE_MARKED: Final[Mapping[int, tuple[str, ErrorCode]]] = {
     K.CREATE_TOPICS: ("topics", ErrorCode.TOPIC_ALREADY_EXISTS),
     K.CREATE_PARTITIONS: ("results", ErrorCode.INVALID_TOPIC_EXCEPTION),
 }
-"""For each API: its list of results, and its error for a topic that has left Metadata but is still being deleted."""
+"""Maps an API to its response's results field, and to the error that it returns for a topic being deleted.
+
+Such a topic is already absent from Metadata responses.
+"""
 
 
 class StoppedError(PykraftError):

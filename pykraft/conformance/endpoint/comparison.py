@@ -55,7 +55,7 @@ _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resour
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
 _ABORT_MARKER: Final = "abort marker"
 _MARKERS: Final = {b"\0\0": _ABORT_MARKER, b"\0\1": "commit marker"}
-"""The names of transaction markers by their type, which follows the version in a control record's key."""
+"""Maps the type field of a control record's key (bytes 2 and 3) to the name of the transaction marker."""
 _AMPLE_BYTES: Final = 1_000_000
 """A Fetch byte limit that is large enough for all records of a generated request sequence."""
 
@@ -75,9 +75,9 @@ class View:
     truncated: Collection[str] = ()
 
     def differences(self, expected: Outcome, actual: Outcome) -> Iterator[FieldDifference]:
-        """Yield the differences between two responses or other outcomes.
+        """Yield the differences between the expected and the actual response, or another outcome such as a timeout.
 
-        Their ids must already be translated to match.
+        The ids and epochs in `expected` must already be translated to those of the cluster under test.
         """
         expected_tree, actual_tree = (self._struct(side) if is_response(side) else side for side in (expected, actual))
         for difference in compare(expected_tree, actual_tree):

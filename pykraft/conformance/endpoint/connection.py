@@ -29,7 +29,10 @@ from pykraft.security.client import ClientSecurity
 
 RESPONSE_BYTES_MAX: Final = 100 << 20
 _CUTS: Final = (2, 7, 15)
-"""The byte positions at which a frame is split when it is sent in pieces: in its size, version and client id."""
+"""The byte positions at which to split a request that is sent in pieces.
+
+They fall inside the size prefix, the API version and the client id.
+"""
 _PIECE_PAUSE_S: Final = 0.05
 
 

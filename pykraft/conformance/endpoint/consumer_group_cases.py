@@ -1,8 +1,8 @@
-"""Fixed cases for KIP-848 groups, whose members do what the target tells them.
+"""Scripted tests of KIP-848 groups, with members that follow the assignments of the coordinator under test.
 
-A coordinator is free in which member gets a partition, and in which heartbeat, so its assignments cannot be compared
-with the reference's. Two rules bound that freedom. No member gets a partition that another has not yet given up. And if
-all members keep sending heartbeats, each partition of a subscribed topic ends up with one of its subscribers.
+A coordinator may choose which member gets a partition and when, so its assignments cannot be compared with those of the
+reference cluster. The tests check two rules instead. No member gets a partition that another has not yet given up. And
+if all members keep sending heartbeats, each partition of a subscribed topic ends up with one of its subscribers.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class _Member:
     topics: Collection[str]
     """The names of the subscribed topics, without the run's prefix."""
     settings: FieldValues
-    """Further fields of a full heartbeat."""
+    """Extra ConsumerGroupHeartbeat fields, such as `instance_id`, for when the member sends its full state."""
     epoch: int = 0
     assigned: _Partitions = frozenset()
     """The last assignment that the member has got."""

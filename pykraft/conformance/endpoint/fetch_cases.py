@@ -1,7 +1,7 @@
-"""Fixed cases for a consumer's Fetch: its waits, its byte limits, and its session (KIP-227).
+"""Scripted tests of a consumer's Fetch: long polling, byte limits, and fetch sessions (KIP-227).
 
-A target may decline a session, and may return fewer records than it has. These cases bound both freedoms: a consumer
-must get each record once, in its own partition, and must not wait while there is something to read.
+A target may decline a session, and may return fewer records than it has. Even so, a consumer must get each record once
+and under the right partition, and must not wait while there is something to read.
 """
 
 from __future__ import annotations

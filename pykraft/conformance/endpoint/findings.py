@@ -81,7 +81,7 @@ _ESSENTIAL: Final = {
     K.INIT_PRODUCER_ID: "producer_epoch new_producer_id",
     K.END_TXN: "producer_epoch",
 }
-"""For each API, the response fields in which a wrong value has level MUST."""
+"""For each API, the response fields in which a wrong value is a failure (level MUST), not just a warning."""
 _NEEDED_BY_CLIENTS: Final = frozenset(
     {
         "topics",
@@ -143,9 +143,9 @@ class Symptom(NamedTuple):
     wider_ids: tuple[str, ...] = ()
 
     def part(self, key: str, words: str) -> Symptom:
-        """Return a more specific symptom, with `words` added to its title.
+        """Return a more specific form of this symptom, with a new id and with `words` appended to its title.
 
-        `key` is hashed into the id, so never change it.
+        The id is a hash that includes `key`, so callers must keep their keys stable.
         """
         finer = _id(self.id.rpartition("-")[0], self.id, key)
         return Symptom(finer, self.level, f"{self.title} {words}", (*self.wider_ids, self.id))

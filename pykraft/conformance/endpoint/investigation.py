@@ -51,9 +51,9 @@ class Evidence(NamedTuple):
 
 
 class Investigation:
-    """Reproduces and shrinks the difference in a sequence's last response.
+    """Reproduces an unexpected response at the end of a request sequence, and minimizes that sequence.
 
-    `known` has the ids of earlier differences.
+    `known` has the ids of the response differences that were found earlier.
     """
 
     def __init__(

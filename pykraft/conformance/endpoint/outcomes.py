@@ -12,7 +12,7 @@ from pykraft.conformance.endpoint.messages import ApiMessage
 class Kind(Enum):
     """The kinds of outcome of a request. `WORDS` has the printed texts.
 
-    The values are hashed into the ids that users store, so they never change.
+    Do not change the values: they are hashed into the case ids that users keep in known-failures files.
     """
 
     RESPONSE = "a response"

@@ -1,6 +1,6 @@
 """Checks the response fields that differ between any two clusters, such as addresses and ids.
 
-Each such field has a rule that checks it against the target's other responses, or a reason why it has none here.
+A table maps each such field to a function that validates it, or to a text that explains why this module does not.
 """
 
 from __future__ import annotations
@@ -19,10 +19,7 @@ from pykraft.protocol.api import ApiKey
 K = ApiKey
 ADDRESS: Final = "address"
 LEADER_OF_MEMBERS: Final = "leader_of_the_members"
-"""The `FieldDifference.field` that reports a JoinGroup leader that is not among the members.
-
-Like ADDRESS, it stands for several fields of a response.
-"""
+"""The pseudo field name under which a report shows that a JoinGroup response's leader is not among its members."""
 
 
 class ClusterMetadata(NamedTuple):
@@ -42,7 +39,10 @@ _Rule: TypeAlias = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
 
 
 def _address(node: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
-    """Check that a node's address is the one in Metadata. Clients connect to it, so a proxy must rewrite both alike."""
+    """Check that a node's address in a response matches its address in Metadata. Fenced nodes are skipped.
+
+    Clients connect to both addresses, so a proxy must rewrite them in the same way.
+    """
     node_id = node.node_id if hasattr(node, "node_id") else node.broker_id
     address = HostPort(node.host, node.port)
     if cluster.brokers.get(node_id) == address or getattr(node, "is_fenced", False):

@@ -118,9 +118,9 @@ class Results:
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
 
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
-        """Yield a verdict for each ability that the cases cover.
+        """Yield whether each tested feature of the endpoint, such as storing records, works.
 
-        If a failure keeps every client library from connecting, no ability works.
+        If a failure keeps every client library from connecting, all features are reported as broken.
         """
         lockouts = [case.id for case in cases if case.stops and CLIENTS.keys() <= {*case.stops.get(CONNECT, ())}]
         for name in ABILITIES:
@@ -162,9 +162,10 @@ class Results:
         return Ability(name, True, separator.join(remarks.get(id_, id_) for id_ in faults), ids, faults)
 
     def _verdict_without(self, lacking: Sequence[ApiKey], cases: Sequence[Result]) -> tuple[bool | None, str]:
-        """Return (works, reason) for an ability whose required APIs in `lacking` have never succeeded.
+        """Decide whether a feature is broken or just untested, given its required APIs that never succeeded.
 
-        `works` is False if an API is missing or faulty, and None if the ability could not be tested.
+        Returns (False, reason) if an API in `lacking` is missing or the first one is faulty, and otherwise (None,
+        reason).
         """
         if missing := [api_name(key) for key in lacking if key not in self._target.listed]:
             return False, f"{missing[0]} is missing"
@@ -173,9 +174,9 @@ class Results:
         return None, self._why_not(lacking[0]) or "no valid request had the expected response"
 
     def _clients_tried(self, ability: str) -> set[str]:
-        """Return the client libraries whose default requests for an ability were all sent.
+        """Return the client libraries for which a feature, such as storing records, was fully tested.
 
-        For KIP-848 groups, kafka-go is left out.
+        A library is left out if one of its default requests was not sent. For KIP-848 groups, kafka-go is left out too.
         """
         untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
         return CLIENTS.keys() - untried - ({KAFKA_GO.name} if ability == RUN_KIP_848_GROUPS else set())

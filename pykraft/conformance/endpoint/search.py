@@ -1,7 +1,7 @@
-"""Runs generated request sequences (episodes) in rounds, and investigates new differences between the rounds.
+"""Runs generated request sequences (episodes) in rounds, and investigates unexpected responses after each round.
 
-The episodes of a round run concurrently, because a target may let each wait for seconds. They know only what earlier
-rounds have found, so the order in which they end changes nothing.
+The episodes of a round run concurrently, because each may wait seconds for the target. They depend only on the findings
+of earlier rounds, so the order in which they finish does not affect the result.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 ROUNDS: Final = (2, 4, 5, 5)
-"""For each round of a seed, how many random request sequences of each kind it runs."""
+"""The number of random request sequences of each kind to run, with one entry for each search round."""
 PATIENT_ROUND: Final = 1
 """The search round in which one request sequence of each kind fetches with a real consumer's MaxWaitMs.
 
@@ -50,7 +50,7 @@ By this round, the simple differences have been found and reduced to short reque
 """
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
-"""How many occurrences of a difference a round tries to reproduce before it gives up."""
+"""The most request sequences with which one search round tries to reproduce a response difference."""
 
 
 @dataclass
@@ -64,22 +64,31 @@ class Tally:
     """The APIs in which a request has succeeded on both the target and the reference cluster."""
     occurrences: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
     needs: dict[str, set[Need]] = field(default_factory=lambda: defaultdict(set))
-    """For each difference's id, the clients and abilities that it affects with default settings."""
+    """Maps the id of a response difference to the client libraries and features that it affects by default."""
     untried: set[Need] = field(default_factory=set)
-    """The clients and abilities for which a request was not sent, because an earlier response differed."""
+    """The client libraries and features that were not fully tested.
+
+    One of their requests was skipped, because an earlier response differed from the expected one.
+    """
     causes: dict[str, Evidence] = field(default_factory=dict)
     seeds: dict[str, int] = field(default_factory=dict)
     """For the id of each difference that was found, the random seed that exposed it."""
     unrepeated: dict[str, str] = field(default_factory=dict)
-    """The titles of the differences that did not repeat."""
+    """The title of each response difference that could not be reproduced, by its id."""
     unselected: dict[str, Level] = field(default_factory=dict)
-    """The level of each difference that --case or --skip excludes, by id. Level KAFKA is left out."""
+    """The severity of each response difference that was found but that --case or --skip excludes, by its id.
+
+    Differences of `Level.KAFKA` are not recorded.
+    """
     undecided: set[str] = field(default_factory=set)
-    """All ids, general and specific, under which a known-failures file may list the `unselected` differences."""
+    """The ids of the response differences that --case or --skip excluded, and of their broader and narrower forms.
+
+    Entries with these ids are kept when a known-failures file is rewritten.
+    """
 
     @property
     def broken(self) -> set[ApiKey]:
-        """The APIs that have shown a difference and have never worked."""
+        """The APIs for which some response differed from the expected one and no request succeeded."""
         return {key for occurrences in self.occurrences.values() for key, _ in occurrences} - self.working
 
 
@@ -219,9 +228,9 @@ class Search:
         )
 
     def _may_be_wanted(self, symptom: Symptom) -> bool:
-        """Return whether the user has selected this kind of difference, or any variant with an unusual request value.
+        """Return whether --case and --skip select this kind of response difference, or one of its variants.
 
-        Variants count because it is not known which one applies until the difference has been investigated.
+        A variant occurs only with an unusual request value. Which one applies is not known before the investigation.
         """
         return any(self._wanted(form.id, *form.wider_ids) for form in (symptom, *map(symptom.only_with, UNUSUAL)))
 

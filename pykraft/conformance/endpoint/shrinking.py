@@ -1,4 +1,4 @@
-"""Shortens a sequence of requests while its last one still shows a difference."""
+"""Minimizes a request sequence while the response to its last request still differs from the expected one."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ def _with_fewer_steps(
 
 
 def _smaller(struct: StructT, version: int) -> Iterator[StructT]:
-    """Yield copies of a request in which a list is shorter. Only the configs of a new topic may become empty."""
+    """Yield copies of a request, each with entries removed from one of its arrays.
+
+    No array is emptied, except the configs of a new topic.
+    """
     for field in (each for each in fields_of(struct.__class__, version) if each.is_array):
         entries = getattr(struct, field.attr) or []
         are_new_topics_configs = field.attr == "configs" and hasattr(struct, "num_partitions")

@@ -65,7 +65,10 @@ class Plan:
 
     @property
     def themes(self) -> list[Theme]:
-        """The kinds of request sequences that test a selected group, except those that mainly test a skipped one."""
+        """The kinds of request sequences to generate for the selected groups of cases.
+
+        A kind is left out if --skip excludes the main group that it tests.
+        """
         useful = (each for each in THEMES if not self.groups.isdisjoint(each.groups.split()))
         return [each for each in useful if not each.groups.startswith(tuple(self.skipped))]
 
@@ -82,9 +85,9 @@ def _require_ids(ids: Collection[str]) -> None:
 
 
 def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence[str]) -> int:
-    """Compare a target with the reference, print the results, and return the exit code.
+    """Compare an endpoint with pykraft's reference cluster, print the results, and return the exit code.
 
-    `arguments` are those that a rerun shares with this run. Raises PykraftError, OSError.
+    `arguments` are the command-line arguments to repeat in the printed rerun commands. Raises PykraftError, OSError.
     """
     output.check_files()
     known = KnownFailures()
@@ -127,9 +130,9 @@ class _Run:
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
     def search(self) -> None:
-        """Probe the target and run all rounds, noting an outage or an interruption.
+        """Probe the target and compare its responses, recording whether it became unreachable or the user interrupted.
 
-        Only the pool's threads send requests, so Ctrl-C cuts off neither a request nor a clean-up.
+        Requests are sent only from worker threads, so Ctrl-C cannot abort a request or a clean-up halfway.
         """
         with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
             workers = Workers(pool, self._status.show)
@@ -175,8 +178,9 @@ class _Run:
 
     @property
     def compared_groups(self) -> set[str]:
-        """The groups of cases in which a request was compared, except those that the target's ACLs
-        deny, even partly.
+        """The ids of the case groups, such as E-TXN, that this run has tested.
+
+        A group is left out if the target's ACLs deny any of its requests.
         """
         groups = {APIS[key].group for key in self._search.tally.compared} - self._clusters.target.denied
         return groups | {CONNECTION_GROUP} if any(id_.startswith(CONNECTION_GROUP) for id_ in self._tried) else groups

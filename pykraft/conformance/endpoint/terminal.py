@@ -69,7 +69,7 @@ def _heading(result: Result) -> Line:
 
 
 def _next_step(to_fix: list[Result]) -> Iterator[Line]:
-    """Yield the lines that name the cause to fix first, and explain the levels of all causes."""
+    """Yield a line that says which failure to fix first, then a legend of the severity levels in `to_fix`."""
     check = "its rerun command" if to_fix[0].rerun else "another run"
     yield [(f"Next: fix {to_fix[0].id}, which is explained below, and check the fix with {check}.", "")]
     yield from ([(_LEVELS[level], "quiet")] for level in _LEVELS if any(case.level == level for case in to_fix))

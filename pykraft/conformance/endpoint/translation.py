@@ -30,7 +30,7 @@ _NOT_ISSUED: Final = 1 << 62
 
 
 class Episode(NamedTuple):
-    """A recorded sequence of requests and responses. `topic_names` has the topics by id, in order of creation."""
+    """A recorded sequence of requests and responses. `topic_names` maps topic ids to names, in order of creation."""
 
     prefix: str
     now_ms: int
@@ -41,7 +41,8 @@ class Episode(NamedTuple):
 class Translation:
     """Maps the ids and epochs of recorded requests to those of the cluster on which they are replayed.
 
-    The cluster's epochs may differ from the recorded ones. With `is_strict`, both must increase at the same requests.
+    With `is_strict`, a generation id or producer epoch is mapped only if it changed in the same direction as in the
+    recording.
     """
 
     def __init__(self, episode: Episode, client: Client, *, is_strict: bool) -> None:

@@ -182,9 +182,9 @@ class Trial:
         return None if outcome is None else checked(key, outcome, *allowed)
 
     def fetched(self, response: ApiMessage, indexes: Collection[int]) -> dict[int, list[tuple[int, bytes | None]]]:
-        """Return the offsets and values in a Fetch response by partition. A transaction's marker has the value None.
+        """Return a Fetch response's (offset, value) pairs by partition. Transaction markers have the value None.
 
-        The response must name the trial's topic and only these partitions, or a consumer cannot place the records.
+        Raises FailedError if the response has an invalid batch, another topic, or a partition that is not in `indexes`.
         """
         found = {}
         for topic in response.responses:

@@ -101,9 +101,9 @@ class Wording:
         return None
 
     def sequence(self) -> Iterator[str]:
-        """Yield a line for each request.
+        """Yield a line of text for each request of the sequence that reproduces the difference.
 
-        The last has all fields; the others show the errors or ids in their response.
+        The last request is shown in full. Earlier ones are abbreviated, and followed by their responses' errors or ids.
         """
         for compared in self._evidence.sequence:
             step, outcome = compared.step, "waits" if compared.actual is WAITS else compared.actual

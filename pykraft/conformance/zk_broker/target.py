@@ -1,4 +1,4 @@
-"""A ZooKeeper-mode broker under test. pykraft's controller takes over from the controller that the broker elected."""
+"""Runs a ZooKeeper-mode broker under test, and migrates its cluster to a pykraft controller."""
 
 from __future__ import annotations
 
@@ -31,14 +31,17 @@ from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
 
 COMMANDS: Final = (ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA)
 PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_ms": 100}
-"""Broker configs with shorter times than for a KRaft broker, because no case here needs a stable ISR."""
+"""Broker configs that shorten the replica lag limit and the heartbeat interval.
+
+They can be lower than for a KRaft broker, because no ZooKeeper-mode case needs a stable ISR.
+"""
 
 
 class ZkBroker(Broker):
     """A ZooKeeper-mode broker under test.
 
-    In the stage `registering` it is the cluster's controller itself; in `serving`, pykraft's controller has taken over.
-    A case can then send it controller requests, besides those of pykraft's controller.
+    After `registering()`, the broker is still its cluster's controller. After `serving()`, pykraft's controller has
+    taken over, and a case can send the broker additional controller requests, such as LeaderAndIsr.
     """
 
     MODE: ClassVar[Literal["kraft", "zk"]] = "zk"
@@ -137,7 +140,10 @@ class ZkBroker(Broker):
         return await self.client.send(structs.replace(request, **usual | fields))
 
     async def raise_controller_epoch(self, request: Any) -> None:
-        """Send a request in a later ControllerEpoch, as after failovers. The controller continues in that epoch."""
+        """Raise the ControllerEpoch by 2, as failovers would, and check that the broker accepts `request` with it.
+
+        Later requests from pykraft's controller carry the raised epoch too.
+        """
         self._raised_epoch = self.controller_epoch + 2
         expect(await self.command(request), error_code=ErrorCode.NONE)
 

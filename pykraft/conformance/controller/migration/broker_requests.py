@@ -89,7 +89,7 @@ async def _survives(
 ) -> None:
     """Check that a faulty broker does not block updates to the others, and gets updates again once it recovers.
 
-    It rejects the requests of `api` with `error`, or closes the connection if that is None.
+    The faulty broker rejects `api` requests with `error`, or closes the connection if `error` is None.
     """
     usual, failed = faulty.answers[api], []
 

@@ -22,8 +22,9 @@ FULL: Final = 2
 
 
 class BrokerView:
-    """The controller's requests to one broker since its start or an election, oldest first, and the
-    resulting metadata.
+    """Records the controller's requests to one ZooKeeper-mode broker, and the metadata that they give it.
+
+    `requests` has those since the broker's start or the last quorum election, oldest first.
     """
 
     def __init__(self, broker_id: int) -> None:

@@ -23,20 +23,24 @@ from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 
 _MAY_BE_STALE: Final = (Aspect.LIVE_BROKER, Aspect.LEADERSHIP, Aspect.SENT_ISR)
-"""The kinds of metadata in which a broker may have entries that the log lacks.
+"""The kinds of metadata for which a broker may keep stale entries that the metadata log no longer has.
 
-Kafka lists fenced brokers as live (`fenced-broker-listed`), and can leave a broker a replica (`stray-replica`).
+Kafka lists fenced brokers as live, and can leave a removed replica on a broker. See `fenced-broker-listed` and
+`stray-replica` among the known differences from Kafka.
 """
 
 
 class Mirror:
-    """Checks that some kinds of metadata in ZooKeeper, or at the brokers, match the metadata log.
+    """Checks that selected kinds of metadata in ZooKeeper, or at the brokers, match the metadata log.
 
-    Differences in `excused` are left to other cases.
+    The differences in `excused` are ignored, because other cases check them.
     """
 
     def __init__(self, migration: MigrationRun, *aspects: Aspect, brokers: Sequence[SimulatedBroker] = ()) -> None:
-        """Set up a comparison of `aspects`. It covers the requests to `brokers`, by default to all brokers."""
+        """Prepare to compare the kinds of metadata in `aspects` with the metadata log.
+
+        Metadata that the controller sends to brokers is checked at `brokers`, by default at all of them.
+        """
         self.excused: Differences = {}
         self._migration = migration
         self._aspects = aspects
@@ -94,9 +98,10 @@ class Mirror:
         expect_none(left, "last" if self._is_of_brokers else "ZooKeeper's")
 
     async def follows(self, change: Awaitable[object], optional: str | None = None) -> None:
-        """Make a metadata change, and wait until ZooKeeper or the brokers match the log again.
+        """Make a metadata change, and wait until ZooKeeper or the brokers match the metadata log again.
 
-        If `optional` names the change, a failure to make it is only noted in the report.
+        If the label `optional` is given, a failure to make the change is noted under that label instead of failing the
+        case.
         """
         with if_possible(optional) if optional else setting_up("changing the metadata"):
             await change

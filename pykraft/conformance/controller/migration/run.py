@@ -70,19 +70,22 @@ class MigrationRun:
         self.brokers: list[SimulatedBroker] = []
         self.views: dict[int, BrokerView] = {}
         self.seeded: Facts = {}
-        """What ZooKeeper held before the copy."""
+        """The metadata that ZooKeeper held before the migration, as flat key-value pairs."""
         self.reported: set[Aspect] = set()
         """The kinds of metadata in which a failed step has already found a difference."""
         self.probes: dict[str, Any] = {}
         """The result or error of each background task that `meanwhile` has started, by name."""
         self.is_required = True
-        """Whether the running step is of level MUST. Other steps wait less, because Kafka fails some of them."""
+        """Whether the current migration step is of level MUST.
+
+        Other steps get shorter timeouts, because Kafka itself fails some of them.
+        """
         self.has_failed = False
         """Whether a required step has failed. Waits are then shorter, so that a run with many failures ends soon."""
         self.has_lost_claim = False
         """Whether a step has acted as another controller in ZooKeeper since the last election."""
         self.has_opened_cluster = False
-        """Whether the suite may have written the ACL that opens the cluster to all users, by any route."""
+        """Whether the suite may have created the allow-all cluster ACL, in ZooKeeper or with CreateAcls."""
         self._nursery = nursery
         self._seeds = seeds
 
@@ -230,7 +233,7 @@ class MigrationRun:
     # -- waits ---------------------------------------------------------------------------------------------------
 
     async def pause(self, share: float = 1) -> None:
-        """Sleep long enough to be sure that the controller does not act. `share` scales that time."""
+        """Sleep long enough for an unwanted action of the controller to show. `share` multiplies the duration."""
         await trio.sleep(self.controller.settings.quiet_s * QUIET_PERIODS * share)
 
     def meanwhile(self, name: str, task: Probe) -> None:

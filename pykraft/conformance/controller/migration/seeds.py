@@ -32,7 +32,7 @@ LONG_MAX: Final = 2**63 - 1
 """Long.MAX_VALUE, the usual quota for an unlimited user. The metadata log rounds it up to the double 2^63."""
 
 SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
-"""The replicas, the leader and the ISR."""
+"""A partition to write to ZooKeeper before the migration, as (replicas, leader, ISR)."""
 
 
 def config_znode(values: Mapping[str, str]) -> object:
@@ -41,12 +41,12 @@ def config_znode(values: Mapping[str, str]) -> object:
 
 
 def seeded_id(name: str) -> Uuid:
-    """Return the id of a seeded topic."""
+    """Return the id of a topic that is written to ZooKeeper before the migration. It is derived from the name."""
     return b"\x10\xbf\xfe" + hashlib.sha256(name.encode()).digest()[:13]  # Its text has `_` and `-`.
 
 
 def usual_partitions(ids: Sequence[int]) -> list[SeededPartition]:
-    """Return three partitions: one in sync, one whose preferred replica is out of sync, and one with a lone leader."""
+    """Return three partitions: one fully in sync, one whose preferred replica lags, and one with an ISR of one."""
     a, b, c, *_ = ids
     return [([a, b, c], a, [a, b, c]), ([a, b, c], b, [c, b]), ([b, c, a], a, [a])]
 

@@ -38,7 +38,10 @@ STEPS: Final[list[MigrationCheck]] = []
 
 
 async def migrate(controller: Controller, omissions: Omissions) -> Failures:
-    """Run the steps that apply to the release. Raises SkippedError for a target that cannot begin a migration."""
+    """Run the migration steps that apply to the controller's release, and return each case's failure or None.
+
+    Raises SkippedError if the controller cannot begin a migration.
+    """
     assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
     await require_unused(controller)
     if not is_configured_to_migrate(controller):

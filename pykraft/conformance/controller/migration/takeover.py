@@ -201,9 +201,9 @@ async def no_topic_while_waiting(migration: MigrationRun) -> None:
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=5, error="BROKER_ID_NOT_REGISTERED"),
 )
 async def takes_over(migration: MigrationRun) -> None:
-    """Register the last two brokers, and check that the controller claims ZooKeeper only after both.
+    """Register the last two brokers, and check that the controller takes over /controller only after both.
 
-    The first was down and has a replica; the second is only in /brokers/ids.
+    The first of them was down and hosts a replica. The second hosts none, and is known only from /brokers/ids.
     """
 
     async def are_unfenced() -> bool:
@@ -325,7 +325,7 @@ async def begins_with_metadata(migration: MigrationRun) -> None:
     mutant=on("UpdateMetadata", change_request={"controller_epoch": CONTROLLER_EPOCH}),
 )
 async def names_epochs(migration: MigrationRun) -> None:
-    """Check the epochs by which brokers reject the requests of earlier controllers."""
+    """Check the ControllerEpoch and the BrokerEpoch in the controller's requests to ZooKeeper-mode brokers."""
     require(any(view.requests for view in migration.views.values()), "requests of the controller", "some", "none")
     written = await migration.znodes.read(paths.CONTROLLER_EPOCH)
     for broker in migration.brokers:

@@ -18,7 +18,7 @@ from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 _UNSEEN: Final = frozenset({K.OFFSET_FETCH, *(key for key, api in APIS.items() if api.group == "E-TOP")})
-"""The APIs that cannot change a group's description before its next heartbeat."""
+"""The APIs after which no ConsumerGroupDescribe is sent, since they do not change a group immediately."""
 
 
 def without_assignment_pause(group_id: str) -> FieldValues:

@@ -36,9 +36,9 @@ RECOVERABLE: Final = "recoverable"
 
 
 class Need(NamedTuple):
-    """Names the client library that sends a request by default, and the ability that it loses if the request fails.
+    """Records which client library depends on a request, and for which feature, such as storing records.
 
-    `compression` is the only setting that may differ from the client's defaults.
+    The client is assumed to have its default settings, except for `compression`.
     """
 
     client: str
@@ -48,12 +48,15 @@ class Need(NamedTuple):
 
     @property
     def sender(self) -> str:
-        """The client's name in a report."""
+        """The client library's name for a report, followed by its compression type if it uses one."""
         return self.client if self.compression is None else f"{self.client} with {self.compression}"
 
 
 Sending: TypeAlias = Callable[["Side", ApiMessage, int], Outcome]
-"""A function that sends a step's request to a cluster. A JoinGroup that blocks takes two steps: begin and end."""
+"""A function that sends a request to a cluster and returns the outcome.
+
+A JoinGroup that blocks uses two of them: `begin_join` sends it, and `end_join` waits for the response.
+"""
 
 
 class SentRequest(NamedTuple):
@@ -122,7 +125,7 @@ class Recorder:
         self.has_list_offsets_0 = 0 in of_list_offsets
         """Whether ListOffsets v0 is offered.
 
-        It is never chosen at random: its offsets by time depend on segment files.
+        Random requests never use v0, because its lookups by timestamp depend on the broker's segment files.
         """
         if later := [version for version in of_list_offsets if version > 0]:
             self.versions[K.LIST_OFFSETS] = later
@@ -134,8 +137,8 @@ class Recorder:
         self.waiting: dict[str, tuple[ApiMessage, int, set[str]]] = {}
         """For each group, the JoinGroup that waits, its version, and the members that it waits for."""
         self.hides_new_groups = 6 in side.versions[K.DESCRIBE_GROUPS]
-        """Whether the cluster, like Kafka 4, describes a new group only after the next write to its
-        offsets partition.
+        """Whether DescribeGroups shows a new group only after the next write to its offsets partition, as in
+        Kafka 4.
         """
         self.seen: dict[str, int] = {}
         """The order in which member ids first appeared. Members are sorted by it, because their ids are random."""

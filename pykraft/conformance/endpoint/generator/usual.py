@@ -1,6 +1,7 @@
 """Fixed request sequences: what a client with default settings sends to list, produce, consume, join and commit.
 
-Each activity is a sequence of its own, so that a fault in one does not hide the others. The seed names the client.
+Each activity is a separate sequence, so that a fault in one does not hide the others. The `seed` argument of these
+classes is the name of the client library to imitate.
 """
 
 from __future__ import annotations
@@ -113,7 +114,7 @@ class Producing(Activity):
 
 
 class Compressing(Activity):
-    """Writes a batch with each compression type in the client's framing, and reads it."""
+    """Produces and fetches a batch for each compression type, compressed as the imitated client library does it."""
 
     def generate(self) -> None:
         knows_zstd = self.defaults.version(K.PRODUCE, self.versions[K.PRODUCE]) >= ZSTD_SINCE

@@ -1,4 +1,4 @@
-"""The producers, consumers and admin client with which workflows are written."""
+"""The simulated producers, consumers and admin client that scripted request sequences (workflows) use."""
 
 from __future__ import annotations
 
@@ -71,9 +71,10 @@ def successful(outcome: Outcome | None) -> ApiMessage:
 
 
 class Application(Recorder):
-    """Records one workflow. By default, a request is about partition 0 of the topic `plain`, and about one group.
+    """Sends and records the requests of one scripted sequence (a workflow), as a Kafka application would send them.
 
-    Methods take the names of topics without the run's prefix, and further fields of the request as keywords.
+    By default, requests use partition 0 of the topic `plain`, and one shared group. Methods take topic names without
+    the run's prefix, and further request fields as keyword arguments.
     """
 
     topic_names: ClassVar[Sequence[str]] = ("plain",)
