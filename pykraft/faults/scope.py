@@ -12,7 +12,7 @@ ELECTIONS: Final = frozenset({ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END
 """The APIs that a controller receives while it is not active."""
 ONLY_AMONG_VOTERS: Final = ELECTIONS | {ApiKey.CONTROLLER_REGISTRATION, ApiKey.UPDATE_RAFT_VOTER}
 AMONG_VOTERS: Final = ONLY_AMONG_VOTERS | {ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.API_VERSIONS}
-"""The APIs that the controllers of a quorum send each other."""
+"""The APIs with which the controllers of a quorum elect a leader, replicate the log and register with the leader."""
 
 
 @dataclass(slots=True, eq=False)
