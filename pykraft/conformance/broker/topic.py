@@ -281,8 +281,8 @@ def _fetched(response: Any) -> PartitionData:
 async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int] = ()) -> list[Topic]:
     """Create two topics that the broker leads, write a record to each of their four partitions, and return these.
 
-    `first` and `second` are the follower ids of the two topics. If only a later partition's Produce fails, just the
-    first partition is returned, because a separate case reports that defect.
+    `first` and `second` are the follower ids of the two topics. If Produce works for the first partition but not for
+    another, only the first is returned, because a separate case reports that defect.
     """
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)

@@ -49,8 +49,8 @@ class Renewals:
     async def watch(self, request: Message, version: int, send: Callable[[], Awaitable[Any]]) -> Any:
         """Send a request with `send`, update its broker's background heartbeats, and return the response.
 
-        An accepted heartbeat of an unfenced broker that wants to stay so is repeated from then on. Other accepted
-        requests that change the broker's state stop the repetition.
+        An accepted heartbeat is repeated from then on if the broker is unfenced and wants neither fencing nor shutdown.
+        Any other accepted heartbeat, registration or unregistration stops the repetition.
         """
         if not isinstance(request, _OF_A_BROKER):
             return await send()

@@ -1,14 +1,15 @@
-"""Turns what a search has seen into the cases, abilities and coverage of a report.
+"""Builds a report's cases, abilities and API coverage from the comparison of an endpoint with the reference cluster.
 
-A search has no fixed list of tests: it sends thousands of requests and ends with a few *causes*, which are the kinds of
-difference that it could repeat. Reports, JUnit files and known failures need cases with stable ids, so a case is
+The comparison has no fixed list of tests: it sends thousands of requests and finds a few *causes*, which are the
+reproducible kinds of response difference. Reports, JUnit files and known failures need cases with stable ids, so one
+case is created for
 
-- each cause, with the verdict that its level calls for,
-- each API without a fault, which has passed or was skipped, and
-- each fixed case.
+- each cause, with a verdict that depends on its level,
+- each API without a fault, as passed or skipped, and
+- each scripted test.
 
-The *abilities* sum these cases up for a reader who asks whether real clients can use the target, for example to store
-records. The *coverage* says which versions of each API were compared, and why the others were not.
+The *abilities* summarize whether real clients can use the target, for example to store records. The *coverage* says
+which versions of each API were compared, and why the others were not.
 """
 
 from __future__ import annotations
