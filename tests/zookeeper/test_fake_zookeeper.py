@@ -206,11 +206,3 @@ async def test_a_restart_from_another_thread_wakes_a_task_that_waits_for_the_con
             await wait_all_tasks_blocked()
             await trio.to_thread.run_sync(server.start)
     assert port.session.status == (SessionState.CONNECTED, 1, 2)
-
-
-@pytest.mark.parametrize("end_session", [FakeZooKeeper.expire, FakeZooKeeper.close])
-async def test_ephemeral_znodes_are_deleted_under_the_lock_that_other_threads_use(end_session, monkeypatch):
-    server, lock_states = FakeZooKeeper(), []
-    monkeypatch.setattr(type(server.tree), "delete_ephemerals", lambda *_: lock_states.append(server.lock.locked()))
-    end_session(server, server.connect())
-    assert lock_states == [True]

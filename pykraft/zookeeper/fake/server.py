@@ -112,7 +112,10 @@ class FakeZooKeeper:
     tree: Tree = field(init=False)
     running: bool = field(default=True, init=False)
     lock: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
-    """Held while the tree is read or changed."""
+    """Held while a request, or a method such as `get` or `create`, uses the tree.
+
+    Ending a session does not take it, because a test may call `start` or `stop` while it holds the lock.
+    """
     _ports: "list[FakeZooKeeperPort]" = field(default_factory=list, init=False)
     _last_session_id: int = field(default=0x1000, init=False)
 
@@ -234,8 +237,7 @@ class FakeZooKeeper:
 
     def expire(self, port: "FakeZooKeeperPort") -> None:
         """Expire a client's session and delete its ephemeral znodes. It gets a new session if the server is running."""
-        with self.lock:
-            self.tree.delete_ephemerals(port.session_id)
+        self.tree.delete_ephemerals(port.session_id)
         port.session_id = 0
         port.session.update(SessionState.EXPIRED)
         if self.running:
@@ -249,8 +251,7 @@ class FakeZooKeeper:
     def close(self, port: "FakeZooKeeperPort") -> None:
         """Close a client's session permanently, and delete its ephemeral znodes."""
         self._ports.remove(port)
-        with self.lock:
-            self.tree.delete_ephemerals(port.session_id)
+        self.tree.delete_ephemerals(port.session_id)
         port.session.update(SessionState.CLOSED)
 
     def _open_session(self, port: "FakeZooKeeperPort") -> None:
