@@ -10,7 +10,10 @@ from enum import StrEnum, unique
 
 @unique
 class Code(StrEnum):
-    """The codes of all findings and waits. The manual and the listing of the public API take their codes from here."""
+    """The codes that identify the kinds of migration findings and wait reasons.
+
+    The manual and the public API listing take their lists of codes from this enum.
+    """
 
     # The preflight of ZooKeeper's contents.
     ACL_LEFT_BEHIND = "acl-left-behind"

@@ -50,7 +50,10 @@ def stored_certificates(files: Mapping[str, KafkaConfig]) -> dict[str, bytes]:
 
 
 async def presented_certificate(controller: KafkaConfig, context: ssl.SSLContext) -> bytes | None:
-    """Return the certificate of a running controller's listener, if it uses the same key store for the brokers."""
+    """Fetch a running controller's certificate through a TLS handshake with its listener.
+
+    Return None if that fails, or if the controller uses another key store for its connections to brokers.
+    """
     with suppress(ConfigError, OSError), trio.move_on_after(HANDSHAKE_TIMEOUT_S):
         location = _location(Connection.to_brokers(controller))
         host, port = _address(controller)

@@ -60,10 +60,10 @@ _CHECKED_ELSEWHERE: Final = (INTER_BROKER_LISTENER, PROTOCOL_MAP)
 
 
 def for_controller(broker: KafkaConfig) -> dict[str, str]:
-    """Return the settings that a controller needs to act as this broker would, with their values as written.
+    """Derive from a broker's config the settings that a KRaft controller needs to take over the controller role.
 
-    The protocol map has only the inter-broker listener. TLS and SASL settings get the prefix of that listener, so that
-    they do not change the controller's own listener.
+    Config provider placeholders stay unresolved. The protocol map has only the inter-broker listener. TLS and SASL
+    settings get the prefix of that listener, so that they do not change the controller's own listener.
     """
     settings = _decisions(broker)
     with suppress(ConfigError):  # The checks of the broker's file report it.
@@ -84,7 +84,7 @@ def plugin_settings(broker: KafkaConfig) -> dict[str, str]:
 
 
 def providers_for(settings: Mapping[str, str], source: KafkaConfig) -> dict[str, str]:
-    """Return the config providers of `source` if one of the `settings` has a placeholder."""
+    """Return the config.providers settings of `source` if any value in `settings` refers to a provider, else {}."""
     if not any(any(placeholders(value)) for value in settings.values()):
         return {}
     return {key: value for key, value in source.written.items() if key.startswith(PROVIDERS)}
@@ -120,7 +120,7 @@ class BrokerSettings:
     def __init__(self, brokers: Mapping[str, KafkaConfig]) -> None:
         self._of_broker = {name: for_controller(config) for name, config in brokers.items()}
         self.first: dict[str, str] = {}
-        """Each setting of any broker, with its value at the first broker that sets it."""
+        """The union of the brokers' settings. If brokers disagree, the first broker's value wins."""
         for settings in self._of_broker.values():
             self.first |= {key: value for key, value in settings.items() if key not in self.first}
         self.differing = [
@@ -228,7 +228,10 @@ def _missing(key: str, value: str, files: list[str]) -> Finding:
 
 
 def _other_values(key: str, wanted: str | None, values: Mapping[str, str | None]) -> Iterator[Finding]:
-    """Compare the controllers' values with the brokers'. Controllers may have more super users and providers."""
+    """Yield a finding if the controllers' `values` for `key` differ from the brokers' value, `wanted`.
+
+    Controllers may list additional super users and config providers.
+    """
     expected, others = meaning(key, wanted), {}
     for name, value in values.items():
         found = meaning(key, value)

@@ -44,9 +44,9 @@ class DirectoryHistory:
             self._may_have_run_in_kraft_mode.add(record.broker_id)
 
     def supersede(self, partial: DirectoryHistory) -> None:
-        """Mark this history as fully read, and take any directories of unknown origin from the earlier `partial` one.
+        """Mark this history as complete, and fill its gaps from `partial`, a history that was read earlier.
 
-        `partial` may have seen records that the leader has since deleted.
+        `partial` may know how a directory was created from records that the leader has since deleted.
         """
         self.has_unread_past = False
         for directory, is_formatted in partial._is_formatted.items():
@@ -54,7 +54,7 @@ class DirectoryHistory:
                 self._is_formatted[directory] = is_formatted
 
     def formatted(self, image: MetadataImage) -> dict[int, list[str]]:
-        """Return the ids of the formatted directories of each registered broker that has any."""
+        """Return the ids of the log directories that `kafka-storage format` created, for each broker that has any."""
         return {broker_id: found for broker_id in image.brokers if (found := [*self._with(image, broker_id, True)])}
 
     def unknown(self, image: MetadataImage) -> list[int]:

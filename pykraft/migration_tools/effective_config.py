@@ -48,7 +48,7 @@ ONLY_FILES: Final = LiveSettings()
 
 
 class EffectiveConfig:
-    """The layers of one broker's configuration. `broker_id` is None if it is not known."""
+    """Combines a broker's properties file with its dynamic configs. `broker_id` is None if it is not known."""
 
     def __init__(self, file: KafkaConfig, broker_id: int | None, live: LiveSettings) -> None:
         self.file, self.broker_id, self._live = file, broker_id, live

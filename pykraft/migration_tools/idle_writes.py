@@ -1,14 +1,16 @@
-"""Tells whether dual write has stopped in a cluster in which nothing changes. Pure.
+"""Detects that dual write has stopped while the cluster is idle. Pure.
 
 From 3.5 on, Kafka's controller stores its offset in /migration after every record, including the NoOpRecords of an idle
-log. If the response to one such write is lost, it never learns the znode's new version, and all its later writes fail.
-So a /migration that stays behind a growing log shows a fault, but only under a controller that writes while it is idle.
+log. If the response to one such write is lost, the controller never learns the znode's new version, and all its later
+writes fail. With such a controller, a /migration offset that stays behind a growing log indicates a fault.
 
-Kafka 3.4 does not write then. Nor does a controller during its sync, in which /migration keeps the offset of the copy
-or of an earlier leader. pykraft's controller never does, because such writes would fire a test's rules on ZooKeeper.
+This does not hold for Kafka 3.4, which makes no idle writes, or during a controller's initial sync, when /migration
+keeps the offset of the copy or of an earlier leader. pykraft's controller makes no idle writes either, because they
+would trigger a test's ZooKeeper interception rules.
 
 pykraft's controller is recognised by the order of the keys in /migration, which needs no additional request or znode.
-Every release of pykraft has the same order, with and without `like_kafka`, and Kafka has that of a Scala hash map.
+Every release of pykraft uses the same order, with and without `like_kafka`, whereas Kafka uses the order of a Scala
+hash map.
 
 Source: KRaftMigrationDriver.java, ZkData.scala (3.9).
 """
@@ -35,14 +37,17 @@ def is_written_by_pykraft(migration_data: bytes | None) -> bool:
 
 
 class OffsetWatch:
-    """Measures for how long /migration has been seen at one offset although it should have moved."""
+    """Measures how long the offset in /migration has been stuck while an update was due."""
 
     def __init__(self) -> None:
         self._offset: int | None = None
         self._since_s = 0.0
 
     def observe(self, overdue_offset: int | None, now_s: float) -> float | None:
-        """Note the offset in /migration, or None if no write is due. Return the seconds since it was first seen."""
+        """Return for how many seconds /migration has been stuck at `overdue_offset`.
+
+        Pass None if no update of /migration is due. That resets the timer and returns None.
+        """
         if overdue_offset != self._offset:
             self._offset, self._since_s = overdue_offset, now_s
         return None if overdue_offset is None else now_s - self._since_s

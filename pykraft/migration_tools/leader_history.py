@@ -12,11 +12,11 @@ from pykraft.protocol.uuids import Uuid
 
 
 class LeaderHistory:
-    """Tracks the offsets of the latest leader change and partition change of each topic.
+    """Tracks the metadata log offsets of each topic's latest leader change and latest partition change.
 
-    `leader_changes` maps a topic id to its last leader change, the most recent topic last. `changes` does so for any
-    partition change. The log's reader sets `epoch_start_offset`, from which on the records are known to be the active
-    controller's. All records of a snapshot have its last offset.
+    `leader_changes` and `changes` map topic ids to these two offsets; `leader_changes` has the newest entry last.
+    Records from `epoch_start_offset` on, which the caller sets, are known to come from the active controller. A record
+    from a snapshot counts as being at the snapshot's last offset.
     """
 
     def __init__(self) -> None:
@@ -26,7 +26,7 @@ class LeaderHistory:
         self.changes: dict[Uuid, int] = {}
 
     def add(self, record: Message, offset: int) -> None:
-        """Note the next record of the log."""
+        """Update the tracked offsets from the next record of the metadata log."""
         match record:
             case ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION):
                 self.copy_offset = offset

@@ -29,7 +29,7 @@ from pykraft.security.client import ClientSecurity
 CONTROLLER_TIMEOUT_S: Final = 60.0
 """The total timeout for the requests to one controller, including the fetch of its log."""
 HIDDEN_RECORDS_MAX: Final = 500_000
-"""The maximum number of records to fetch between the offset in /migration and the end of a later snapshot."""
+"""The maximum number of already snapshotted records to fetch in order to find the changes that ZooKeeper lacks."""
 VOTER_SILENCE_S_MAX: Final = 10.0
 """A voter is reported as silent after this long without a Fetch. A healthy voter fetches twice a second."""
 

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 
 class Link(StrEnum):
-    """A connection from one kind of node to another. Each has its own address, trust, login and rights."""
+    """A type of connection between nodes, each with its own address, certificates, login and permissions."""
 
     CONTROLLER_TO_BROKER = "controller-to-broker connection"
     BROKER_TO_CONTROLLER = "broker-to-controller connection"

@@ -33,7 +33,10 @@ class NoAuthTolerantClient:
         return results
 
     def left_out_of(self, operations: Iterable[ZkOperation]) -> Iterator[ZkOperation]:
-        """Yield the differences that are not caused by an unreadable znode. Partitions are filtered individually."""
+        """Yield the `operations` that do not touch a znode which this client was not allowed to read.
+
+        An update of several partitions is reduced to the readable ones.
+        """
         for operation in operations:
             if operation.type is ZkOperationType.UPDATE_PARTITION and self.paths:
                 states = (op for op in operation.ops if op.path.endswith("/state"))
@@ -51,10 +54,11 @@ class NoAuthTolerantClient:
 
 
 class BusyZnodes:
-    """Detects znodes that change too often ever to match the log in a comparison, although dual write works.
+    """Detects znodes that differ from the metadata log only because they change faster than they can be compared.
 
-    Such a znode counts as up to date if both it and its value in the log change again after /migration has reached the
-    comparison's start offset. A controller always writes whole znodes, so that write includes all earlier changes.
+    Once /migration has reached the offset at which the comparison began, a znode counts as up to date if its value
+    changes again in both ZooKeeper and the log. A controller writes whole znodes, so that write includes all earlier
+    changes.
     """
 
     def __init__(self, port: ZooKeeperPort) -> None:
@@ -83,5 +87,5 @@ class BusyZnodes:
 
 
 def _metadata_writes(operation: ZkOperation) -> list[Op]:
-    """Return the writes of an operation without its notifications."""
+    """Return an operation's znode writes, excluding those that create change notifications."""
     return [op for op in operation.ops if not getattr(op, "sequential", False)]

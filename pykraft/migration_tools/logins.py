@@ -75,7 +75,10 @@ class Connection(NamedTuple):
 
     @property
     def jaas_key(self) -> str:
-        """The only key in which Kafka looks for the login. Without it, Kafka reads the JAAS file of the JVM."""
+        """The sasl.jaas.config key for this connection, prefixed with listener and mechanism unless it is a client's.
+
+        If this exact key is unset, Kafka reads the JVM's JAAS file.
+        """
         return f"{self.prefix}{self.mechanism.lower()}.{JAAS}" if self.listener else JAAS
 
     @property
@@ -127,7 +130,9 @@ class Connection(NamedTuple):
         return None if any(any(placeholders(each or "")) for each in passwords) else False
 
     def principal_of(self, other: Connection) -> str | None:
-        """Return the principal that this node's listener gives to `other`. None if the files do not tell."""
+        """Return the principal that `other` authenticates as on this listener, or None if the configs do not determine
+        it.
+        """
         if self.config.key_for(PRINCIPAL_BUILDER, self.listener) in plugin_keys(self.config):
             return None
         if self.protocol.has_sasl:

@@ -12,7 +12,7 @@ from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.metadata_image import MetadataImage
 
 Steps = tuple[str, ...]
-"""A line for each step; an indented line is a setting of the preceding step."""
+"""Instructions for the operator, one line per step. Indented lines list the settings for the step above."""
 
 BEFORE_BROKER_RESTART: Final = "only if its partitions keep min.insync.replicas in-sync replicas without it"
 BEFORE_FAILOVER: Final = (

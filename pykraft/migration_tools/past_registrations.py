@@ -1,6 +1,6 @@
-"""Reads the brokers' registrations from all the history that the quorum's leader has.
+"""Reads past broker registrations from the leader's whole metadata log, including records before its snapshot.
 
-A Fetch from offset 0 gets the newest snapshot, also while the log still has the records before it.
+A plain Fetch from offset 0 would return the newest snapshot, even if the log still has the earlier records.
 """
 
 from __future__ import annotations

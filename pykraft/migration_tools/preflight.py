@@ -69,12 +69,16 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SurveyedCluster(msgspec.Struct, kw_only=True):
-    """Facts from ZooKeeper that the nodes' properties are checked against. `replicas` has the smallest replica
-    count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key "".
-    `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under "".
-    `client_entities` has the keys in each znode of a user, client or address. The caller adds `granted_ms`, as in
-    `LiveSettings`, and the oldest release among the running controllers, and the controllers' `certificates` by file
-    name. `cluster_acls` is None if ZooKeeper was not read."""
+    """Facts from ZooKeeper that the nodes' properties are checked against.
+
+    `replicas` and `min_isr` have each topic's smallest replica count and min.insync.replicas. `broker_configs` has the
+    stored dynamic configs by broker id. In `min_isr` and `broker_configs`, the key "" holds the cluster default.
+    `client_entities` has the config keys of each user, client or IP znode. `cluster_acls` is None if ZooKeeper was not
+    read.
+
+    The caller fills in `granted_ms` (see `LiveSettings`), `controllers_release` (the oldest among the running
+    controllers) and the controllers' `certificates`, by file name.
+    """
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
@@ -104,9 +108,10 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
 def check_zookeeper(
     survey: Survey, controller: Mapping[str, str] | None = None
 ) -> tuple[list[Finding], SurveyedCluster]:
-    """Return the findings about ZooKeeper, and the facts that properties are checked against.
+    """Run the preflight checks on ZooKeeper's contents. Return (findings, facts about the cluster).
 
-    `controller` has the settings of a controller, whose password.encoder.secret must decode the secrets in ZooKeeper.
+    The facts are the input for checking the nodes' properties files. `controller` is a controller's config, whose
+    password.encoder.secret must decrypt the secrets in ZooKeeper.
     """
     tree = subtrees(survey.tree, paths.METADATA_ROOTS)
     values: dict[str, object] = {}

@@ -86,7 +86,7 @@ def check_access(
 
 
 def _own_listeners(broker: KafkaConfig) -> Iterator[Connection]:
-    """Yield each listener of a broker, once for each of its SASL mechanisms."""
+    """Yield a Connection for each of a broker's listeners. A SASL listener yields one per mechanism."""
     for name in broker.listeners or ["PLAINTEXT"]:
         protocol = broker.protocol_map.get(name, SecurityProtocol.PLAINTEXT)
         for mechanism in _mechanisms(broker, name) if protocol.has_sasl else [""]:

@@ -51,9 +51,10 @@ def fate(path: str, tree: TreeDump) -> Fate:
 
 
 def copy_failures(tree: TreeDump, values: Mapping[str, Any], passwords: PasswordEncoder) -> Iterator[ZnodeError]:
-    """Build and encode the records of each znode, and yield the errors. `values` are the decoded znodes that are READ.
+    """Simulate the copy of znodes into metadata records, and yield the errors on which it would fail.
 
-    Topics without an id are skipped: the preflight reports them together.
+    `values` are the decoded znodes that a migration reads. Topics without an id are skipped, because the preflight has
+    a separate finding for them.
     """
     for path, value in values.items():
         try:

@@ -40,7 +40,10 @@ _INTO_FILE: Final = (
 
 
 def check_dynamic_configs(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> Iterator[Finding]:
-    """Yield the findings about the dynamic configs in `live`. `brokers` are those whose files are known, by name."""
+    """Yield findings about the brokers' dynamic configs (`live`) that behave differently during or after a migration.
+
+    `brokers` has the effective config of each broker whose properties file is available, by file name.
+    """
     if limits := sorted(key for key in live.cluster_wide if key.startswith(_NODE_LIMITS)):
         yield warning(
             Code.CLUSTER_WIDE_CONFIG,
@@ -155,7 +158,11 @@ def _elections(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> It
 
 
 def _is_about_listeners(key: str, value: str) -> bool:
-    """Return whether a dynamic config is a listener setting, judging by Kafka allowing it only per broker."""
+    """Return whether a dynamic config is a listener setting.
+
+    This is assumed for a known or listener-prefixed key that Kafka does not apply cluster-wide, except for the keys in
+    `_NODE_LIMITS`.
+    """
     is_known = group_of(without_listener(key)) is not None or key != without_listener(key)
     is_limit = without_listener(key).startswith(_NODE_LIMITS)
     return is_known and not is_limit and not applicable_dynamic_configs({key: value}, per_broker=False)
@@ -166,7 +173,7 @@ def _is_credential(key: str) -> bool:
 
 
 def _is_needed_at_start(broker: EffectiveConfig, key: str) -> bool:
-    """Whether a dynamic config of a broker concerns a listener that the broker has."""
+    """Whether a broker needs a dynamic config at startup, because it configures one of the broker's listeners."""
     if not _is_about_listeners(key, broker.own.get(key, "")):
         return False
     config, plain = broker.running, without_listener(key)

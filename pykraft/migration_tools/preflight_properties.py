@@ -60,7 +60,7 @@ _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
 class _File(NamedTuple):
-    """One node's file, with the facts about ZooKeeper and the connect string from which they were read."""
+    """A node's properties file to check, with the cluster `facts` that were read from the ZooKeeper at `connect`."""
 
     name: str
     config: KafkaConfig
@@ -184,7 +184,9 @@ def node_id_of(config: KafkaConfig) -> int | None:
 
 
 def _written_id(config: KafkaConfig) -> int | None:
-    """Return the id, or None if the file has none or an empty one. Raises ConfigError for a value that is no number."""
+    """Return the configured node.id or broker.id, or None if it is unset or empty. Raises ConfigError if not a
+    number.
+    """
     return config.node_id if config.is_set(config.first_key("node.id", "broker.id")) else None
 
 
@@ -587,7 +589,10 @@ _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], .
         _rejected_by_kafka,
     ),
 }
-"""The checks of a file, by its process.roles. An unknown or invalid value ends only the check that reads it."""
+"""The checks to run on a properties file, by its process.roles.
+
+A setting whose value is unknown or invalid aborts only the check that reads it.
+"""
 
 
 def _each(files: Mapping[str, KafkaConfig], read: Callable[[KafkaConfig], T | None]) -> dict[str, T]:

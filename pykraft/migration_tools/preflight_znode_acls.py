@@ -24,7 +24,10 @@ from pykraft.zookeeper.dump import TreeDump
 from pykraft.zookeeper.port import Stat
 
 SINGLE_READS_MAX: Final = 10_000
-"""The maximum number of znodes whose ACLs are read individually. Above this, one ACL is read per group."""
+"""The maximum number of znodes for which every ACL is read.
+
+Above it, one ACL is read for each group of partition znodes that were created together.
+"""
 _CHILDREN: Final = PERM_CREATE | PERM_DELETE
 _CHANGES: Final = PERM_WRITE | _CHILDREN
 _MAIN_PATHS: Final = {
@@ -41,7 +44,7 @@ _MAIN_PATHS: Final = {
 }
 """The permissions that a controller needs on the main znodes.
 
-Do not add a path: these paths form a finding id that existing plans accept.
+Do not add a path: that would change a finding id which existing plans may have in their `accept` list.
 """
 FIXED_PATHS: Final = _MAIN_PATHS | {
     "/": _CHILDREN,
@@ -94,10 +97,10 @@ def _needed_below(path: str, parents: set[str]) -> int:
 def with_equal_acls(wanted: Collection[str], stats: Mapping[str, Stat]) -> list[list[str]]:
     """Group the znodes that are assumed to have equal ACLs, so that only one ACL per group has to be read.
 
-    ZooKeeper returns one ACL per request, which makes these reads the slowest part of a large preflight. The
-    ZooKeeper-mode controller creates the znodes of a topic's partitions, and a controller election takes a transaction.
-    So znodes from consecutive transactions have the same creator, and the same ACL unless it was later changed for only
-    some of them.
+    ZooKeeper returns one ACL per request, which makes these reads the slowest part of a large preflight. Above
+    SINGLE_READS_MAX znodes, a topic's partition znodes are grouped if they have the same ACL version and were created
+    in consecutive transactions. The same controller must have created them, since an election would have taken a
+    transaction in between.
     """
     if len(wanted) <= SINGLE_READS_MAX:
         return [[path] for path in wanted]

@@ -19,7 +19,7 @@ Result = TypeVar("Result")
 
 
 class ReportingPort:
-    """A `ZooKeeperPort` that gives `report` the number of its reads every REPORT_INTERVAL_S while it reads."""
+    """Wraps a ZooKeeper client to report the progress of its reads, at most once every REPORT_INTERVAL_S."""
 
     def __init__(self, port: ZooKeeperPort, report: Callable[[str], None]) -> None:
         self._port, self._report = port, report

@@ -37,7 +37,7 @@ class Limit(NamedTuple):
     users: Callable[[SurveyedCluster, Mapping[str, KafkaConfig]], Sequence[str]]
     effect: str
     patch: int = 0
-    """The first patch release of `since` whose brokers handle the feature."""
+    """The minimum patch version that brokers of the release `since` need, such as 1 for 3.6.1."""
 
     @property
     def since(self) -> Release:

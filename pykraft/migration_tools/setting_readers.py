@@ -300,7 +300,7 @@ def plugin_keys(config: KafkaConfig) -> list[str]:
 
 
 def is_plugin_setting(key: str) -> bool:
-    """Whether only a plugin of a controller can read this key."""
+    """Whether a config key is unknown to Kafka itself, and may be meant for a controller plugin."""
     is_key = re.fullmatch(r"[\w-]+(\.[\w-]+)+", key, re.ASCII) is not None  # A stray line may be part of a secret.
     return is_key and group_of(key) is None and not any(fnmatchcase(key, each) for each in _NOT_FOR_PLUGINS)
 
@@ -326,7 +326,9 @@ def needed_keys(config: KafkaConfig) -> list[str]:
 
 
 def is_secret(key: str, value: str) -> bool:
-    """Whether a value as it is written in a node's file must not be shown or leave the node."""
+    """Whether a setting's value is a secret, which must not be shown or leave the node. A provider placeholder
+    is not.
+    """
     if is_placeholder(value):
         return False
     is_open = key in _OUTSIDE_KAFKA_CONFIG or _PROVIDER_NAMES.fullmatch(key) is not None

@@ -125,9 +125,9 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     written_after_claim_ms: int = 0
     """The time from the last write of /controller to that of /migration."""
     lacks_cluster_id: bool = False
-    """Whether /cluster/id does not exist. Unlike a malformed id, that is the sign of a wrong address."""
+    """Whether /cluster/id is missing, which suggests a wrong ZooKeeper address. False if it is only malformed."""
     is_written_by_pykraft: bool = False
-    """Whether the content of /migration has the form that pykraft's controller gives it."""
+    """Whether pykraft's controller wrote /migration, judging by the order of its JSON keys."""
 
     @property
     def has_pykraft_claim(self) -> bool:
@@ -293,7 +293,8 @@ def is_copy_due(facts: StatusFacts) -> bool:
 def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
     """Whether the metadata log and ZooKeeper disagree on whether the metadata has been copied.
 
-    The status then advises deleting a znode or a log.
+    This is also true if the log is in dual write but no KRaft controller holds /controller. The status report's advice
+    for such a conflict is to delete a znode or a log.
     """
     is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
@@ -303,7 +304,7 @@ def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
 
 
 def is_dual_write_working(facts: StatusFacts) -> bool:
-    """Whether this ZooKeeper belongs to the quorum and the stage `dual-write` is done."""
+    """Whether the `dual-write` stage has the state DONE, and the ZooKeeper address does not seem wrong."""
     return not has_wrong_zookeeper(facts) and _dual_write(facts).state is StageState.DONE
 
 

@@ -1,9 +1,11 @@
 """Reads the inputs of a migration's status from the metadata log, the quorum, ZooKeeper and its brokers.
 
-The offset in /migration proves little in either direction. A later record may need no write, such as a config that is
-set to its present value. So the znodes are compared with the log before any block for lag: only those of the changed
-topics if nothing else has changed, and otherwise all. An earlier record may be missing, because Kafka's controller
-drops a write that ZooKeeper rejects and still stores later offsets. So a status that allows no lag compares all znodes.
+The offset in /migration does not prove that ZooKeeper is behind, because later records may need no write, such as a
+config that is set to its present value. So the znodes are compared with the log before lag is reported as a blocker. If
+only topics have changed, only their znodes are compared.
+
+Nor does the offset prove that ZooKeeper is up to date: Kafka's controller drops a write that ZooKeeper rejects, and
+still stores later offsets. So a status check that allows no lag compares all znodes.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ READ_AGAIN_AFTER_S: Final = 0.5
 """The pause before the status is read again, so that a controller can finish a claim or a write in ZooKeeper."""
 WATCH_INTERVAL_S: Final = 1.0
 WRITE_IN_FLIGHT_S: Final = 3.0
-"""The time that a znode gets to catch up with the log if no lag is allowed."""
+"""How long to wait for a ZooKeeper write that may be in flight before counting it as missing."""
 
 
 async def status_facts(
@@ -214,7 +216,7 @@ async def _is_idle_write_due(log: LeadersLog, facts: StatusFacts) -> bool:
 def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> StatusFacts:
     """Return `facts` with the dual-write lag, given the number of `differences` found between znodes and log.
 
-    If a snapshot hides records, each difference counts as one record.
+    If some pending records are known only from a snapshot, the lag is at least `differences`.
     """
     lag = max(len(log.unwritten.changes), differences if log.unwritten.hidden else 0)
     return replace(facts, unwritten=lag, is_lag_confirmed=lag > 0 and differences > 0)

@@ -72,12 +72,12 @@ def subject_of(record: Message) -> Subject | None:
 class Unwritten:
     """Tracks the metadata changes that dual write may not have written to ZooKeeper yet.
 
-    `changes` are those after the offset in /migration, oldest first. `hidden` are offsets that were read only as part
-    of a snapshot.
+    `changes` lists the changes after the offset in /migration, oldest first. `hidden` is the range of offsets whose
+    records are unknown, because a snapshot was read instead.
 
-    A change may need no write, such as a config that is set to its present value. pykraft's controller then leaves
-    /migration alone. So only a comparison of the znodes shows that ZooKeeper lacks something; `differences` counts what
-    the last one has found.
+    A change may need no write, such as a config that is set to its present value, and pykraft's controller then does
+    not update /migration. So a missing write can only be found by comparing the znodes with the log. `differences` is
+    the number of differences in the last comparison.
     """
 
     def __init__(self) -> None:
@@ -94,7 +94,9 @@ class Unwritten:
         self.changes = [each for each in self.changes if each.offset not in self.hidden]
 
     def reveal(self, changes: Sequence[Change]) -> None:
-        """Add the changes that were fetched for the offsets which a snapshot had replaced."""
+        """Add the changes fetched for `hidden`, the offset range so far known only from a snapshot, and clear that
+        range.
+        """
         self.changes, self.hidden = sorted([*changes, *self.changes], key=lambda each: each.offset), range(0)
 
     def forget_through(self, offset: int) -> None:
@@ -133,7 +135,7 @@ class Unwritten:
         return not self.hidden and not any(isinstance(each.subject, tuple) for each in self.changes)
 
     def topics(self, image: MetadataImage) -> set[str]:
-        """Return the names of the topics that may have changed."""
+        """Return the names of the topics whose changes ZooKeeper may lack; all topics if some records are unknown."""
         if self.hidden:
             return set(image.topics_by_name)
         subjects = {each.subject for each in self.changes}

@@ -143,7 +143,7 @@ class _Comparison:
 
 
 def _written_paths(operations: Iterable[ZkOperation]) -> set[str]:
-    """Return the znodes that the operations change, without their notifications."""
+    """Return the paths of the znodes that the operations write, excluding change notification znodes."""
     ops = (op for operation in operations for op in operation.ops)
     return {op.path for op in ops if not (isinstance(op, Create) and op.sequential)}
 

@@ -33,9 +33,9 @@ from pykraft.zookeeper.znodes import BrokerRegistration
 
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 PROBE_MS_MIN: Final = 6_000
-"""The shortest session timeout used to test what ZooKeeper grants.
+"""The minimum session timeout to request when probing which timeouts ZooKeeper grants.
 
-A shorter one leaves too little time to connect, and no controller gets one by default.
+A shorter timeout leaves too little time to connect, and is below any controller's default.
 """
 _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
 

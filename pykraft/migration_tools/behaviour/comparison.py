@@ -29,7 +29,10 @@ _CONTROLLER_GROUPS: Final = (readers.DECISIONS, readers.TOPICS, readers.ACCESS)
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """A value that is not as in the baseline. None stands for a subject or key that does not exist."""
+    """An observed value, such as a topic config, that differs from the pre-migration baseline.
+
+    `before` or `now` is None if the value did not exist at that time.
+    """
 
     aspect: str
     subject: str

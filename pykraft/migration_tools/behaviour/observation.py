@@ -56,11 +56,11 @@ class EndOffsets(msgspec.Struct, frozen=True):
 
 
 class Observation(msgspec.Struct, kw_only=True):
-    """The responses of a cluster at one time.
+    """A cluster's observed behaviour at one time, such as its topics, configs, ACLs and end offsets.
 
-    `listener` is the brokers' listener that responded, or empty if none did. `facts` lacks the aspects that were not
-    observed, and `gaps` says what could not be observed, and why. `wrong_ids` maps topics to the place that has another
-    topic id than ZooKeeper.
+    `listener` is the brokers' listener that responded, or empty if none did. `facts` has the values of each observed
+    Aspect, and `gaps` says what could not be observed, and why. For each topic with inconsistent topic ids, `wrong_ids`
+    describes where the other id was found.
     """
 
     listener: str = ""
@@ -96,7 +96,7 @@ def topic_facts(topics: Iterable[MetadataResponseTopic]) -> dict[str, Facts]:
 
 
 def node_config(entries: Iterable[DescribeConfigsResourceResult]) -> dict[str, str]:
-    """Return the described settings of a broker or controller, without secrets. A null value is empty."""
+    """Convert a node's DescribeConfigs entries to a dict, with secrets masked and null values as empty strings."""
     values = {}
     for entry in entries:
         if entry.is_sensitive:

@@ -45,7 +45,7 @@ from pykraft.security.client import ClientSecurity
 
 FIRST_CONTACT_TIMEOUT_S: Final = 10.0
 TIMEOUT_S: Final = 600.0
-"""The limit for all requests on one connection."""
+"""The total timeout for all requests on one connection to a broker or controller."""
 TOPICS_PER_REQUEST_MAX: Final = 500
 OFFSET_ATTEMPTS_MAX: Final = 5
 OFFSET_PAUSE_S: Final = 1.0
@@ -71,9 +71,10 @@ Partitions: TypeAlias = dict[str, list[int]]
 class Target(NamedTuple):
     """The cluster to observe.
 
-    `brokers` has the registered listeners of each broker, by name, in the order in which they are tried. The first
-    broker describes the cluster. `controllers` are the addresses of the KRaft controllers once they are in charge.
-    `zookeeper_ids` has the topic ids in ZooKeeper until then. `baseline` fixes the listener and the probed topic.
+    `brokers` has each broker's listeners by name, in the order in which they are tried. Cluster-wide queries go to the
+    first broker. `controllers` has the KRaft controllers' addresses once they have taken over; before that,
+    `zookeeper_ids` has the topic ids from ZooKeeper. If a `baseline` is given, its listener and its probed topic are
+    used again.
     """
 
     brokers: Mapping[int, Mapping[str, Listener]]
@@ -113,7 +114,7 @@ async def observe(logins: Logins, target: Target) -> Observation:
 
 
 class _Observer:
-    """Makes one observation through one listener of the brokers."""
+    """Queries a cluster once, through one broker listener, and collects the responses in an Observation."""
 
     def __init__(self, logins: Logins, target: Target, listener: str) -> None:
         self._logins, self._target, self._listener = logins, target, listener

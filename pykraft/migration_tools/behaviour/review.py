@@ -89,7 +89,7 @@ def _remedy(reason: str) -> str:
 
 
 def late_finding() -> Finding:
-    """Return the warning about a migration that began without a baseline."""
+    """Return the warning that the cluster's behaviour was not recorded before the first broker restarted."""
     return warning(
         Code.NOT_COMPARED,
         "earlier-steps",

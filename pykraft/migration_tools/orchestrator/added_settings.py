@@ -1,7 +1,7 @@
-"""The block of settings that a migration adds to a node's file from other nodes. Pure.
+"""Adds and removes the marked block in a server.properties that holds settings copied from other nodes. Pure.
 
-A rollback removes the block. The checksum tells whether the user has edited it; an edited block is the user's text.
-Later releases find these lines in files of a running migration, so their wording never changes.
+A rollback removes the block, unless the checksum in its first line shows that the user has edited it. The marker lines
+must not change, because a later pykraft release has to recognise them in a migration that is under way.
 """
 
 from __future__ import annotations

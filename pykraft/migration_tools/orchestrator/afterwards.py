@@ -1,4 +1,4 @@
-"""What is left for the operator to do when a run has reached its goal. Pure."""
+"""Lists the operator's follow-up tasks after a migration stage or a rollback has finished. Pure."""
 
 from __future__ import annotations
 

@@ -98,7 +98,10 @@ class Agent:
 
 
 class AgentsCluster(PlannedCluster):
-    """A cluster whose nodes have agents. `own` is the node of this process, if this process is an agent."""
+    """A cluster whose nodes are managed by pykraft agents on their hosts, which report through ZooKeeper.
+
+    If this process is an agent, `own` is the node that it manages.
+    """
 
     own: ManagedNode | None = None
     _last_reports: Mapping[int, AgentReport] = MappingProxyType({})
@@ -136,7 +139,7 @@ class AgentsCluster(PlannedCluster):
         """Always None: the controller's full config is unknown, because the agents' reports omit secrets."""
 
     def failures(self) -> list[str]:
-        """Return what the agents reported about the change in progress, at the last poll."""
+        """Return the error, if any, that the agent of the node being restarted or stopped reported at the last poll."""
         return [
             f"node {node_id}: {report.failure}"
             for node_id, report in self._last_reports.items()
@@ -186,7 +189,7 @@ class AgentsExecutor(Executor):
             await trio.sleep(POLL_INTERVAL_S)
 
     async def clean_up(self) -> None:
-        """Delete the behaviour baseline after a rollback. The other znodes stay: the agents read their goal there."""
+        """Delete the behaviour baseline after a rollback, but keep the znodes from which the agents read their goal."""
         with suppress(ZooKeeperError):  # The next migration replaces it.
             await self._cluster.behaviour.forget(await self._cluster.connected())
 

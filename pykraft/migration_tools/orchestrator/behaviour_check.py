@@ -54,7 +54,7 @@ class Occasion(Enum):
 
 
 class Nodes(NamedTuple):
-    """The configuration of one broker, which names the listeners, and the addresses of the controllers."""
+    """How to reach the cluster: one broker's config, for the listener names, and the controllers' addresses."""
 
     broker: KafkaConfig
     controllers: Sequence[str]
@@ -176,8 +176,8 @@ async def _target(
 ) -> Target:
     """Choose the brokers, listeners and controllers to query for the comparison with the baseline.
 
-    The broker that is furthest in the migration describes the cluster, so that a difference shows after the first
-    restart of a stage. The configs of all topics are read only between stages.
+    Cluster-wide queries go to the broker that has migrated furthest, so that a difference shows after the first restart
+    of a stage. Topic configs are read only while all brokers are in the same mode.
     """
     modes = _broker_modes(state)
     listeners = await advertised_listeners(port, state, modes)

@@ -44,8 +44,11 @@ class PartitionView(NamedTuple):
 
 
 class BrokerView(NamedTuple):
-    """What one broker knows. `has_kraft_controller` is None if that cannot be told, as with a single live broker.
-    `hidden` has the topics that the login may not describe."""
+    """The metadata that one broker reports.
+
+    `has_kraft_controller` is None if it cannot be determined, as with a single live broker. `hidden` has the topics
+    that pykraft is not authorized to describe.
+    """
 
     has_metadata: bool
     has_kraft_controller: bool | None
@@ -80,7 +83,10 @@ class ListeningBrokers:
         return await self._query(broker_id, partial(_end_offsets, leader_epochs), bool)
 
     async def controller_ids(self, broker_id: int) -> set[int]:
-        """Return the controller ids in a broker's Metadata responses: one if it is constant, two if it is random."""
+        """Send Metadata requests to a broker, and return the distinct controller ids that it reports, at most two.
+
+        A broker that follows a KRaft controller reports a random broker id each time.
+        """
         return await self._query(broker_id, _controller_ids, bool)
 
     async def _query(

@@ -47,9 +47,10 @@ async def missing_writes(
     *,
     forward: bool = False,
 ) -> tuple[list[ZkOperation], list[str]]:
-    """Return the unaccepted differences between ZooKeeper and the log, and warnings about what was not compared.
+    """Compare ZooKeeper with the metadata log. Return (differences, warnings about skipped comparisons).
 
-    With `forward`, ACLs that only the log can hold are ignored, since KRaft-mode brokers apply them.
+    Differences that the operator has accepted are omitted. With `forward` (not a rollback), so are constantly changing
+    znodes, and ACLs that ZooKeeper cannot store, which KRaft-mode brokers read from the log.
     """
     busy = BusyZnodes(port)
 

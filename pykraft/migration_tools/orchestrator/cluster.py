@@ -75,7 +75,10 @@ ReadPartitions: TypeAlias = Callable[[ZooKeeperPort, Mapping[int, KafkaConfig]],
 
 
 class PlannedCluster:
-    """A cluster and its plan, whose paths are relative to `directory`. Use it inside `opened()`."""
+    """Gives access to the cluster that a migration plan describes: its nodes, their files and its current state.
+
+    The plan's paths are relative to `directory`. Use the instance inside `opened()`.
+    """
 
     _nursery: trio.Nursery
 
@@ -113,7 +116,7 @@ class PlannedCluster:
         self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
         """The function that reads all partitions from ZooKeeper.
 
-        A rehearsal, whose topics cannot change, may replace this and `read_stored` with cached versions.
+        A migration rehearsal may replace this and `read_stored` with cached versions, since its topics cannot change.
         """
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
@@ -168,10 +171,10 @@ class PlannedCluster:
     # -- polling ---------------------------------------------------------------------------------------------------
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
-        """Return the state of the cluster. Raises NodeRequestError, FormatVersionError, ZnodeError, ZooKeeperError.
+        """Read the cluster's current state. Raises NodeRequestError, FormatVersionError, ZnodeError, ZooKeeperError.
 
-        `forward` adds two checks that a rollback does not need: the preflight, until the first broker changes its mode,
-        and the comparison of ZooKeeper with the metadata log.
+        `forward` selects the checks for a migration rather than a rollback. They include the preflight, until the first
+        broker changes its mode, and the comparison of ZooKeeper with the metadata log.
         """
         runs = self._runs = await self._poll_nodes()
         nodes = [
@@ -324,7 +327,7 @@ class PlannedCluster:
         return state
 
     async def _compared(self, port: ZooKeeperPort, state: ClusterState, *, forward: bool) -> ClusterState:
-        """Return the state with the differences between ZooKeeper and the metadata log."""
+        """Compare ZooKeeper with the metadata log, and return `state` with the differences and warnings added."""
         assert self.log is not None
         missing, unchecked = await checks.missing_writes(
             port, self.log.image, self.controller, None, self.acceptances, forward=forward
@@ -373,7 +376,9 @@ class PlannedCluster:
 
     @property
     def controller(self) -> KafkaConfig:
-        """The settings of a controller: how to reach the quorum, and the secret that it shares with the brokers."""
+        """The config of the controller with the lowest id, used for the quorum's addresses and
+        password.encoder.secret.
+        """
         return parse(self.settings[min(self.plan.controllers.hosts)].text)
 
     @property
@@ -381,7 +386,7 @@ class PlannedCluster:
         return {node_id: parse(self.settings[node_id].text) for node_id in self.plan.brokers.hosts}
 
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        """Return the blockers and the warnings for the settings that the nodes will have."""
+        """Run the preflight checks on ZooKeeper and on the nodes' future settings. Return (blockers, warnings)."""
         found = await survey.survey(port, self._zookeeper_security, self._znode_acls)
         self._znode_acls = found.acls
         findings, facts = check_zookeeper(found, self._copying_controller)
@@ -418,7 +423,7 @@ class PlannedCluster:
 
     @property
     def _copying_controller(self) -> KafkaConfig | None:
-        """The config of a controller in migration mode, or None if this process does not have its secrets."""
+        """The first controller's config in migration mode. A subclass without access to its secrets returns None."""
         return parse(self.text_for(min(self.plan.controllers.hosts), Mode.MIGRATION))
 
     async def review(self, occasion: Occasion) -> list[Finding]:
@@ -450,7 +455,7 @@ class PlannedCluster:
         return differences(self.settings[node_id].text, self.text_for(node_id, mode))
 
     def text_for(self, node_id: int, mode: Mode) -> str:
-        """Return a node's file in another mode. Raises SettingsError."""
+        """Return the text of a node's server.properties, rewritten for `mode`. Raises SettingsError."""
         return self.files.text_for(node_id, mode)
 
     @property
@@ -458,7 +463,7 @@ class PlannedCluster:
         return ClusterFiles(self.settings, self.plan, self._runs, self._live)
 
     def may_be_down(self) -> list[str]:
-        """Return the names of the nodes that the run may have left down: stopped, starting, or in a restart."""
+        """Return the names of the nodes that may be down if the orchestrator exits: stopped, starting or restarting."""
         nodes = () if self.state is None else self.state.nodes
         ids = {node.node_id for node in nodes if node.is_due or node.is_starting or not node.runs}
         ids -= {node.node_id for node in nodes if node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER}

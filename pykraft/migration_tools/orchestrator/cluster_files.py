@@ -74,8 +74,12 @@ _PYKRAFT_CONTROLLER: Final = re.compile(r"""\bpykraft['"]? +controller\b|\b(?:re
 
 
 class ClusterFiles:
-    """The files of the nodes of a `plan` by node id: their real texts, or the reports of their agents. `runs` has the
-    result of each node's `check`, and `live` the settings that the files do not show. Methods raise SettingsError."""
+    """Generates and checks each node's server.properties for the modes of a migration.
+
+    `nodes` has the current properties by node id, read from disk or reported by the node's agent. `runs` says whether
+    each node is running. `live` has the dynamic configs and the session timeouts that ZooKeeper grants. Methods raise
+    SettingsError.
+    """
 
     def __init__(
         self,
@@ -235,7 +239,8 @@ class ClusterFiles:
     def _login(self, broker: KafkaConfig) -> dict[str, str]:
         """Return a broker's SASL settings for the controller listener.
 
-        They include the controllers' login if the broker's own would not work there.
+        If the broker's own login would not work there, they include the controllers' login, provided that it can be
+        copied.
         """
         theirs = Connection.to_controllers(self._first_controller)
         if not theirs.protocol.has_sasl:

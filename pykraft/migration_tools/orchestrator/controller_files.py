@@ -71,11 +71,11 @@ class ControllerFiles(NamedTuple):
 def controller_files(
     brokers: Mapping[str, KafkaConfig], quorum: Quorum, zookeeper_connect: str, password: str
 ) -> ControllerFiles:
-    """Generate the controllers' properties files from the brokers' configs, keyed by file name. Raises ConfigError.
+    """Generate the controllers' properties files from the brokers' configs. Raises ConfigError.
 
-    `brokers` is a result of `to_carry_over`. `zookeeper_connect` is used if the brokers' value cannot be, and
-    `password` is that of QUORUM_USER. The controller listener has the security of the inter-broker listener, so every
-    node keeps its principal.
+    `brokers` has the configs by file name, as `to_carry_over` returns them. `zookeeper_connect` is the fallback if the
+    brokers have no common, non-loopback value. The controller listener copies the inter-broker listener's security, so
+    that nodes keep their principals. If that login would not work, QUORUM_USER is set up with `password`.
     """
     first, settings = next(iter(brokers.values())), BrokerSettings(brokers)
     carried, notes = _carried(settings, first, next(iter(brokers)))
@@ -151,7 +151,10 @@ def _with_sasl(protocol: SecurityProtocol) -> SecurityProtocol:
 
 
 def _needs_own_user(brokers: Iterable[KafkaConfig]) -> bool:
-    """Whether the inter-broker login fails at controllers that have no SCRAM users and no ACLs yet."""
+    """Whether the controller listener needs its own SASL user because the inter-broker login would not work there.
+
+    New controllers have no SCRAM users and no ACLs yet.
+    """
     for broker in brokers:
         own = Connection.to_brokers(broker)
         if own.mechanism.startswith("SCRAM"):
@@ -166,7 +169,10 @@ def _needs_own_user(brokers: Iterable[KafkaConfig]) -> bool:
 def _security(
     theirs: Connection, listener: str, password: str, *, needs_own_user: bool
 ) -> tuple[Connection, dict[str, str]]:
-    """Derive the controller listener's connection and TLS and SASL settings from the inter-broker one, `theirs`."""
+    """Return the controller listener's (Connection, TLS and SASL settings), based on the inter-broker listener.
+
+    `theirs` is the inter-broker connection. With `needs_own_user`, the login is QUORUM_USER over SASL/PLAIN.
+    """
     own, names = theirs._replace(listener=listener), theirs.settings(ACCEPTING)
     if theirs.protocol.has_sasl and f"{theirs.prefix}ssl.client.auth" not in theirs.config:
         names.pop("ssl.client.auth", None)
@@ -201,7 +207,7 @@ def _identity(quorum: Quorum, node_id: int, listener: str) -> dict[str, str]:
 
 
 def _connect(brokers: Iterable[KafkaConfig]) -> str:
-    """Return the brokers' zookeeper.connect if it also works on another host, else an empty text."""
+    """Return the brokers' zookeeper.connect, or "" if they disagree on it or it has a loopback address."""
     connect, *others = {broker.known.get(ZOOKEEPER_CONNECT, "") for broker in brokers}
     is_local = any(server.strip().startswith(_LOOPBACK) for server in connect.split(","))
     return "" if others or is_local else connect

@@ -44,8 +44,10 @@ class Executor:
         """Receives the progress of a long step."""
 
     async def prepare(self, step: Step) -> bool:
-        """Fetch the file of a node that is about to be restarted. Return False if the step has to be decided again,
-        because the file has changed. Raises CommandError, PlanError."""
+        """Fetch the server.properties of a node that `step` is about to restart.
+
+        Return False if the file has changed, so that the step must be decided again. Raises CommandError, PlanError.
+        """
         if step.action is not Action.CHANGE or step.node is None:
             return True
         if step.node.kind is Kind.CONTROLLER and step.mode is Mode.ZOOKEEPER:

@@ -49,9 +49,10 @@ def first_plan(
     release: str = LAST_RELEASE,
     quorum: Quorum | None = None,
 ) -> str:
-    """Return a plan for these hosts by node id, with example commands for ssh and systemd. Raises PlanError.
+    """Generate the TOML text of a migration plan, with example commands for ssh and systemd. Raises PlanError.
 
-    `client_files` are entries of CLIENT_FILES.
+    `controllers` and `brokers` map node ids to hosts. `client_files` maps plan keys, such as `command_config`, to the
+    paths of client properties files.
     """
     files = {"zk_tls_config_file": zk_tls_config_file, **(client_files or {})}
     security = "".join(f"{key} = {_toml(path)}\n" for key, path in files.items() if path is not None)
@@ -132,7 +133,10 @@ def brokers_release(brokers: Mapping[str, KafkaConfig]) -> str | None:
 
 
 def match_brokers(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> dict[int, str]:
-    """Return the name of each registered broker's file. Raises PlanError unless each has exactly one."""
+    """Map broker ids to the names of their properties files.
+
+    Raises PlanError unless each registered broker has exactly one file.
+    """
     names: dict[int, str] = {}
     for name, config in files.items():
         try:

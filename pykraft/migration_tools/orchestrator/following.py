@@ -43,10 +43,10 @@ class Symptom(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """The oldest sign that a broker's metadata lags.
+    """A broker's metadata lag, described by its oldest `symptom`.
 
-    `is_cut_off` means that it is not transient, and `is_beyond_doubt` that it has lasted long enough for a rollback to
-    accept an outage.
+    `is_cut_off` means that the lag is not transient. `is_beyond_doubt` means that it has lasted so long that a rollback
+    stops waiting for the broker, even at the cost of an outage.
     """
 
     symptom: Symptom
@@ -86,7 +86,7 @@ def sampled_topics(status: StatusFacts) -> list[str]:
 
 
 def all_topics(status: StatusFacts) -> list[str]:
-    """Return all topic names, the most recently changed last, since a broker may lack those only briefly."""
+    """Return all topic names, with the most recently changed last, because their updates may still be in flight."""
     changes = status.history.changes
     topics = sorted(status.image.topics_by_id.values(), key=lambda topic: changes.get(topic.id, -1))
     return [topic.name for topic in topics]
@@ -137,7 +137,10 @@ def symptoms(status: StatusFacts, broker_id: int, view: BrokerView | None, topic
 
 
 def is_outdated(broker_id: int, known: PartitionView | None, partition: PartitionRegistration) -> bool:
-    """Whether a broker lacks the state of a partition. The log is read first, so a broker may be ahead of it."""
+    """Whether a broker's view of a partition, `known`, is missing or stale compared with the metadata log.
+
+    A later leader epoch is not stale, because the broker is queried after the log is read.
+    """
     if known is None or known.leader_epoch < partition.leader_epoch:
         return True
     is_equal = known.is_leader == (partition.leader == broker_id) and known.isr == set(partition.isr)

@@ -37,8 +37,9 @@ NO_NEWS: Final = "no leader is known to have changed since this controller took 
 class LagLimits(NamedTuple):
     """The time limits for a broker whose metadata lags.
 
-    It is queried again for up to `in_flight_s`. It counts as cut off from the controller after `cut_off_s`, or
-    `starting_s` if it has yet to register. A rollback accepts an outage because of it only after `beyond_doubt_s`.
+    The broker is queried again for up to `in_flight_s`, in case an update is in flight. It counts as cut off from the
+    controller after `cut_off_s`, or after `starting_s` if it has yet to register. If stopping a node would make
+    partitions unwritable, a rollback waits until the lag has lasted `beyond_doubt_s`.
     """
 
     in_flight_s: float = 0.5
@@ -82,10 +83,11 @@ class FollowingCheck:
         *,
         forward: bool,
     ) -> ClusterState:
-        """Query the brokers, and return `state` with the result in its field `following`.
+        """Check whether the brokers receive the controller's metadata, and return `state` with the result in
+        `following`.
 
-        For a rollback, replicas that cannot catch up under this controller no longer count as under-replicated. Raises
-        NodeRequestError, ZnodeError, ZooKeeperError.
+        In a rollback, replicas that cannot catch up under this controller are also removed from `under_replicated`.
+        Raises NodeRequestError, ZnodeError, ZooKeeperError.
         """
         status = state.status
         repeated = [] if forward else _restarting_again(state)
@@ -176,7 +178,7 @@ class FollowingCheck:
     async def _reports(
         self, brokers: Brokers, status: StatusFacts, topics: Mapping[int, Sequence[str]]
     ) -> dict[int, _Report]:
-        """Query each broker about its `topics`."""
+        """Query the brokers' metadata concurrently, and return a report per broker. `topics` is keyed by broker id."""
         reports = {}
         most = max(topics.values(), key=len, default=())
         partitions = sum(len(status.image.topics_by_name[name].partitions) for name in most)

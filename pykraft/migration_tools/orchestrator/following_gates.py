@@ -22,7 +22,11 @@ Since 3.5, Kafka's controller updates /migration after each record, if its write
 
 
 def lag_problems(state: ClusterState) -> Iterator[Reason]:
-    """Yield a reason to wait for each kind of connection over which unfenced brokers fail to get metadata."""
+    """Yield reasons to wait if unfenced brokers have stale metadata, one per type of connection at fault.
+
+    Also yields a reason if, during dual write, the active controller has not taken over ZooKeeper. Yields nothing if
+    the plan accepts the risk.
+    """
     lags = {broker_id: lag for broker_id, lag in state.following.lags.items() if lag.symptom is not FENCED}
     is_unclaimed = state.status is not None and state.is_dual_write and not has_claimed_zookeeper(state.status)
     if state.status is None or not (lags or is_unclaimed):
@@ -46,7 +50,9 @@ def lag_problems(state: ClusterState) -> Iterator[Reason]:
 
 
 def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
-    """Yield the reasons why a rollback must not stop a node while brokers lag."""
+    """Yield reasons for a rollback to delay stopping `node`: stale broker metadata could cause data loss or an
+    outage.
+    """
     found = state.following
     code = Code.UNREPLICATED_MESSAGES
     at_risk = sorted(name for name in found.at_risk if not state.accepts(finding_id(code, name)))

@@ -107,7 +107,7 @@ async def _elect_in_kraft(
 
 
 async def _elect_in_zookeeper(port: ZooKeeperPort, partitions: Sequence[Partition]) -> None:
-    """Request the election from ZooKeeper's controller, unless one is in progress. Raises ZooKeeperError."""
+    """Request a preferred leader election through ZooKeeper, unless one is in progress. Raises ZooKeeperError."""
     if await get_data(port, ELECTION_ZNODE) is None:
         named = [{"topic": each.topic, "partition": each.number} for each in partitions[:ELECTIONS_PER_REQUEST_MAX]]
         await make_path(port, ELECTION_ZNODE, msgspec.json.encode({"version": 1, "partitions": named}))

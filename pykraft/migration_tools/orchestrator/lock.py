@@ -44,7 +44,7 @@ UPDATE_ATTEMPTS_MAX: Final = 10
 
 
 async def _read_root(port: ZooKeeperPort) -> tuple[SharedState, int]:
-    """Return the shared state and its znode version, which is UNKNOWN_VERSION if ROOT does not exist."""
+    """Read /pykraft-migration, and return (shared state, znode version). A missing znode has UNKNOWN_VERSION."""
     root = await get_data(port, ROOT)
     return (
         (SharedState(), UNKNOWN_VERSION) if root is None else (decode(ROOT, root.data, SharedState), root.stat.version)
@@ -123,7 +123,7 @@ class MigrationLock:
         )
 
     async def end_change(self, port: ZooKeeperPort) -> None:
-        """Record that the commands of the change have ended."""
+        """Record in ZooKeeper that the commands to restart or stop a node have finished."""
         state = self.state
         await self._write(
             port, SharedState(changed_s=real_time.time(), goal=state.goal, request=state.request, last=state.last)

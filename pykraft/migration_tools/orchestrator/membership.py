@@ -1,7 +1,7 @@
-"""What a migration does about nodes that are added, replaced or removed while it lasts. Pure.
+"""Handles nodes that are added, replaced or removed during a migration. Pure.
 
-A broker whose first start is in migration mode gets a meta.properties of version 0, which every mode accepts. One that
-`kafka-storage format` has prepared gets version 1, which ZooKeeper mode rejects (KAFKA-20762).
+A broker whose first start is in migration mode gets a meta.properties of version 0, which every mode accepts. A broker
+prepared with `kafka-storage format` gets version 1, which ZooKeeper mode rejects (KAFKA-20762).
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from pykraft.migration_tools.status import QUORUM_LAG_MAX, replicas_of
 
 
 def joining_broker(state: ClusterState) -> NodeState | None:
-    """Return a stopped broker with a ZooKeeper-mode file that can join the cluster in migration mode."""
+    """Return a new broker that should be started directly in migration mode during dual write, or None.
+
+    A broker counts as new if it is stopped, not registered, and configured for ZooKeeper mode.
+    """
     if not state.is_dual_write or any(node.mode is not Mode.MIGRATION for node in state.controllers):
         return None
     return next(_new_brokers(state), None)
@@ -72,7 +75,10 @@ def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
 
 
 def rollback_warnings(state: ClusterState) -> Iterator[str]:
-    """Yield a warning if the log does not show whether some brokers got a new disk in KRaft mode."""
+    """Yield a warning about brokers that may have a disk formatted for KRaft, which ZooKeeper mode would reject.
+
+    These are the plan's brokers for which the metadata log does not show how their directories were created.
+    """
     planned = {node.node_id for node in state.nodes}
     if state.status is not None and (unknown := sorted(planned.intersection(state.status.maybe_formatted))):
         yield (
@@ -90,7 +96,7 @@ def _new_brokers(state: ClusterState) -> Iterator[NodeState]:
 
 
 def _gone(state: ClusterState) -> list[int]:
-    """Return the fenced brokers that neither the plan nor ZooKeeper has."""
+    """Return the fenced brokers that are neither in the plan nor registered in ZooKeeper; none outside dual write."""
     if state.status is None or not state.is_dual_write:
         return []
     return sorted(state.status.image.brokers.keys() - state.registered - {node.node_id for node in state.nodes})

@@ -1,4 +1,4 @@
-"""Brings the cluster of a plan to a goal, in this process or through the agents of its nodes."""
+"""Runs a planned migration or rollback, either in this process or through the agents on the nodes' hosts."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
 
 
 async def _look(cluster: AgentsCluster, phases: Sequence[Phase], progress: Progress) -> Step:
-    """Return the next step as the orchestrating agent sees it, and update the count of steps."""
+    """Poll the cluster without the lock, update `progress`, and return the step that the agents should take next."""
     try:
         state = await cluster.poll(forward=phases is not ROLLBACK, acquire_lock=False)
     except (NodeRequestError, SettingsError, ZooKeeperError) as error:

@@ -138,14 +138,20 @@ def _require_unshared(request: PlanRequest, brokers: list[Footprint]) -> None:
 
 
 def _script(path: Path) -> dict[Path, bytes]:
-    """Return {path: content} for the script that `format` runs, or an empty dict if that file exists already."""
+    """Return {path: content} for the helper script of the plan's `format` command, or {} if it already exists.
+
+    Raises PlanError if the existing file has other content.
+    """
     if path.exists() and path.read_bytes() != SCRIPT.encode():
         raise PlanError(f"{path} exists and has other content: remove it, or put the plan in another directory")
     return {} if path.exists() else {path: SCRIPT.encode()}
 
 
 def _copies(sources: Mapping[Path, tuple[str, bytes]]) -> dict[Path, bytes]:
-    """Return the broker files still to be copied, as contents by target path. Raises PlanError if a copy differs."""
+    """Return {target path: content} for the brokers' properties files that have not been copied yet.
+
+    Raises PlanError if a target already exists with other content.
+    """
     for copy, (name, content) in sources.items():
         if copy.exists() and bytes(Properties.read(copy)) != content:
             raise PlanError(f"{copy} exists and differs from {name}: remove it, or put the plan in another directory")

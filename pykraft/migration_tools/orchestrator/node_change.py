@@ -12,7 +12,10 @@ from pykraft.migration_tools.orchestrator.state import NodeState
 
 
 class Command(NamedTuple):
-    """A command of a plan by its `name`, with a node's values. `irreversible` says why it cannot be undone, if so."""
+    """A shell command of the plan, such as `restart`, with its placeholders filled in for one node.
+
+    If the command cannot be undone, `irreversible` says why.
+    """
 
     name: str
     text: str
@@ -37,7 +40,9 @@ class NodeChange(NamedTuple):
 
     @property
     def description(self) -> str:
-        """The change without its commands, which may hold passwords."""
+        """A text that describes the restart or stop and its settings. It omits the commands, which may hold
+        passwords.
+        """
         is_stop = self.node.kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
         action = f"stop {self.node}" if is_stop else f"restart {self.node} in {self.mode.label} mode"
         return "\n    ".join([action, *self.settings])

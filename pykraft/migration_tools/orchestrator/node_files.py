@@ -26,7 +26,7 @@ FETCHED: Final = ".fetched"
 
 
 class NodeFile:
-    """The file of one node at `path`. Methods raise OSError, PlanError."""
+    """Reads and writes one node's server.properties at `path`, and its backup. Methods raise OSError, PlanError."""
 
     def __init__(self, path: Path, kind: Kind) -> None:
         self.path, self.kind = path, kind
@@ -48,7 +48,9 @@ class NodeFile:
 
     @contextmanager
     def fetching(self) -> Iterator[Callable[[], str]]:
-        """Provide an empty private file with the suffix FETCHED, and yield a function that reads it."""
+        """Create an empty temporary file (mode 600) for the plan's `fetch` command, and yield a function that
+        reads it.
+        """
         path = self.path.with_name(self.path.name + FETCHED)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.unlink(missing_ok=True)
@@ -64,7 +66,10 @@ class NodeFile:
         self.path.write_bytes(text.encode(LATIN_1))
 
     def begin(self, text: str) -> None:
-        """Write the new server.properties, after backing up the original with the user's edits so far."""
+        """Write the new server.properties, and mark the node's restart as pending.
+
+        The pre-migration file is backed up first, including any edits that the user has made since.
+        """
         original = self.read().original()
         replace_file(self._due, text, LATIN_1)  # From here on, an interrupted run resumes with this text.
         replace_file(self._before, original, LATIN_1)
@@ -84,7 +89,7 @@ class NodeFile:
 
 
 def _read(path: Path) -> str:
-    """Return the bytes of a file as Latin-1 text. Raises PlanError for a file that Kafka would not read as meant."""
+    """Read a properties file as Latin-1 text. Raises PlanError if it is unreadable or wrongly encoded for Kafka."""
     try:
         file = Properties.read(path)
         problem = file.encoding_problem()

@@ -87,7 +87,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
         return mode_of(parse(self.text))
 
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
-        """Return the file for another mode, as `in_mode` does. Raises SettingsError."""
+        """Return the node's server.properties for `mode`; see `in_mode` for the arguments. Raises SettingsError."""
         before = self.text if self.before is None else self.before
         return _cached_in_mode(mode, self.kind, self.text, before, tuple(given.items()), zookeeper)
 
@@ -135,7 +135,7 @@ def for_brokers(controller: Mapping[str, str]) -> dict[str, str]:
 
 
 def has_generated_id(broker: KafkaConfig) -> bool:
-    """Whether a broker's file leaves its id to ZooKeeper and meta.properties."""
+    """Whether a broker's id is generated through ZooKeeper, because its config sets no id or sets it to -1."""
     return all(key not in broker or broker.known.get(key) == "-1" for key in _ID_KEYS)
 
 

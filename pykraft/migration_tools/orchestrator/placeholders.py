@@ -127,7 +127,7 @@ def filled_command(command: str, values: Mapping[str, str]) -> str:
 
 
 def reading_message(command: str) -> str:
-    """Return a command that reads the message from standard input, to suggest in the place of `command`."""
+    """Suggest a safe replacement for `command` that reads standard input instead of using {message}."""
     commands = _commands(command)
     has_shell = commands is None or any(_name(word) in _SHELLS | _RELAYS for words in commands for word in words)
     if has_shell or len(_MESSAGE.findall(command)) > 1:

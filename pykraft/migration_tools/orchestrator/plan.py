@@ -69,8 +69,11 @@ class Nodes(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
 
 class Controllers(Nodes, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The controllers. The command `stop` stops a controller. The optional command `format` gives it an empty data
-    directory before its first start, and before its first start after a rollback."""
+    """The `[controllers]` section of a migration plan.
+
+    The command `stop` stops a controller. The optional command `format` prepares its empty data directory before its
+    first start, and again before its first start after a rollback.
+    """
 
     stop: str
     format: str | None = None

@@ -17,7 +17,10 @@ Reporter: TypeAlias = Callable[[str], None]
 
 
 class Progress:
-    """Reports steps and waits. A wait is reported when its kind changes, and again while `tick` runs."""
+    """Reports a migration's progress to the operator.
+
+    A wait is reported when its reasons change, and periodically while the `tick` task runs.
+    """
 
     def __init__(self, reporter: Reporter) -> None:
         self.number = self.total = 0

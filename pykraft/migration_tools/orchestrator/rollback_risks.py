@@ -22,11 +22,11 @@ from pykraft.migration_tools.orchestrator.partitions import Partition
 from pykraft.migration_tools.setting_readers import UNCLEAN_ELECTION, meaning
 
 REPLICATION_S: Final = 1.0
-"""How long a follower may take to reach the offset at which its leader's log ended."""
+"""How long to wait for a follower to reach its leader's log end offset before it counts as missing messages."""
 
 
 class _Succession(NamedTuple):
-    """A broker that acts as the leader of a partition, and one that may lead it after the rollback."""
+    """The broker ids of a partition's current leader and of its possible successor after the rollback."""
 
     leader: int
     successor: int

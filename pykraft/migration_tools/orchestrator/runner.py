@@ -60,7 +60,10 @@ _TEXTS: Final = {
 
 
 class ApprovalScope(StrEnum):
-    """When the approver is asked: before each node, before each stage, or never. Finalizing always needs approval."""
+    """How often the operator must approve: before each node's restart, before each stage, or never.
+
+    Finalizing needs approval in every scope.
+    """
 
     EACH = "each"
     STAGE = "stage"
@@ -82,13 +85,16 @@ Approver: TypeAlias = Callable[[ApprovalRequest], Awaitable[bool]]
 
 
 async def approve_all(_request: ApprovalRequest) -> bool:
-    """Approve every change, finalizing included. The runner does not send `notify` messages for this approver."""
+    """Approve every change, including finalizing. With this approver, the runner sends no approval notifications."""
     return True
 
 
 class Outcome(StrEnum):
-    """How a run ended. REFUSED means that the goal cannot be reached as the cluster is, and DIFFERS that the cluster
-    does not behave as before the migration."""
+    """How a migration or rollback run ended.
+
+    REFUSED means that the goal is unreachable from the cluster's current state. DIFFERS means that the cluster behaves
+    differently than before the migration.
+    """
 
     REACHED = "reached"
     TIMED_OUT = "timed-out"
@@ -189,7 +195,10 @@ class _StallClock:
 
 
 class Runner:
-    """One run through `phases`. Every step is decided from a new poll of the cluster, so a later run can resume."""
+    """Executes the `phases` of a migration or rollback, step by step.
+
+    Each step is decided from a fresh poll of the cluster, so a new Runner can resume an interrupted migration.
+    """
 
     def __init__(
         self,
@@ -205,10 +214,11 @@ class Runner:
         may_stand_by: bool = False,
         is_settled: bool = False,
     ) -> None:
-        """Prepare a run on an opened `cluster`, which gets `timeout_s` to become ready for each step.
+        """Set up a migration run on an opened `cluster`. `timeout_s` limits the wait for each step to become possible.
 
-        With `may_stand_by`, as for agents, waiting for another orchestrator's lock is normal. `is_settled` means that
-        the cluster has been ready for the plan's `settle_s`, and no node has stopped or started since.
+        With `may_stand_by`, which agents set, waiting for another orchestrator's lock does not count as a stall.
+        `is_settled` means that the cluster has already been ready for the plan's `settle_s`, and no node has stopped or
+        started since.
         """
         self._is_settled = is_settled
         self._last_poll_s = 0.0
@@ -325,7 +335,9 @@ class Runner:
             return Step(Action.WAIT, progress.phase, reasons=(Wait.ERROR(error=error),))
 
     async def _review(self, occasion: Occasion, waited_s: float) -> Outcome | None:
-        """Compare the cluster's behaviour with the baseline, and return an outcome if the run ends there."""
+        """Compare the cluster's behaviour with the baseline. Return DIFFERS or TIMED_OUT to stop, or None to
+        continue.
+        """
         begun_s, phase = trio.current_time(), self._progress.phase
         try:
             with self._progress.meanwhile("the cluster's behaviour is being read"):
@@ -343,9 +355,9 @@ class Runner:
         return None
 
     def _defer_repeat(self, step: Step) -> Step:
-        """Replace a repeated restart with a WAIT if the last try may only be slow, or no tries are left.
+        """Turn the retry of a restart into a WAIT if the previous attempt may still succeed, or no attempts are left.
 
-        A node that is not running may be recovering its logs, so only the next run restarts it.
+        A node that is down gets only one attempt per orchestrator run, because it may be recovering its logs.
         """
         if step.no_effect is None or step.node is None:
             return step

@@ -75,7 +75,10 @@ def shared(controller: Footprint, others: Iterable[Footprint]) -> Iterator[Findi
 
 
 def plan_findings(plan: Plan, configs: Mapping[int, KafkaConfig], new: Collection[int]) -> list[Finding]:
-    """Return findings about the directories and ports of the `new`, unformatted controllers, such as shared ones."""
+    """Check that the `new`, unformatted controllers share no directory or port with another node; return findings.
+
+    Also reports a `format` command that prepares the wrong directory or deletes files.
+    """
     nodes = {
         node_id: footprint(kind, node_id, host, configs[node_id])
         for kind in Kind

@@ -16,12 +16,15 @@ from pykraft.migration_tools.status import QUORUM_LAG_MAX, StatusFacts, ZooKeepe
 
 
 class NodeState(msgspec.Struct, frozen=True):
-    """A node of the plan. `mode` is the mode of its server.properties, `is_due` says that the restart with that file is
-    pending, and `runs` is the result of the plan's `check` command.
+    """The state of a broker or controller at one poll of the cluster.
 
-    `is_starting` says that the node's restart command has ended and the node has not been seen in its mode since.
-    `has_old_znode` says that such a broker's znode in /brokers/ids is still the one from before the restart.
-    `error` is the last error in the log of a node that does not run, if the plan can read that log."""
+    `mode` is the mode that its server.properties sets, and `is_due` means that it has yet to be restarted with that
+    file. `runs` means that the plan's `check` command succeeded.
+
+    `is_starting` means that the restart command has finished, but the node has not yet been seen running in `mode`.
+    `has_old_znode` means that a starting broker's znode in /brokers/ids predates the restart. `error` is the last error
+    in a stopped node's log, if that log can be read.
+    """
 
     node_id: int
     kind: Kind
@@ -121,7 +124,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def caught_up(self) -> set[int]:
-        """The controllers that run and have the leader's log."""
+        """The ids of the running controllers that lag the quorum's leader by at most QUORUM_LAG_MAX records."""
         lags = {} if self.status is None else self.status.voters
         return {
             each.node_id for each in self.controllers if each.runs and lags.get(each.node_id, inf) <= QUORUM_LAG_MAX
@@ -145,9 +148,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_before_copy(self) -> bool:
-        """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the controllers.
+        """Whether no KRaft controller has taken over ZooKeeper yet, so the cluster does not depend on the controllers.
 
-        A controller creates /migration without an offset as soon as it starts.
+        A /migration znode without an offset does not count, because a controller creates it at startup.
         """
         zookeeper = self.zookeeper
         if zookeeper is None:
@@ -170,7 +173,10 @@ def has_stopped_voter(nodes: Sequence[NodeState], status: StatusFacts | None) ->
 
 
 def is_down(state: ClusterState, node: NodeState) -> bool:
-    """Return whether a node is known to be stopped. `check` also fails when the node's host cannot be reached."""
+    """Return whether a node is known to be stopped.
+
+    A failed `check` command alone is no proof, because it also fails when the node's host is unreachable.
+    """
     if node.runs:
         return False
     if node.kind is Kind.BROKER:
@@ -210,7 +216,7 @@ def died(node: NodeState) -> Reason:
 
 
 def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
-    """Return the mode in which a node is seen, if that is not the mode of its server.properties."""
+    """Return the mode in which a node appears to be running if its server.properties sets another mode, else None."""
     if node.kind is Kind.CONTROLLER:
         if _old_registration(state, node) is None:
             return None
@@ -228,7 +234,7 @@ def _old_mode(state: ClusterState, node: NodeState) -> Mode | None:
 
 
 def not_registered(state: ClusterState, node: NodeState) -> Reason | None:
-    """Return the evidence that a node does not yet run in the mode of its server.properties, if any."""
+    """Return a reason to wait if a node is not yet registered in the mode that its server.properties sets."""
     if node.kind is Kind.CONTROLLER:
         return _old_registration(state, node)
     zookeeper, id_ = state.zookeeper, node.node_id

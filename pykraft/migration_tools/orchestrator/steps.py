@@ -38,7 +38,10 @@ from pykraft.migration_tools.status import UNKNOWN_EPOCH, StageName, StageState,
 
 
 class Phase(NamedTuple):
-    """A rolling restart of all nodes of a `kind` into a `mode`. The next phase waits for the stages in `done`."""
+    """A rolling restart of all brokers or all controllers into a `mode`.
+
+    `done` lists the migration stages that must be complete before the next phase begins.
+    """
 
     name: str
     kind: Kind
@@ -68,7 +71,10 @@ STAGES: Final = tuple(phase.name for phase in FORWARD)
 LAST_REVERSIBLE, FINALIZED = STAGES[-2:]
 ROLLBACK_GOAL: Final = "back"
 GOALS: Final = {ROLLBACK_GOAL: ROLLBACK} | {name: FORWARD[: at + 1] for at, name in enumerate(STAGES)}
-"""The phases that lead to each goal. Agents store the keys in ZooKeeper."""
+"""Maps each goal (a migration stage, or the rollback) to the phases that reach it.
+
+Agents store the goal names in ZooKeeper.
+"""
 
 STALLED_S: Final = 75.0
 """How long to wait for the metadata copy to begin before forcing an election.
@@ -96,13 +102,15 @@ class Action(StrEnum):
 
 
 class Step(msgspec.Struct, frozen=True):
-    """The next step, in the named phase. `reasons` explain WAIT and REFUSE, and `advice` matters once a WAIT lasts
-    longer than a normal restart. A WAIT lasts at least `wait_s`. After STALLED_S, the runner executes its `remedy`, if
-    there is one.
+    """The orchestrator's next action, and the name of the phase that it belongs to.
 
-    `is_urgent` means that a delay harms the cluster, which has no controller or a node down. `is_new` marks a
-    controller that has not joined this migration yet. `no_effect` is the evidence that the last change of `node` has
-    had no effect, so that it is due again. `backlog` counts the partitions that have yet to catch up."""
+    `reasons` explain a WAIT or REFUSE. A WAIT lasts at least `wait_s`. Its `advice` is shown once it lasts longer than
+    a normal restart, and its `remedy`, if any, is executed after STALLED_S.
+
+    `is_urgent` marks a step that should not be delayed, for example because the cluster has no controller or a node is
+    down. `is_new` marks a controller that has not joined this migration yet. `no_effect` says why the last restart or
+    stop of `node` must be repeated. `backlog` counts the partitions that have yet to catch up.
+    """
 
     action: Action
     phase: str
@@ -175,7 +183,7 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
 
 
 def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
-    """Return the next step. `phases` is a prefix of FORWARD, or ROLLBACK."""
+    """Decide the orchestrator's next step from the cluster state. `phases` is ROLLBACK or a prefix of FORWARD."""
     if state.lock_owner is not None:
         return Step(Action.WAIT, phases[0].name, reasons=(Wait.LOCKED(owner=state.lock_owner),))
     if phases is ROLLBACK and state.is_final:
@@ -295,7 +303,10 @@ def _resume(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
 
 
 def _earlier_stages(state: ClusterState, phase: Phase, node: NodeState) -> tuple[Reason, ...]:
-    """Return the reasons why a phase before `phase` is unfinished, ignoring the lag of `node` in the quorum."""
+    """Return the reasons to wait for the first unfinished phase before `phase`. Empty for a rollback phase.
+
+    If `node` is a voter, it is treated as caught up with the quorum's leader.
+    """
     if phase not in FORWARD:
         return ()
     if state.status is not None and node.node_id in state.status.voters:
@@ -357,10 +368,11 @@ def _is_unused(state: ClusterState, node: NodeState) -> bool:
 
 
 def _rollback_mode(state: ClusterState, node: NodeState) -> Mode:
-    """Return the rollback mode of a node whose change is unfinished.
+    """Return the mode into which a rollback puts a node whose last restart is unfinished.
 
-    The node might be unable to start in migration mode, so before the metadata copy it goes straight to ZooKeeper mode.
-    The exception is a running node that has joined the migration, because the copy can then begin at any moment.
+    Before the metadata copy, this is ZooKeeper mode, because the node might be unable to start in migration mode. The
+    exception is a running node that has joined the migration, because the copy can then begin at any moment. Otherwise
+    a KRaft-mode node returns to migration mode, and any other keeps its mode.
     """
     has_joined = state.status is not None and (
         node.kind is Kind.CONTROLLER or node.node_id in state.status.image.brokers

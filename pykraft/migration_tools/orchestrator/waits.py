@@ -58,8 +58,8 @@ class _Row(NamedTuple):
 class Reason(str):
     """A message that says why a migration waits or is refused.
 
-    `advice` is shown once the wait has lasted. `id` is what the plan's `accept` list takes to skip the check, and
-    `values` are the values of the template's placeholders.
+    `advice` is shown if the wait takes unusually long. Adding `id` to the plan's `accept` list skips the check.
+    `values` were filled into the message's template.
     """
 
     __slots__ = ("advice", "id", "kind", "values")
@@ -168,8 +168,8 @@ class Wait(Enum):
     )
     """A leader does not add running replicas to the ISR.
 
-    The channel manager's error was seen with Kafka 3.9.1 after a controller change. For the rejected AlterPartition,
-    see Partition.scala.
+    The message names two causes: an error in the alter-partition channel manager, seen with Kafka 3.9.1 after a
+    controller change, and a rejected AlterPartition (see Partition.scala).
     """
     NEEDED_LEADER = _Row(
         "the brokers of these replicas run, but are not in the ISR yet",
@@ -265,7 +265,7 @@ class Wait(Enum):
         code=Code.LOG_UNREADABLE,
     )
     FINDING = _Row("{finding}")
-    """A blocker of the preflight, whose text has its own remedy and id."""
+    """A preflight check has found a blocker. The finding's text already includes its remedy and id."""
     ERROR = _Row(
         "{error}",
         "the run tries again until its timeout: check that this host reaches the nodes, with the plan's logins",

@@ -29,11 +29,12 @@ _FIELDS: Final = msgspec.json.Decoder(dict[str, object])
 
 
 class LastChange(msgspec.Struct, frozen=True):
-    """The most recent node change. It is complete only once the node `is_seen` running in `mode`.
+    """The most recent restart or stop of a node. `is_seen` is set once the node has been observed in `mode`.
 
-    For a broker, `czxid` identifies its znode in /brokers/ids before the restart. `not_led` names the partitions that
-    preferred the broker but had another leader; it becomes None once the broker has regained its other leaderships. For
-    the stop of a controller, `raised_versions` means that the state znodes' versions have reached the partition epochs.
+    For a broker, `czxid` identifies its znode in /brokers/ids before the restart. `not_led` lists the partitions of
+    which it was the preferred replica but not the leader, and becomes None once it has regained its other leaderships.
+    For a controller's stop, `raised_versions` means that the partition state znodes' versions have reached the
+    partition epochs.
     """
 
     node_id: int
@@ -44,7 +45,9 @@ class LastChange(msgspec.Struct, frozen=True):
     raised_versions: bool = False
 
     def is_stop(self, kind: Kind) -> bool:
-        """Return whether this change stops a node of this kind: a controller does not run in ZooKeeper mode."""
+        """Return whether this change stops the node, which is the case for a controller that returns to
+        ZOOKEEPER mode.
+        """
         return kind is Kind.CONTROLLER and self.mode is Mode.ZOOKEEPER
 
     def completed(self) -> LastChange:
@@ -53,13 +56,14 @@ class LastChange(msgspec.Struct, frozen=True):
 
 
 class SharedState(msgspec.Struct, frozen=True):
-    """The content of ROOT: the change in progress, and the goal of the agents.
+    """The content of /pykraft-migration: the node restart or stop in progress, and the goal of the agents.
 
-    While a node is being changed, `node_id` is its id, `mode` its new mode, `is_new` says that it is formatted first,
-    and `controller` has the non-secret settings that it takes from other nodes. `changed_s` is the Unix time at which
-    the last change began or ended. `goal` is the stage that the agents work towards, and `reached` equals `goal` once
-    they have reached or refused it. `request` differs for each command that sets a goal. `is_repeat` asks for the
-    restart although the node's file has the mode already.
+    `node_id` is the node being changed, and `mode` its new mode. `is_new` means that it is formatted first, and
+    `is_repeat` that it is restarted even though its file already sets `mode`. `controller` has the non-secret settings
+    that it takes from other nodes. `changed_s` is the Unix time at which the last change began or ended.
+
+    `goal` is the stage that the agents work towards, and `reached` equals `goal` once they have reached or refused it.
+    `request` is a random id of the command that set the goal.
     """
 
     node_id: int | None = None
@@ -82,8 +86,11 @@ class LockOwner(msgspec.Struct, frozen=True):
 
 
 class AgentReport(msgspec.Struct, frozen=True):
-    """The content of REPORTS/N: the state of node N, without secrets. `failure` is the error of the last change that
-    the agent tried, and `tried_s` the `changed_s` of that change."""
+    """The state of a node, without secrets, as its agent publishes it under /pykraft-migration/nodes.
+
+    `failure` is the error of the agent's last restart or stop attempt. `tried_s` identifies that attempt by its
+    `SharedState.changed_s`.
+    """
 
     settings: NodeProperties
     runs: bool
@@ -98,12 +105,12 @@ def report_path(node_id: int) -> str:
 
 
 def encode(content: SharedState | LockOwner | AgentReport) -> bytes:
-    """Return the data of a znode, with the format version."""
+    """Encode the content of an orchestrator znode as JSON, adding the format version."""
     return msgspec.json.encode({"format": FORMAT_VERSION, **msgspec.to_builtins(content)})
 
 
 def decode(path: str, data: bytes | None, kind: type[Content]) -> Content:
-    """Decode the data of the znode at `path`. An empty znode has no fields. Raises FormatVersionError, ZnodeError."""
+    """Decode a znode's JSON into the struct `kind`; no data counts as `{}`. Raises FormatVersionError, ZnodeError."""
     try:
         fields = decode_json(data or b"{}", _FIELDS.decode)
         check_format_version(fields.get("format"), FORMAT_VERSION, f"the znode {path}")

@@ -40,10 +40,11 @@ UNKNOWN_EPOCHS: Final = (
 
 
 class ZooKeeperHandback:
-    """Hands ZooKeeper back to the brokers, after raising the state znodes' versions to the log's partition epochs.
+    """Returns the controller role to the ZooKeeper-mode brokers during a rollback.
 
-    The log cannot be read once the controllers have stopped, and another process may do the handback. So the versions
-    are raised before each stop, and again at the handback for what this process has read since.
+    First, each partition state znode's version must be raised to the partition epoch in the metadata log. The log
+    cannot be read once the controllers have stopped, and another process may finish the rollback. So the versions are
+    raised before each controller stops, and once more at the end, from the last image that this process has read.
     """
 
     def __init__(self) -> None:
@@ -62,7 +63,7 @@ class ZooKeeperHandback:
         return True
 
     async def follow(self, log: LeadersLog) -> None:
-        """Keep reading the log while a controller stops, until cancelled."""
+        """Poll the metadata log until cancelled, to have the latest image when a controller has stopped."""
         while True:
             with suppress(NodeRequestError):
                 self._image = (await log.read())[1]
