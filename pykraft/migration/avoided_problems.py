@@ -48,14 +48,15 @@ class AvoidedProblems:
         return [*self._of_strays(image, delta), *_of_brokers(image, delta), *_of_znodes(image, delta)]
 
     def note_failover(self, image: MetadataImage) -> None:
-        """Forget the stray replicas of unfenced ZooKeeper-mode brokers, to which a new controller
-        sends FULL requests.
+        """Handle a controller failover: forget the stray replicas of unfenced ZooKeeper-mode brokers.
+
+        The new controller sends FULL requests to these brokers.
         """
         for broker in filter(gets_requests, image.brokers.values()):
             self._strays.pop(broker.id, None)
 
     def continue_from(self, earlier: AvoidedProblems) -> None:
-        """Copy the absent brokers and their stray replicas from the instance used before the controller's restart."""
+        """Carry over the fenced ZooKeeper-mode brokers and their stray replicas from before a controller restart."""
         for broker_id in earlier._away:
             self._strays[broker_id].update(earlier._strays[broker_id])
         self._away |= earlier._away

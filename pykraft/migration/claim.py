@@ -175,9 +175,11 @@ def plan_recording(
 def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: DifferencePolicy) -> int:
     """Return the value to write to `/controller_epoch` when the KRaft controller takes over ZooKeeper.
 
-    Kafka writes `zk_epoch + 1`, while pykraft also exceeds `kraft_epoch`. That is reported as an avoided problem if
-    `kraft_epoch` is more than two ahead, since the takeover and the election after a rollback each add one. There is no
-    such margin if the previous takeover may already have raised the epoch in this way.
+    That is `max(zk_epoch, kraft_epoch) + 1`, or Kafka's `zk_epoch + 1` with `like_kafka`.
+
+    Kafka's value is reported as a problem if `kraft_epoch` exceeds `zk_epoch + 2`, the epoch that ZooKeeper's
+    controller would have after this takeover and a rollback. The threshold is `zk_epoch` if the previous takeover may
+    already have raised the epoch past the KRaft epoch.
     """
     margin = 0 if zk_epoch == holders_kraft_epoch + 1 else 2
     subject = f"the quorum's epoch {kraft_epoch}" if kraft_epoch > zk_epoch + margin else None

@@ -52,11 +52,11 @@ class Claimant(msgspec.Struct, frozen=True):
 
 
 class ClaimRecord(msgspec.Struct, frozen=True):
-    """The content of `/pykraft-claiming-log`, which identifies the metadata log whose leader claimed `/controller`.
+    """The content of `/pykraft-claiming-log`, which identifies the metadata log whose leader took over `/controller`.
 
-    `timestamp_ms` and `zk_controller_epoch` are what the claim of `claimant` wrote to `/controller` and
-    `/controller_epoch`. Other values there show a later claim that did not write this znode. A leader writes
-    `/migration` only after its claim, so `previous` has the leader that `/migration` named until then.
+    `claimant` is that leader. It wrote `timestamp_ms` to `/controller` and `zk_controller_epoch` to
+    `/controller_epoch`; if those znodes hold other values, another takeover has happened since. `previous` is the
+    leader that `/migration` named at the takeover, because the new leader updates that znode only afterwards.
     """
 
     claimant: Claimant

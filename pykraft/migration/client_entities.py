@@ -30,7 +30,7 @@ SCRAM_MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 SCRAM_CODES: Final = {name: code for code, name in SCRAM_MECHANISMS.items()}
 
 INTEGER_QUOTA_BITS: Final = {"producer_byte_rate": 64, "consumer_byte_rate": 64, "connection_creation_rate": 32}
-"""Quotas that ZooKeeper holds as integers (LONG and INT)."""
+"""The width in bits of each quota that ZooKeeper stores as an integer (Kafka's types LONG and INT)."""
 DOUBLE_QUOTAS: Final = frozenset({"request_percentage", "controller_mutation_rate"})
 
 INTEGER_TOLERANCE: Final = 1e-6

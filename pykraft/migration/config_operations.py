@@ -10,7 +10,7 @@ from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData
 
 
 def config_change(path: str) -> Op:
-    """Return the notification for the config at `path`."""
+    """Return the operation that creates a change notification for the config znode at `path`."""
     data = znodes.encode_config_change(paths.config_entity_path(path))
     return Create(paths.CONFIG_CHANGE_PREFIX, data, sequential=True)
 

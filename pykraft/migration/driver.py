@@ -4,15 +4,15 @@ Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. 
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
 event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `Difference`):
 
-* Only a change that creates a log waits for ZooKeeper before it is sent to the brokers, and later changes wait behind
+* Only a change that adds a replica waits for ZooKeeper before it is sent to the brokers, and later changes wait behind
   it (see `held_changes`). While no such change waits, partitions get new leaders even if ZooKeeper is unreachable.
-* What changes while a write runs is kept as one merged delta, and a write that failed, for whatever reason, is
-  followed by a reconcile of everything: nothing is lost, and what has to be remembered does not grow.
-* A claim that another controller took away ends the term: INACTIVE until the next KRaft leader change.
-* A finished copy whose offset never reached `/migration` goes on from the log instead of stopping for ever; a
-  `/migration` that some other attempt left is refused instead of emptying ZooKeeper.
+* Changes that are committed during a write are merged into one delta, and any failed write is followed by a full
+  reconciliation. So no change is lost, and memory use is bounded.
+* If another controller takes over ZooKeeper, the driver stays INACTIVE until the next KRaft leader change.
+* If the copy was committed but `/migration` lacks its offset, the driver takes the offset from the log and continues.
+* A `/migration` left by another migration attempt is rejected, because continuing would empty ZooKeeper.
 
-Each way to write has its own state: `MergedChanges` is pykraft's, and `WriteQueue` is Kafka's. The queue is empty
+Pending writes are kept in `MergedChanges` or, to imitate Kafka, in `WriteQueue`. The queue is empty
 outside DUAL_WRITE, and always without `like_kafka`.
 """
 
@@ -130,12 +130,15 @@ class MigrationDriver:
 
     @property
     def is_writing(self) -> bool:
-        """Whether the driver is in DUAL_WRITE and has committed changes that are not in ZooKeeper yet."""
+        """Whether the driver is in DUAL_WRITE and a ZooKeeper job is running or pending."""
         is_behind = self._merged.needs_reconcile or self._merged.has_changes or self._queue.has_changes
         return self.state is S.DUAL_WRITE and (self._job is not None or is_behind)
 
     def lag(self, image: MetadataImage) -> int:
-        """Return ZkWriteBehindLag, the number of committed records not yet in ZooKeeper. It is 0 outside DUAL_WRITE."""
+        """Return ZkWriteBehindLag: how many records the offset in `/migration` is behind `image`.
+
+        The result is 0 outside DUAL_WRITE, and when no ZooKeeper job is running or pending.
+        """
         if not self.is_writing:
             return 0
         return max(0, image.offset - self.leadership.kraft_metadata_offset)

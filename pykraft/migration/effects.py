@@ -196,7 +196,7 @@ class ReportWaiting:
 
     reason: str
     defect: Exception | None = field(default=None, compare=False, repr=False)
-    """The unexpected error behind the reason, whose traceback belongs in the log."""
+    """The unexpected exception that caused the wait, if any, so that its traceback can be logged."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,7 +84,7 @@ def _user_znode(path: str) -> str | None:
 
 
 def _escaped(path: str) -> str | None:
-    """Return the path at which Kafka's tools write the entity of a znode, None if no znode can hold that entity."""
+    """Return a quota entity's znode path in Kafka's standard escaping, or None if ZooKeeper cannot store the entity."""
     return entity_path(tuple(path_entity(path)))
 
 

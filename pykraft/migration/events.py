@@ -16,7 +16,10 @@ from pykraft.zookeeper import znodes
 
 
 class ZkFailure(Enum):
-    """Why a job failed. Only FENCED is final for this term of leadership; the others are tried again."""
+    """Why a job of the migration driver failed.
+
+    FENCED stops the driver until the next leader change. It carries on after the other failures.
+    """
 
     CONNECTION = "no connection to ZooKeeper"
     AUTH = "ZooKeeper rejected the credentials"
@@ -35,8 +38,11 @@ class Poll:
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
-    """The KRaft leader of a new epoch; None when there is none. `log_epochs` has each epoch of this node's log with
-    its first offset, and `epoch_timestamps_ms` the timestamp of that record."""
+    """The KRaft leader or its epoch has changed. `leader_id` is None if there is no leader.
+
+    `log_epochs` has (epoch, first offset) for each epoch in this node's log, and `epoch_timestamps_ms` the timestamp of
+    each epoch's first record.
+    """
 
     leader_id: int | None
     epoch: int
@@ -50,7 +56,7 @@ class MetadataChanged:
 
     delta: MetadataDelta | None
     is_latest: bool = True
-    """False if more changes may follow at once, so that planning the ZooKeeper write is left to a later event."""
+    """False if more changes may follow immediately. The driver then defers planning the ZooKeeper write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +124,9 @@ class AssignedBrokersRead:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """This node is ZooKeeper's controller now; `state` has the ZooKeeper epoch and all versions."""
+    """This node has become ZooKeeper's controller. `state` has the ZooKeeper controller epoch and the znode
+    versions.
+    """
 
     job: int
     state: ZkMigrationLeadershipState

@@ -39,7 +39,10 @@ class _HeldChange(NamedTuple):
 
 
 class HeldChanges:
-    """The changes of one leader epoch that wait for ZooKeeper, oldest first. All offsets are the metadata log's."""
+    """Tracks the metadata changes that are withheld from the brokers until ZooKeeper has caught up.
+
+    An instance covers one leader epoch. All offsets are metadata log offsets.
+    """
 
     def __init__(self) -> None:
         self._held: deque[_HeldChange] = deque()
@@ -57,9 +60,7 @@ class HeldChanges:
 
     @property
     def offset_without_response(self) -> int | None:
-        """The offset of the latest change withheld from the brokers, if ZooKeeper has not responded
-        since; else None.
-        """
+        """The offset of the newest change withheld from the brokers, if it still awaits a response from ZooKeeper."""
         if self._held and self._held[-1].last_offset > self._responded_offset:
             return self._held[-1].last_offset
         return None

@@ -27,13 +27,13 @@ class ImageExcerpt:
 
     @classmethod
     def with_all_topics(cls, image: MetadataImage) -> Self:
-        """Copy every partition."""
+        """Build an excerpt with all topics and partitions of `image`."""
         topics = image.topics_by_id.values()
         return cls._of(image, {each.id: TopicImage(each.name, each.id, each.partitions.copy()) for each in topics})
 
     @classmethod
     def of_change(cls, image: MetadataImage, delta: MetadataDelta) -> Self:
-        """Copy the partitions that `delta` has changed on the way to `image`."""
+        """Build an excerpt with the partitions that `delta` changed. `image` is the state after `delta`."""
         topics = {}
         for topic_id, change in delta.topics.items():
             if change.removed is None:

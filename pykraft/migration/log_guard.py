@@ -1,13 +1,13 @@
 """The safety check `older-log`: stops a leader with an outdated metadata log from overwriting ZooKeeper. Pure.
 
 A new leader in dual write makes ZooKeeper equal to its log, which deletes topics if ZooKeeper was written from another
-log. So before its claim, the leader reads `/migration`, `/controller` and the znodes of `refused_logs` and
-`claim_record` in one round trip. Unless the operator has accepted a loss by setting `kraft_metadata_epoch` to 0, the
-log is refused in these cases:
+log. So before it takes over (claims) `/controller`, the leader reads that znode, `/migration`, `/pykraft-refused-logs`
+and `/pykraft-claiming-log` in one round trip. Unless the operator has accepted data loss by setting
+`kraft_metadata_epoch` to 0, the log is refused in these cases:
 
 1. It lacks the offset and epoch in `/migration`, or the epoch of the leader that `/migration` names.
 2. It has a record that `/pykraft-refused-logs` lists.
-3. `/pykraft-claiming-log` is valid, and the log lacks the record that it has for that leader.
+3. `/pykraft-claiming-log` is valid, and the log lacks the record that this znode stores for that leader.
 4. That znode is not valid, and the log began that leader's epoch after the last write to `/migration`.
 
 Check 4 needs two times from one controller's clock. It takes the timestamp in `/controller`, and adds the time between
@@ -16,11 +16,11 @@ controller went on writing it under a lost log's claim, after an accepted loss.
 
 Invariants:
 
-* The guard knows the log as it was at the last leader change, and ZooKeeper as it was at the last read before the
+* `LogGuard` knows the log as it was at the last leader change, and ZooKeeper as it was at the last read before the
   claim. Only the stored refusals are kept current after that.
 * Offsets, epochs and stored refusals are checked after every claim. The identity of the log is checked by the record
   of the claim that `/migration` has, and by the timestamp in `/controller` only if there is no such record.
-* An accepted loss passes every check.
+* All checks pass once the operator has accepted data loss.
 * A refusal is stored only on evidence that the log is another one, never because a znode cannot be read.
 * Each read of ZooKeeper allows one attempt to store a refusal, so a refusal is reported even if it cannot be stored.
 
@@ -29,7 +29,7 @@ refused log can lead with the same controller id and epoch as the last claim, so
 the offsets that the two znodes name. It cannot get a deleted record, or the log's first, for which a Fetch gets the
 snapshot.
 
-docs/reference/limits.md lists the restored logs that the guard cannot detect.
+docs/reference/limits.md lists the restored logs that this check cannot detect.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class LogGuard:
 
     @property
     def refusals_after_claim(self) -> RefusedLogs | None:
-        """The content of `/pykraft-refused-logs` once this leader has claimed `/controller`, or None to delete it."""
+        """The content to write to `/pykraft-refused-logs` after taking over `/controller`; None to delete the znode."""
         return refused_logs.after_claim(self._epoch_starts, self._refusals, self._read.state)
 
     @property

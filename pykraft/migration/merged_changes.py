@@ -54,7 +54,7 @@ class MergedChanges:
 
     @property
     def concerns_zookeeper(self) -> bool:
-        """Whether a change is of a kind that ZooKeeper stores."""
+        """Whether the pending changes include metadata that ZooKeeper stores, such as topics, configs or ACLs."""
         delta = self.delta
         if delta is None:
             return False
@@ -91,7 +91,7 @@ class MergedChanges:
             self.needs_reconcile = True
 
     def take(self) -> MergedWrite | None:
-        """Remove the changes and return them, or None if there are none."""
+        """Return the pending changes as one ZooKeeper write and clear them. Return None if there are none."""
         if self.delta is None or self.delta.is_empty:
             return None
         write = MergedWrite(self.delta, self._follows_reconcile)

@@ -52,7 +52,7 @@ class _Broker:
     informed_position: int
     """The sequence number of the change up to which the broker has acknowledged topic deletions in UpdateMetadata."""
     has_metadata: bool = False
-    """Whether this incarnation has accepted a FULL UpdateMetadata of this controller."""
+    """Whether the broker has accepted a FULL UpdateMetadata from this controller since the broker started."""
     lost: dict[Uuid, _LostTopic] = field(default_factory=dict)
     """The replicas whose deletion the broker has not confirmed, by topic id, oldest first."""
 
@@ -75,7 +75,9 @@ class MissedDeletions:
             self._brokers[registration.id] = broker
 
     def on_change(self, image: Image, delta: MetadataDelta, position: int) -> None:
-        """Note the deletions of a change that has led to `image`."""
+        """Record the topics and replicas that `delta` deleted as pending deletions. `image` is the state after
+        `delta`.
+        """
         informed_position = min((each.informed_position for each in self._brokers.values()), default=position)
         while self._deleted and self._deleted[0][0] <= informed_position:
             self._deleted.popleft()
@@ -138,8 +140,8 @@ class MissedDeletions:
     def replicas_to_stop(self, image: Image, broker_id: int) -> list[LostReplica]:
         """Return the replicas that a broker has to delete before it gets the full metadata of `image`.
 
-        A replica that the broker has to host again keeps its log. Of several topics with one name, the broker can have
-        only the oldest one's log.
+        Replicas that have been assigned back to the broker are skipped. If several deleted topics had the same name and
+        partition, the oldest is returned, because the broker can have only that topic's log.
         """
         found: dict[tuple[str, int], LostReplica] = {}
         for topic_id, (name, partitions) in self._brokers[broker_id].lost.items():

@@ -33,7 +33,7 @@ from pykraft.zookeeper.port import (
 )
 
 MULTI_OPERATIONS_MAX: Final = 500
-"""Operations in one transaction, so that none blocks ZooKeeper for long."""
+"""The maximum number of writes per transaction, not counting fencing, so that ZooKeeper is not blocked for long."""
 
 FENCE_OPERATIONS: Final = 2
 """The number of fencing operations, on `/controller_epoch` and `/migration`, at the start of each transaction."""

@@ -34,7 +34,7 @@ GCM_TAG_BITS: Final = 128
 
 _AES_KEY_BYTES: Final = (16, 24, 32)
 _HASHES: Final = {f"PBKDF2WITHHMACSHA{bits}": f"sha{bits}" for bits in (1, 224, 256, 384, 512)}
-"""The hash of each key factory. Java ignores the case of an algorithm's name."""
+"""Maps PBKDF2 key factory algorithms to hash names. The keys are upper case, since Java ignores their case."""
 
 
 class SecretForm(NamedTuple):
@@ -164,9 +164,9 @@ class EncryptingPasswordEncoder:
     def reason_to_keep(self, stored: str, encoded: str) -> str | None:
         """Return why the encrypted secret `stored` must not be overwritten with `encoded`, or None if it may be.
 
-        A CBC secret is replaced when the setting is GCM, because a controller may have written CBC regardless of the
-        setting. A GCM secret is kept when the setting is CBC, because it shows that the owning broker has another
-        setting.
+        If this encoder uses GCM, a supported CBC secret may be replaced, because a controller may have written CBC
+        regardless of its config. If this encoder uses CBC, a GCM secret is kept, because its broker must be configured
+        for GCM.
         """
         with suppress(KeyError, ValueError):
             form = _stored_form(_parts(stored))

@@ -251,7 +251,7 @@ def lost_replicas(image: Image, topic_id: Uuid, change: TopicDelta) -> Iterator[
 
 
 def gets_requests(broker: BrokerRegistration | None) -> bool:
-    """Whether the controller sends metadata to a broker: it is registered in ZooKeeper mode, and unfenced."""
+    """Whether a broker is unfenced and in ZooKeeper mode, so that the controller sends it control requests."""
     return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
 

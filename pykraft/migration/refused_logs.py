@@ -1,12 +1,13 @@
-"""The znode that remembers which metadata logs were refused as older than ZooKeeper. Pure.
+"""`/pykraft-refused-logs`, the znode that lists the metadata logs rejected as older than ZooKeeper. Pure.
 
-A restored log writes epochs and offsets of its own, and may come to have those that `/migration` names. So the first
-leader that refuses it stores the first record of its own epoch. That record is committed: every later leader of this
-log has it, and no other log does. Its timestamp tells it from another log's record with the same offset and epoch.
+A log restored from a backup keeps growing, and may eventually reach the epoch and offset in `/migration`. To keep it
+rejected, the first leader that finds its log outdated stores the first record of its own epoch in this znode. That
+record is committed, so every later leader of this log has it. Its timestamp distinguishes it from another log's record
+with the same offset and epoch.
 
 In the znode's JSON, `format` is 1, and `logs` has the `epoch`, `offset` and `timestamp_ms` of that record for each
-refused log. `migration` has the four numbers of `/migration` at the refusal, which ends when they change. It is null
-once a newer log has claimed ZooKeeper.
+rejected log. `migration` has the four `kraft_*` values of `/migration` at the time; the rejection ends when they
+change. `migration` is null once the leader of a newer log has taken over ZooKeeper.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ T = TypeVar("T")
 
 
 class EpochStart(msgspec.Struct, frozen=True):
-    """The first record that a log has of a leader epoch."""
+    """A leader epoch, with the offset and timestamp of its first record in a metadata log."""
 
     epoch: int
     offset: int
@@ -37,7 +38,7 @@ class EpochStart(msgspec.Struct, frozen=True):
 
 
 def epoch_starts(epochs: Sequence[tuple[int, int]], timestamps_ms: Mapping[int, int]) -> list[EpochStart]:
-    """Combine each epoch and its first offset with the timestamp of that record, where that is known."""
+    """Build an EpochStart from each (epoch, first offset) pair, skipping epochs that have no known timestamp."""
     return [EpochStart(epoch, offset, timestamps_ms[epoch]) for epoch, offset in epochs if epoch in timestamps_ms]
 
 
@@ -122,10 +123,10 @@ def _in_force(stored: Stored, migration: ZkMigrationLeadershipState) -> tuple[Ep
 
 
 def _begins_after(log: Sequence[EpochStart], record: EpochStart) -> bool:
-    """Return whether the log starts after `record` in offset, epoch and time, and so may once have contained it.
+    """Return whether the log starts after `record`, and so may have contained it before retention deleted it.
 
-    `record` identifies a rejected log. The up-to-date log can also start at a later offset and epoch, but is told apart
-    by a first record that predates the rejection.
+    `record` identifies a rejected log. Timestamps are compared as well as offsets and epochs, because the up-to-date
+    log may also start at a later offset and epoch, but with a record from before the rejection.
     """
     if not log:
         return False

@@ -1,6 +1,7 @@
-"""Finds what the metadata log has and a ZooKeeper-mode broker cannot use, so that no write to ZooKeeper repairs it.
+"""Finds the configs, quotas and ACLs that ZooKeeper-mode brokers could not use after a rollback.
 
-Sources: core kafka.server.ConfigHandler.scala, kafka.log.LogManager.fetchTopicConfigOverrides (Kafka 3.9).
+No write to ZooKeeper can repair these. Sources: core kafka.server.ConfigHandler.scala,
+kafka.log.LogManager.fetchTopicConfigOverrides (Kafka 3.9).
 """
 
 from __future__ import annotations

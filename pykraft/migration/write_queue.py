@@ -51,7 +51,7 @@ class WriteQueue:
         return WriteZk(job, leadership.with_offset(write.offset, write.epoch), write.operations)
 
     def has_started(self, job: int) -> bool:
-        """Whether `job` is the write of the oldest change."""
+        """Whether `job` is the number of the job that was started to write the oldest queued change."""
         return self.has_changes and self._writes[0].job == job
 
     def on_written(self) -> ReleaseRpcs:

@@ -159,7 +159,7 @@ def topic_from(
 def add_partitions(
     name: str, topic: ZkTopic, numbers: Sequence[int], states: Sequence[ReadResult], *, strict: bool
 ) -> None:
-    """Put the states of partitions into `topic`, from the reads of their state znodes, in the same order."""
+    """Decode partition state znodes into `topic`. `states` has the read result for each partition in `numbers`."""
     partitions: dict[int, PartitionState | None] = {}
     epochs: dict[int, int] = {}
     decode = znodes.decode_partition_state

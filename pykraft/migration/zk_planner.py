@@ -92,7 +92,7 @@ class ZkPlanner:
     spellings: Spellings = field(default_factory=dict)
     """The user and client znodes with non-standard escaping, as of the last reconciliation.
 
-    They get each change too.
+    A change of a user or client is written to these znodes as well as to its standard one.
     """
 
     @property
