@@ -52,7 +52,7 @@ class ResourceType(_NamedCode):
 
 
 RESOURCE_TYPES: Final = {member.znode_name: member for member in ResourceType}
-"""The resource types by the names of their znodes. A broker reads no ACL below a znode with another spelling."""
+"""Maps znode names, such as `TransactionalId`, to resource types. Brokers ignore ACLs under any other spelling."""
 
 
 class Operation(_NamedCode):
@@ -151,7 +151,7 @@ def encode_acl_entries(entries: Iterable[AclEntry]) -> bytes:
 
 
 class AclResource(msgspec.Struct, frozen=True, order=True):
-    """A resource pattern that rules are attached to."""
+    """The resource pattern to which Kafka ACLs apply: a resource type, a name and a pattern type."""
 
     resource_type: ResourceType
     name: str

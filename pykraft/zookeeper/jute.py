@@ -69,7 +69,7 @@ def _acls(acls: ZkAcls) -> bytes:
 
 
 class Chroot:
-    """Converts the paths of our callers to those on the server and back; `root` is "" for none."""
+    """Adds a ZooKeeper chroot to paths and strips it again. `root` is "" if there is no chroot."""
 
     def __init__(self, root: str) -> None:
         self.root = root

@@ -1,4 +1,4 @@
-"""Turns kazoo's lines about each attempt to connect into one warning for an outage, and keeps the reason."""
+"""Condenses kazoo's log messages about failed connection attempts into occasional warnings, and keeps the cause."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ REMINDER_S: Final = 60.0
 class OutageLog(logging.Logger):
     """A logger for kazoo that condenses failed connection attempts into occasional warnings on `log`.
 
-    kazoo reports why an attempt failed only as an argument of a warning. Its other warnings are dropped: they come
-    several times a second, and do not know of the TLS that pykraft adds. It is called in kazoo's connection thread.
+    The cause of a failure is taken from the arguments of kazoo's warning, the only place where kazoo reports it. Other
+    kazoo warnings are dropped, because they come several times a second and ignore the TLS that pykraft adds. This
+    logger is called in kazoo's connection thread.
     """
 
     def __init__(self, log: logging.Logger, hosts: str) -> None:

@@ -82,7 +82,7 @@ SLOW_CONNECTION_S: Final = 2.0
 """The seconds without a connection after which `open_zookeeper` calls its `on_slow` callback."""
 
 RESTART_INTERVAL_S: Final = 1.0
-"""Delay before a client that ended, or whose credentials were refused, is replaced; the same as Kafka's."""
+"""The delay before replacing a kazoo client that has stopped or failed to authenticate. Kafka uses the same delay."""
 
 CLOSE_TIMEOUT_S: Final = 5.0
 """How long closing waits for a ZooKeeper that does not answer."""

@@ -49,7 +49,7 @@ class Request(Generic[_T]):
         self.connection = connection
 
     def parts(self) -> "Sequence[Request[Any]]":
-        """The requests to put into kazoo's queue."""
+        """Return the individual requests to put into kazoo's queue: by default, just this one."""
         return (self,)
 
     def __repr__(self) -> str:

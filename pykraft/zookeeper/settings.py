@@ -21,7 +21,7 @@ DEFAULT_PORT: Final = 2181
 _INT_MAX: Final = 2**31 - 1
 _SERVER: Final = re.compile(r"(?:\[(?P<ipv6>[^]]+)\]|(?P<name>[\w.-]+))(?::(?P<port>[0-9]{1,5})?)?")
 _INTEGER: Final = re.compile(r"\+?(?:(?:0[xX]|#)([0-9a-fA-F]{1,16})|(0[0-7]{1,16})|([1-9][0-9]{0,16}))")
-"""The positive forms of Java's Integer.decode: hexadecimal, octal and decimal."""
+"""Matches a non-negative hexadecimal or octal number, or a positive decimal one, as for Java's Integer.decode."""
 
 
 class ZooKeeperSettingError(PykraftError, ValueError):

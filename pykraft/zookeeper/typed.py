@@ -1,4 +1,4 @@
-"""The kind of the znode at a path, and its content as a typed value."""
+"""Decodes the data of any Kafka znode into a typed value, choosing the decoder by the znode's path."""
 
 from __future__ import annotations
 

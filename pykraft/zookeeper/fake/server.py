@@ -136,7 +136,9 @@ class FakeZooKeeper:
         return port
 
     def client(self) -> "FakeZooKeeperClient":
-        """Open the session of a migrating controller."""
+        """Open a session with default settings, and return a client that a controller can use in place of
+        `KazooPort`.
+        """
         port = FakeZooKeeperClient(self, False, frozenset(), JUTE_MAXBUFFER_BYTES, MAX_IN_FLIGHT_REQUESTS)
         self.open(port)
         return port
@@ -195,7 +197,7 @@ class FakeZooKeeper:
                 raise ZooKeeperError(f"ZooKeeper rejects the write of {path} with {code.name}")
 
     def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
-        """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
+        """Block until `condition(zookeeper)` is true, for example to await a dual write. Raises TimeoutError."""
         if not poll(lambda: condition(self), timeout_s):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
