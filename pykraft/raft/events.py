@@ -73,7 +73,7 @@ class RequestReceived(msgspec.Struct, frozen=True):
 
 
 class RequestDropped(msgspec.Struct, frozen=True):
-    """The client no longer waits for the response."""
+    """An event: the client that sent the request `token` no longer waits for its response."""
 
     token: Token
 
@@ -96,7 +96,7 @@ class RequestFailed(msgspec.Struct, frozen=True):
 
 
 class ResignRequested(msgspec.Struct, frozen=True):
-    """The controller cannot continue as leader of `epoch`."""
+    """An event that asks the Raft node to resign as leader of `epoch`."""
 
     epoch: int
 

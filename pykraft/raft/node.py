@@ -207,7 +207,10 @@ class RaftNode:
 
     @property
     def kraft_version(self) -> int:
-        """0 with static voters, 1 with the voter set in the log; also the data version of quorum-state."""
+        """The kraft.version: 0 with static voters, or 1 if the log has the voter set.
+
+        It is also the data version of the quorum-state file.
+        """
         return 0 if self._history.latest is None else RECORDED
 
     @property
@@ -939,7 +942,7 @@ class RaftNode:
         return responses.vote(self._leader(event, 1), ErrorCode.NONE, granted=granted)
 
     def _grant_vote(self, candidate: ReplicaKey, *, is_up_to_date: bool, is_pre_vote: bool) -> bool:
-        """Decide on a vote in the current epoch, and record it if it is a new one."""
+        """Return whether to grant a vote or pre-vote in the current epoch. A newly granted real vote is recorded."""
         state = self._state
         if is_pre_vote:
             has_fetched = isinstance(state, FollowerState) and state.has_fetched_from_leader

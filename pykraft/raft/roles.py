@@ -48,7 +48,7 @@ CAUSES: Final[dict[Role, str]] = {
 
 
 class IllegalTransitionError(Exception):
-    """A transition that the table does not allow; the node keeps its state."""
+    """A Raft role change that TRANSITIONS does not allow. The node keeps its state."""
 
     def __init__(self, current: Role, wanted: Role, epoch: int) -> None:
         super().__init__(f"a Raft node cannot become {wanted.value} from {current.value} in epoch {epoch}")

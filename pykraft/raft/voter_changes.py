@@ -105,7 +105,8 @@ def removed(quorum: RaftNode, key: ReplicaKey) -> VoterSet:
 def announcement(quorum: RaftNode, own: VoterNode, *, joins: bool) -> VoterNode | ReplicaKey | None:
     """Return the voter set change that this node must request from the leader, or None.
 
-    The result is the node to add or update, or the key of its previous directory to remove.
+    A VoterNode means that this node must be added or updated. A ReplicaKey means that its old entry, which has another
+    directory id, must be removed first. A non-voter requests nothing unless `joins` is set.
     """
     known = quorum.voters.get(own.key.id)
     if quorum.is_voter:

@@ -122,7 +122,9 @@ class RecordedVoters(NamedTuple):
 
 
 class VoterHistory:
-    """The voter sets of a log. The last one counts from the moment it is written, committed or not."""
+    """The history of the voter sets in a log. The latest takes effect when it is written, even before it is
+    committed.
+    """
 
     def __init__(self, entries: Iterable[RecordedVoters] = ()) -> None:
         self._entries = list(entries)
