@@ -18,7 +18,7 @@ from pykraft.zookeeper import znodes
 class ZkFailure(Enum):
     """Why a job of the migration driver failed.
 
-    FENCED stops the driver until the next leader change. It carries on after the other failures.
+    Without `like_kafka`, FENCED stops the driver until the next leader change, and the other failures are retried.
     """
 
     CONNECTION = "no connection to ZooKeeper"
