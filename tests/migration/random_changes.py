@@ -1,4 +1,4 @@
-"""Random records that fit an image, of every kind that dual write mirrors."""
+"""Generates random metadata records that are valid for a given image, for testing dual write."""
 
 from __future__ import annotations
 

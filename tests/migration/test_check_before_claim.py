@@ -1,4 +1,7 @@
-"""All znodes are validated before the controller takes over from a ZooKeeper-mode broker, and only then."""
+"""Tests that a KRaft controller validates the znodes before it takes over from a ZooKeeper-mode controller.
+
+It skips the validation if it takes over from another KRaft controller.
+"""
 
 import json
 

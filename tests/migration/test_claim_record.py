@@ -37,7 +37,11 @@ class Site:
         self.now_ms = NOW_MS + 2_000
 
     async def claim(self, first_record, state=MIGRATION):
-        """Claim ZooKeeper as a new process. Without `first_record`, write no claim record, like Kafka's controller."""
+        """Take over the controller role in ZooKeeper, as a newly started controller would.
+
+        `first_record` identifies the controller's metadata log in the claim record. If it is None, no claim record is
+        written, as with Kafka's controller.
+        """
         self.now_ms += 1
         claimant = first_record and Claimant(NODE, first_record)
         await MigrationZooKeeper(self.port, lambda: self.now_ms).claim(state, None, claimant)
@@ -51,7 +55,9 @@ class Site:
         return guard
 
     async def refused(self):
-        """Return whether a controller would be refused, for each of the logs OWN_LOG and EARLIER_ATTEMPT."""
+        """Return two booleans: whether taking over ZooKeeper is refused with the log OWN_LOG, and with
+        EARLIER_ATTEMPT.
+        """
         return [bool((await self.guard(log)).objection()) for log in (OWN_LOG, EARLIER_ATTEMPT)]
 
     def roll_back_by_hand(self):
@@ -159,7 +165,7 @@ def test_a_log_with_deleted_segments_is_accepted_only_if_it_starts_after_the_rec
 def test_a_log_that_has_written_to_zookeeper_since_the_last_claim_is_not_refused_as_a_backup(
     written_after_claim_ms, is_refused
 ):
-    """After an operator accepts the loss of a metadata log, /controller can still be from that log's last leader."""
+    """If an operator has accepted losing the newest log, /controller can still hold the lost log's leader and epoch."""
     claim = znodes.Controller(broker_id=NODE, timestamp_ms=NOW_MS, kraft_controller_epoch=2)
     assert (
         bool(preconditions.log_repeats_claimed_epoch(OWN_LOG, MIGRATION, claim, written_after_claim_ms)) == is_refused

@@ -234,7 +234,7 @@ async def test_l13_nothing_is_copied_if_the_transaction_cannot_begin() -> None:
 # -- in a migrating controller -----------------------------------------------------------------------------------
 
 CHECKS = 1
-"""The number of times that a znode is read before ZooKeeper is claimed, to validate it."""
+"""How often the controller reads each znode for validation, before it reads it for the metadata copy."""
 
 
 def server_with(nodes: dict[str, bytes | str | None]) -> FakeZooKeeper:
@@ -445,7 +445,7 @@ async def test_a_retried_non_transactional_copy_removes_the_records_of_the_faile
 
 
 async def bootstrap(h: MigratingController, version: MetadataVersion) -> None:
-    """Write the first activation records of a controller at `version`, and tell the runner that it leads."""
+    """Write metadata.version and PRE_MIGRATION to the log, and tell the migration runner that its node is leader."""
     await h.write(
         FeatureLevelRecord(name="metadata.version", feature_level=version),
         ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION),

@@ -250,9 +250,9 @@ def another_takes_over(server: FakeZooKeeper, kraft_epoch: int) -> None:
 async def test_a_controller_fenced_by_a_zookeeper_broker_writes_nothing_more(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    """A broker becomes the ZooKeeper controller before each of the migration's ZooKeeper requests in turn.
+    """Run one migration per ZooKeeper request, in which a broker takes over /controller just before that request.
 
-    If the KRaft controller has already taken over ZooKeeper, it is fenced. Otherwise it replaces the broker.
+    If the KRaft controller already held /controller, it is fenced. Otherwise it takes over from the broker.
     """
     _, requests = await undisturbed()
     fenced = 0

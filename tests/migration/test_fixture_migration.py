@@ -51,10 +51,10 @@ from ..zookeeper.harness import Harness
 from .migrating_controller import DATA, NODE_ID, MigratingController, as_json, log_records, migrating_controller
 
 COPY_FIRST, COPY_LAST = 71, 113
-"""Offsets of the copy in the recorded log, from the first topic to the end of the transaction."""
+"""The offsets of the first migrated topic and of the migration transaction's end in Kafka's recorded log."""
 
 IMAGE_AFTER_MIGRATION = 125
-"""The offset that /migration names in the tree dumped after the migration."""
+"""The metadata log offset stored in /migration in the ZooKeeper dump taken after Kafka's migration."""
 
 DUAL_WRITES = ((127, 131), (132, 132), (136, 136), (140, 140), (144, 144), (145, 146))
 """The first and last offset of each batch that Kafka wrote during the recorded dual-write phase.
@@ -173,7 +173,10 @@ def meaning(tree: TreeDump, *, versions: bool) -> dict[str, Any]:
 
 
 def recorded_dual_writes() -> TreeDump:
-    """Return the tree after Kafka's dual writes, adjusted as if the new topic's config was written once, not twice."""
+    """Return the znodes recorded after Kafka's dual writes, with the new topic's config znode reset to version 0.
+
+    Kafka wrote that znode twice, and pykraft is expected to write it once.
+    """
     tree, path = recorded_tree("after-dual-writes"), paths.topic_config("during-dual-write")
     assert tree[path].version == 1
     return tree | {path: replace(tree[path], version=0)}

@@ -20,7 +20,10 @@ from tests.migration.small_tree import zookeeper
 
 
 async def fail_copy(controller, before_failure):
-    """Run a copy that loses its connection at its first read, and check that it raises that error."""
+    """Run `copy_metadata` with a ZooKeeper connection that fails at the first read, and expect ConnectionLossError.
+
+    `before_failure` is awaited just before that read fails.
+    """
 
     async def read_many(_requests):
         await before_failure()

@@ -24,7 +24,7 @@ MANY = range(1, ATTEMPTS_MAX + 3)
 
 
 def seen_after_each_transaction(sides, observe):
-    """Return a list that gets the result of `observe()` after each transaction that is sent."""
+    """Call `observe()` after each later ZooKeeper transaction, and return the list that collects its results."""
     seen, multi = [], sides.port.multi
 
     async def observed(ops):

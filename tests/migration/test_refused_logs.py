@@ -76,9 +76,9 @@ def test_an_epoch_that_began_after_its_zookeeper_claim_is_detected_as_reused(log
 
 
 def elected(log, migration):
-    """Elect a driver's node in the last epoch of `log`, and let the driver read `migration` from /migration.
+    """Start a migration driver as the leader of `log`'s last epoch, with `migration` as the content of /migration.
 
-    Return the harness and the resulting effects.
+    Return the `DriverHarness` and the driver's effects after it has read that znode.
     """
     harness = DriverHarness()
     harness.start(zk_migration_state=ZkMigrationState.MIGRATION)

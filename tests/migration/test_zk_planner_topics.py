@@ -50,7 +50,7 @@ async def test_c24_new_partitions_leader_changes_and_reassignments_update_their_
 
 
 async def test_l24_the_version_of_a_partition_state_znode_equals_the_partition_epoch(sides: Sides) -> None:
-    """The version also follows changes that ZooKeeper has no field for, and several changes merged into one write."""
+    """This holds even if a change affects no field of the znode, or several changes are merged into one write."""
     await sides.both(*topic(1, "t"))
     change = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, directories=[topic_id(8), topic_id(9)])
     assert await sides.both(change, change, change) == {"UpdatePartition": 1}

@@ -121,7 +121,10 @@ class Sides:
         return await self.run(WRITER.reconcile(self.image, contents))
 
     async def both(self, *records: Any) -> dict[str, int]:
-        """Write the records' delta, assert that a reconcile finds nothing more, and return the write counts by type."""
+        """Apply `records` to the image and to ZooKeeper, and return the number of ZooKeeper writes by type.
+
+        Assert that a full reconciliation then has nothing left to write.
+        """
         counts = await self.follow(*records)
         assert await self.reconcile() == {}
         return counts

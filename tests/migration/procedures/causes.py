@@ -16,7 +16,7 @@ STOP = ("stop-controllers",)
 class Operator:
     """A simulated operator who runs migration steps and can inspect the cluster.
 
-    `rng` chooses when the advice of `pykraft migration status` allows several actions.
+    If the advice of `pykraft migration status` allows several actions, `rng` picks one.
     """
 
     def __init__(self, cluster, zookeeper, told, rng):
@@ -75,7 +75,11 @@ class Operator:
         return b"not encrypted" in (self.znode(paths.broker_config(9)) or b"")
 
     def topics(self):
-        """Return the topics that must not be lost: those in ZooKeeper (until finalization) and in a migrated log."""
+        """Return the names of the topics that must not be lost.
+
+        These are the metadata log's topics, once the copy from ZooKeeper is done, and ZooKeeper's topics that have an
+        id, until the migration is finalized.
+        """
         in_log = set(self.image.topics_by_name) if self.has_copy else set()
         if self.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
             return in_log
@@ -126,7 +130,10 @@ def _is_other_cluster(operator):
 
 
 async def _format_again(operator, stage):
-    """Fix a cluster id mismatch by giving ZooKeeper and the brokers the controllers' id, which is fixed in tests."""
+    """Repair a cluster id mismatch by giving ZooKeeper and the brokers the controllers' id.
+
+    This stands in for reformatting the controllers, whose cluster id is a constant in these tests.
+    """
     await operator.take(*STOP)
     if "empty data directory" in stage["detail"]:
         await operator.take("erase-disks")

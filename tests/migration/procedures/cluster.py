@@ -224,9 +224,10 @@ class Cluster:
         return []
 
     async def leader_dies(self):
-        """Fence the probe topic's leader, and return whether the other replica learns that it is the new leader.
+        """Return whether the test topic PROBE gets a new leader when its leader fails.
 
-        The old leader is unfenced after the step.
+        Under a KRaft controller, fence the leader for this step and check that the other replica learns that it leads.
+        Under a ZooKeeper-mode controller, only check that the partition's controller epoch allows an election.
         """
         if await self._has_zookeeper_controller():
             state = await self.read(PROBE_STATE)

@@ -29,7 +29,10 @@ GUARDS = {
     "malformed-znode": ({"DUAL_WRITE", "BECOME_CONTROLLER", NONE_RUNS}, {"WAIT_FOR_BROKERS"}),
     "other-cluster": ({"WAIT_FOR_BROKERS", "BECOME_CONTROLLER", "INACTIVE", SYNCS, "DUAL_WRITE"}, {NONE_RUNS}),
 }
-"""For each of pykraft's safety checks, the possible driver states after it triggers: (under Kafka, under pykraft)."""
+"""Maps each of pykraft's safety checks to the migration driver states expected in the situation that it detects.
+
+Each value is (Kafka's possible states, pykraft's possible states).
+"""
 
 
 class Comparison:
@@ -127,7 +130,7 @@ def _inactive(kafka, pykraft):
 
 
 def _reasons_to_part(kafka, pykraft, reported):
-    """Return the documented differences that explain why the two runs diverge at this step."""
+    """Return the names of the documented differences that explain why Kafka and pykraft diverge at this step."""
     reasons = {
         name
         for name, (kafkas, pykrafts) in GUARDS.items()

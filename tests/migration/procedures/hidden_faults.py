@@ -60,7 +60,11 @@ async def dropped_write(operator, status):
 
 
 async def lost_response(operator, status):
-    """Simulate a lost response to an idle Kafka controller's write of /migration, and check the migration status."""
+    """Check `migration status` after a write to /migration whose response the controller never received.
+
+    The write is simulated, in the form that an idle Kafka controller makes it. Return whether dual write stopped while
+    there were ZooKeeper-mode brokers.
+    """
     quorum = operator.cluster.quorum
     with mock.patch.object(status_facts, "STANDSTILL_S", 0):
         await quorum.idle(5)

@@ -8,9 +8,10 @@ from tests.migration.procedures.generator import BROKERS, TOPIC_WITHOUT_ID, conf
 
 
 class Ending(NamedTuple):
-    """The final result of a migration procedure.
+    """The cluster's condition at the end of a migration procedure.
 
-    It has the active controller's state, whether a partition gets a new leader, and the number of topics in ZooKeeper.
+    `state` is the active controller's migration driver state, `elects` is whether a partition that loses its leader
+    gets a new one, and `topics` is the number of topics in ZooKeeper.
     """
 
     state: str

@@ -26,7 +26,10 @@ OBSERVER_ID = 3999
 
 
 class Quorum:
-    """The controllers of a migration procedure. `settle` updates `image`, `facts` and each node's entry in `states`."""
+    """The controller quorum on which a migration procedure runs.
+
+    `settle` polls the controllers and refreshes the attributes `image`, `facts` and `states` (by node id).
+    """
 
     def __init__(self, story, start_node, directory, zookeeper):
         self._start_node = start_node
@@ -120,7 +123,7 @@ class Quorum:
             await self.idle(2)
 
     async def settle(self):
-        """Wait until two polls in a row find the same log and the same states."""
+        """Poll the controllers until their log and migration driver states stop changing, or there is no leader."""
         previous = None
         while self.leader is not None:
             current = await self._poll()

@@ -44,9 +44,9 @@ class WrongVerdictError(AssertionError):
 
 
 def judge(story):
-    """Run a migration procedure and verify the reported status after each step.
+    """Run a migration procedure, and verify `migration status` against the cluster after each step.
 
-    Return the names of the situations that occurred. Raises WrongVerdictError.
+    Return labels for the cases that the run covered. Raise WrongVerdictError if a status is wrong.
     """
     zookeeper = first_zookeeper()
     reported = []
@@ -126,7 +126,9 @@ class _StatusChecker:
             self._fail(f"the advice has lost the topics {sorted(lost)}")
 
     async def _check(self):
-        """Verify the current status against the cluster, and return (cause, stage) for each blocked stage."""
+        """Verify `migration status` against the cluster, and return (cause, stage) for each stage reported as
+        blocked.
+        """
         if (status := await self._status()) is None:
             return []
         verdict = status["verdict"]
@@ -165,7 +167,10 @@ class _StatusChecker:
 
     @property
     def _counts_edits(self):
-        """Whether external znode edits count as lag, which they do once the log's segments are deleted."""
+        """Whether `migration status` may report external znode edits as dual-write lag in this run.
+
+        It may if znodes were edited and deletion of metadata log segments is enabled.
+        """
         return self._deletes_segments and self._has_edits
 
     def _true_cause(self, stage):
@@ -182,9 +187,11 @@ class _StatusChecker:
         return self._fail("on track, but the copy does not begin")
 
     async def _probe(self, *, is_dual_write):
-        """Create a topic and check that it reaches ZooKeeper and all brokers.
+        """Check a healthy `migration status` by creating a topic that must reach the brokers and, in dual write,
+        ZooKeeper.
 
-        Return None if it does, or the documented blind spot of the status that explains why not. Otherwise fail.
+        Return None if the topic arrives. If the obstacle is a problem that the status is documented not to detect,
+        return that problem's name. Otherwise fail.
         """
         self._probes += 1
         name, brokers = f"probe-{self._probes}", self._quorum.image.brokers

@@ -20,7 +20,7 @@ ENTITY_TYPES = ("topics", "clients", "users", "brokers", "ips")
 
 
 class Applied(NamedTuple):
-    """The config values that a broker has applied for one entity, and any race that affected their read at startup."""
+    """The config values that a broker has applied for one entity, with flags for concurrent changes to its znode."""
 
     values: dict
     was_outdated: bool = False
@@ -125,7 +125,11 @@ class Broker:
             self._apply(entity, Applied(config or {}, config != self._config(entity), config is None))
 
     def _apply(self, entity, read):
-        """Replace all values of an entity. A user's quotas apply only if the znode has the escaped user name."""
+        """Apply the config `read` from the znode /config/`entity`, replacing the entity's earlier values.
+
+        A topic's config is ignored if the broker has no log for it. A user's quotas are ignored unless the user name in
+        the path is escaped.
+        """
         parts = entity.split("/")
         subject = tuple(None if part == "<default>" else unquote_plus(part) for part in parts)
         if parts[0] == "topics":

@@ -129,7 +129,10 @@ class Story:
         }
 
     def _delete_spare_spelling(self):
-        """Delete one user's unescaped znode that duplicates the escaped one and has no change notification left."""
+        """Delete at most one znode in /config/users that duplicates another under the user's unescaped name.
+
+        Skip znodes that have children or that a config change notification still refers to.
+        """
         nodes = self.zookeeper.tree.nodes
         announced = {
             json.loads(nodes[f"{CONFIG_CHANGES}/{n}"].data)["entity_path"] for n in nodes[CONFIG_CHANGES].children
@@ -194,7 +197,10 @@ class Story:
                     self.findings.append(f"the controller creates the spelling {op.path}")
 
     async def _settle(self, controller):
-        """Wait until the controller and the broker have nothing left to do, and compare the broker with the log."""
+        """Wait until the controller and the broker are idle, then compare the broker's configs and ACLs with the log.
+
+        On a timeout, record a finding and end the run.
+        """
 
         async def has_settled():
             return controller.state is DUAL_WRITE and not controller.runner.is_writing and self._is_broker_idle()
@@ -221,10 +227,11 @@ class Story:
         return broker.is_serving and not broker.requests and next(broker.follow_notifications(), None) is None
 
     def _compare(self, who, broker):
-        """Add a finding for each value in which the broker differs from the log.
+        """Add a message to `findings` for each entity whose values on `broker` differ from the metadata log.
 
-        Two races are excused: a znode that changed between its read and its use, which Kafka's controller cannot
-        prevent either, and an entity that was removed and recreated during the broker's start.
+        Differences from two races are ignored. In one, a znode changed after the broker read it and before it applied
+        it, which Kafka's controller cannot prevent either. In the other, an entity was removed and recreated while the
+        broker was starting.
         """
         for subject in broker.applied.keys() | self._values.keys():
             applied, wanted = broker.applied.get(subject), self._values.get(subject, {})
@@ -240,7 +247,7 @@ def _topic_ids(image):
 
 
 def _entity(subject):
-    """Map a user's credentials to the same entity as its quotas, since they share a znode."""
+    """Map ("credentials", name) to ("users", name), which is the same znode. Return other subjects unchanged."""
     return ("users", subject[1]) if subject[0] == "credentials" else subject
 
 

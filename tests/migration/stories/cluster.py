@@ -122,7 +122,7 @@ class Cluster:
     async def _copy(self):
         """Register and unfence the brokers, then wait for dual write.
 
-        A fifth entry in /brokers/ids delays the metadata copy until they are all unfenced.
+        The placeholder znode /brokers/ids/0 blocks the metadata copy. It is deleted once the brokers are unfenced.
         """
         for broker_id in BROKERS:
             while (await self._register(broker_id, "zookeeper")).error_code:  # noqa: ASYNC110 - until it is active
@@ -169,7 +169,8 @@ class Cluster:
     def _led(self, name, number):
         """Return a partition's topic id, state and leader, or placeholders if it does not exist.
 
-        The partition can be missing once the runs under the two controllers have diverged.
+        An operation recorded under Kafka's controller can refer to a missing partition if pykraft's metadata has
+        diverged.
         """
         topic = self.image.topics_by_name.get(name)
         if topic is None or number not in topic.partitions:
@@ -222,7 +223,10 @@ class Cluster:
             await trio.sleep(0.1)
 
     def _facts(self, records):
-        """Return the fenced brokers, all replicas, and the partitions whose leader or ISR these records change."""
+        """Return a dict of the cluster's `fenced` brokers, its `replicas`, and the `changed` partitions.
+
+        A partition counts as changed if `records` set its leader or ISR.
+        """
         changes = [fields for kind, fields in records if kind == "PartitionChangeRecord"]
         return {
             "fenced": [each.id for each in self.image.brokers.values() if each.fenced],

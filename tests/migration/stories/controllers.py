@@ -43,7 +43,7 @@ class Kafka:
         self._node.process.wait_log("to DUAL_WRITE state", TIMEOUT_S)
 
     def wait_idle(self):
-        """Do nothing: Kafka propagates each batch separately, however far behind it is."""
+        """Do nothing. Unlike pykraft, Kafka's controller does not merge pending log batches, so no wait is needed."""
 
 
 class Pykraft:

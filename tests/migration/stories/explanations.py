@@ -47,9 +47,7 @@ class Explanations:
         return used
 
     def _recreated_topic(self, _kafka, pykraft):
-        """Remove the requests in which pykraft tells a returning broker to delete the replicas that
-        it lost meanwhile.
-        """
+        """Ignore pykraft's initial requests to a returning broker if they delete replicas removed while it was away."""
         requests = pykraft["requests"].get(self._returned, [])
         lost = {each for each in self._removed if each[0] == self._returned}
         self._removed -= lost
@@ -133,7 +131,7 @@ class Explanations:
                 _drop(pykraft, path)
 
     def _rewrites(self, kafka, pykraft):
-        """Remove writes that do not change a znode's meaning, and the znode versions that they raise."""
+        """Normalize both outcomes in place: if their znode writes differ, drop no-op writes and znode versions."""
         is_equal = (kafka["znodes"], kafka["notifications"]) == (pykraft["znodes"], pykraft["notifications"])
         if kafka["operation"] == ["copy"]:  # An empty config may be deleted before it is first seen.
             pykraft["znodes"] = dict.fromkeys(kafka["znodes"]) | pykraft["znodes"]
@@ -179,7 +177,11 @@ def _stopped(request, broker):
 
 
 def _as_full(kafkas, pykrafts):
-    """Normalize both request lists in place, so that Kafka's first UpdateMetadata and LeaderAndIsr count as FULL."""
+    """Edit both request lists in place, so that Kafka's can be compared with pykraft's full metadata update.
+
+    Of Kafka's requests, keep the first and each LeaderAndIsr, marked as FULL. Of pykraft's, drop those without topics,
+    and an INCREMENTAL repeat of the first.
+    """
     kafkas[:] = [each | {"type": FULL} for each in kafkas if each is kafkas[0] or each["api"] == "LeaderAndIsr"]
     pykrafts[:] = [each for each in pykrafts if each["topic_states"]]
     if pykrafts[1:] and pykrafts[1] == pykrafts[0] | {"type": INCREMENTAL}:

@@ -19,7 +19,10 @@ from pykraft.zookeeper.fake.small_cluster import CLUSTER_ID, cluster_znodes
 
 BROKERS = (1, 2, 3, 4)
 MARKER = "marker"
-"""A topic that only marks the end of each operation. Its replicas, 1 and 2, stay registered."""
+"""The topic that is changed after each operation, to detect when the operation has propagated.
+
+Its replicas are on brokers 1 and 2, which stay registered.
+"""
 SECRET = "secret-of-the-story"
 FAILOVER_INTERVAL = 170
 CLIENT_METRICS = 16
@@ -108,7 +111,10 @@ def _configs(rng):
 
 
 def draw_operation(rng, image, step, steps):
-    """Return operation number `step` of `steps`, for a cluster with this image."""
+    """Return a random operation for the cluster in `image`, or a failover at regular intervals.
+
+    `step` is the operation's position in a run of `steps` operations.
+    """
     interval = min(FAILOVER_INTERVAL, steps * 2 // 3)
     if step % interval == 0:
         return ["failover"]
