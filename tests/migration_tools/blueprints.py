@@ -42,9 +42,10 @@ class Places:
 class Blueprint:
     """Describes a test cluster with two brokers and one controller, and the course of its migration.
 
-    `unclean` says where unclean elections are enabled, and `changes` lists the changes made with kafka-configs. At the
-    stage `turn`, `event` happens and the migration is rolled back and started again. `is_repaired` means that the
-    operator has applied the remedies that the dry run suggests.
+    `unclean` says at which config level unclean leader elections are enabled, and `changes` lists the changes made with
+    kafka-configs. `turn` is the stage at which the migration is rolled back and started again, and `event` is an
+    incident that happens at that stage. `is_repaired` means that the operator has applied the remedies that the dry run
+    suggests.
     """
 
     brokers_version: str = "3.9.1"
@@ -78,12 +79,16 @@ class Blueprint:
 
     @property
     def controller_protocol(self):
-        """The controller listener's protocol. With an authorizer, brokers must authenticate, so PLAINTEXT gets SASL."""
+        """The controller listener's security protocol, which is normally the brokers' `protocol`.
+
+        With an authorizer, PLAINTEXT becomes SASL_PLAINTEXT, because the brokers must authenticate.
+        """
         return "SASL_PLAINTEXT" if self.has_authorizer and self.protocol == "PLAINTEXT" else self.protocol
 
     def hazards(self):
-        """Return the ids of the blockers that a dry run must report, because migrating would fail or alter
-        behaviour.
+        """Return the ids of the blocking findings that a migration dry run must report for this cluster.
+
+        Each is a reason why migrating would fail or change the cluster's behaviour.
         """
         found = {f"several-log-dirs:nodes/broker-{id_}.properties" for id_ in BROKERS if self._lacks_directory_ids}
         if self.is_repaired:
@@ -104,7 +109,9 @@ class Blueprint:
 
     @property
     def has_old_controllers(self):
-        """Whether the controllers would ignore that unclean elections are enabled."""
+        """Whether unclean leader elections are enabled but the controllers are older than 3.9, and so would ignore
+        that.
+        """
         return self.unclean not in ("nowhere", "overruled") and self.controllers_version < "3.9"
 
     @property
@@ -115,7 +122,7 @@ class Blueprint:
         return replace(self, is_repaired=True)
 
     def file(self, id_, places):
-        """Return the settings in a broker's file."""
+        """Return the contents of broker `id_`'s server.properties as a dict."""
         settings = {
             "broker.id": id_,
             "zookeeper.connect": places.zookeeper,

@@ -226,7 +226,7 @@ FILES = {"b0": BROKER, "b1": {**BROKER, "broker.id": "1"}, "b2": {**BROKER, "bro
 
 
 def facts(**changes: Any) -> SurveyedCluster:
-    """Return the survey of the recorded ZooKeeper tree, with `changes` and without its replica counts."""
+    """Return the `SurveyedCluster` for the recorded znodes, with `replicas` emptied and `changes` overriding fields."""
     _, found = check_zookeeper(Survey(tree=recorded()))
     return msgspec.structs.replace(found, **{"replicas": {}, **changes})
 

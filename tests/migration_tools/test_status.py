@@ -55,7 +55,7 @@ def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> StageSt
 
 
 def test_status_lists_the_settings_and_restart_order_for_migration_mode() -> None:
-    """ZooKeeper's controller is restarted last."""
+    """The broker that is the ZooKeeper-mode controller is listed last in the restart order."""
     image = image_of(ZkMigrationState.PRE_MIGRATION)
     holder = Controller(broker_id=10, timestamp_ms=1)
     found = stage_of(StageName.BROKERS, image, brokers={10: "a", 11: "b", 12: "c"}, controller=holder)

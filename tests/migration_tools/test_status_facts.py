@@ -1,4 +1,7 @@
-"""The log and ZooKeeper are read at different moments, so a contradiction counts only if a second read shows it."""
+"""Tests that `migration status` reports a mismatch between the log and ZooKeeper only if a second read confirms it.
+
+The two are read at different moments, so a single read can show a mismatch that never existed.
+"""
 
 from types import SimpleNamespace
 

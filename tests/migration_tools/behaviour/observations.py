@@ -32,9 +32,10 @@ _FACTS = {
 
 
 def observation(*changes: tuple[str, str, str | None, str | None], offsets=(10, 20), topic_id="AAA") -> Observation:
-    """Return the sample observation with changes, each (aspect, subject, key, value).
+    """Return a sample `Observation` of a cluster, with `changes` applied to its facts.
 
-    A value of None removes the key, and a key of None removes the subject.
+    Each change (aspect, subject, key, value) sets `facts[aspect][subject][key]`. A value of None removes the key, and a
+    key of None removes the subject.
     """
     facts = copy.deepcopy(_FACTS)
     for aspect, subject, key, value in changes:

@@ -1,4 +1,4 @@
-"""A broker that responds to the observer's requests from a few attributes, and remembers the requests."""
+"""A fake broker with configurable responses that records its requests, for testing the migration's behaviour check."""
 
 from __future__ import annotations
 

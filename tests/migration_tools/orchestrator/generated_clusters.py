@@ -157,7 +157,10 @@ def _listeners(rng, shared):
 
 
 def _hand_written(rng, controller_ids):
-    """Return random shared controller settings, sometimes with a mistake, and a client properties text or None."""
+    """Return random controller settings as an operator might write them, sometimes with a mistake.
+
+    The result is (settings common to all controllers, client properties text). The text is None without SASL.
+    """
     settings = {
         "process.roles": "controller",
         "controller.listener.names": "CONTROLLER",

@@ -1,4 +1,4 @@
-"""Clusters at seeded random points of a migration, with faults."""
+"""Generates model clusters from a seed, each at a random point of a migration and with up to two faulty nodes."""
 
 import random
 from dataclasses import dataclass

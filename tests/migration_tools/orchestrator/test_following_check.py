@@ -32,7 +32,7 @@ def small_limits(monkeypatch):
 
 
 class Site:
-    """A model cluster in dual write. Each broker knows only the changes sent to it, and each leader has messages."""
+    """A model cluster in dual write, for testing `FollowingCheck` with brokers that miss partition changes."""
 
     def __init__(self, seed=0):
         self.rng, self.asked = Random(seed), Counter()

@@ -66,7 +66,10 @@ CONTENTS = [
 
 
 class Host:
-    """A machine with a broker's data, and a directory for the controller that may or may not be safe to use."""
+    """A random directory tree that simulates a machine with a broker's data.
+
+    `directory` is the controller's planned data directory, and `is_safe` says whether it may be formatted.
+    """
 
     def __init__(self, root, seed, stack):
         self.root, self._stack, rng = root, stack, random.Random(seed)
@@ -163,7 +166,7 @@ def run_plan(tmp_path):
         (programs / name).chmod(0o755)
 
     def run(plan, desk, host):
-        """Run all commands of a plan. Return whether `format` has succeeded, and the files that were harmed."""
+        """Run the plan's commands. Return whether `format` succeeded, and the files wrongly changed or removed."""
         before, controllers, brokers = host.files(), plan.controllers, plan.brokers
         environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HOST_ROOT": str(host.root)}
         commands = [

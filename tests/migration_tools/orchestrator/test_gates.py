@@ -37,7 +37,7 @@ def test_no_step_stops_a_node_that_the_cluster_cannot_spare():
 @pytest.mark.parametrize("goal", ["finalized", "back"])
 @pytest.mark.parametrize("check_works", [True, False])
 def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
-    """The retry must wait even if the node's `check` command fails: ssh may be broken while the controller runs."""
+    """The retried restart must wait even if the node's `check` command fails, which may only mean that ssh is down."""
     cluster = Cluster()
     cluster.go(FORWARD, 9)
     cluster.modes[3002], cluster.due, cluster.down = Mode.KRAFT, 3002, 3001

@@ -217,7 +217,11 @@ async def test_a_node_that_has_died_is_reported_within_seconds(autojump_clock: t
 
 
 class SlowCluster(TimedCluster):
-    """A cluster that reports `facts(seconds left)` for 1000 s, and then an under-replicated partition for 20 s."""
+    """A model cluster that keeps the orchestrator waiting for 1020 s.
+
+    For the first 1000 s, `facts(seconds left)` supplies overrides for its `ClusterState`. For the last 20 s, a
+    partition is under-replicated.
+    """
 
     def __init__(self, facts) -> None:
         super().__init__(settle_s=0, sync_s=0)

@@ -78,7 +78,7 @@ def test_a_rollback_begins_with_the_node_whose_restart_failed(steps: int, mode: 
 
 
 def test_a_registered_broker_is_not_treated_as_down_when_its_check_command_fails() -> None:
-    """The plan's `check` command can fail although the broker runs."""
+    """The migration plan's `check` command, which tests whether a node is up, can fail for a running broker."""
     cluster = Cluster()
     cluster.go(FORWARD, 7)
     nodes = [msgspec.structs.replace(node, runs=node.node_id != 0) for node in cluster.facts().nodes]
@@ -159,7 +159,9 @@ def with_facts(**changes: Any) -> Callable[[ClusterState], ClusterState]:
 
 
 def as_after(steps: int) -> Callable[[ClusterState], ClusterState]:
-    """Return a function that replaces the controllers' status with the one after `steps` steps."""
+    """Return a function that replaces a `ClusterState`'s `status` with that of a cluster after `steps`
+    migration steps.
+    """
 
     def change(facts: ClusterState) -> ClusterState:
         cluster = Cluster()
@@ -204,7 +206,7 @@ def test_an_unready_cluster_makes_the_next_step_wait_with_a_reason(
 
 
 def test_a_rollback_does_not_hand_zookeeper_back_while_a_kraft_controller_still_leads() -> None:
-    """The plan's `check` command can fail although the controller runs."""
+    """The migration plan's `check` command, which tests whether a node is up, can fail for a running controller."""
     cluster = Cluster()
     cluster.go(FORWARD, 6)
     status = cluster.facts().status
@@ -235,7 +237,7 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
 
 
 def test_the_rollback_window_does_not_delay_a_finalization_that_has_begun() -> None:
-    """Each restart during finalization is a recent change, which must not reopen the rollback window."""
+    """Finalization waits for a period after the last node restart, but its own restarts must not renew that wait."""
     cluster = Cluster()
     cluster.go(FORWARD, 10)
     assert next_step(cluster.facts(reversible_until="Friday"), FORWARD).action is Action.CHANGE
