@@ -18,7 +18,7 @@ from .secured_cluster import BROKER, CONTROLLER, config, write_cluster
 
 @pytest.fixture
 def real_nodes():
-    """The port that the files and znodes give to every real node. Nothing may connect to it."""
+    """Yield a listening port that stands in for the production nodes, and assert that nothing connected to it."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield server.getsockname()[1]
         server.setblocking(False)

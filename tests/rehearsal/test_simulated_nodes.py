@@ -44,7 +44,7 @@ BROKERS: Final = (0, 1)
 CONTROLLER: Final = 3000
 TIMEOUT_S: Final = 60.0
 ONCE: Final = Counter({0: 2, 1: 2, CONTROLLER: 2})
-"""The number of restarts of each node in an undisturbed migration: one into each mode."""
+"""The restart count by node id in a migration without failures: one into migration mode, one into KRaft mode."""
 
 
 class KilledError(BaseException):
@@ -197,7 +197,7 @@ def test_the_migration_waits_for_a_broker_that_is_replaced_in_each_stage(cluster
 def test_only_one_of_two_concurrent_orchestrators_restarts_nodes(
     cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Each orchestrator has its own files. The second finds that its files are outdated, and changes nothing."""
+    """Each orchestrator has its own copy of the properties files. The second finds its copy outdated and times out."""
     other = tmp_path_factory.mktemp("other")
     for path in cluster.directory.glob("*.properties"):
         shutil.copy(path, other)
@@ -528,7 +528,7 @@ def test_agents_repeat_an_ineffective_restart_and_raise_znode_versions_in_a_roll
 
 
 async def test_a_change_is_refused_if_the_nodes_agent_is_too_old(cluster: Cluster) -> None:
-    """An agent that reports no revision would start the controller without the brokers' settings."""
+    """An old agent, whose report has no revision number, would not apply the brokers' settings to the controller."""
     plan = cluster.nodes.plan
     async with cluster.connect() as port, AgentsCluster(plan, cluster.directory, cluster.connect).opened() as planned:
         await update_state(port, goal="quorum")
