@@ -89,7 +89,10 @@ def quotas_at(broker):
 
 
 def write_everywhere(clients, image):
-    """Return the error of a write with acks=all to each partition that has enough replicas in sync."""
+    """Produce with acks=all to each non-internal partition that has a leader and enough in-sync replicas.
+
+    Return the delivery errors by (topic, partition), with None for a success.
+    """
     producer, errors = clients.confluent_producer({"acks": "all"}), {}
     default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {})
     for (name, _, number), state in partitions_of(image).items():

@@ -26,7 +26,10 @@ def stop_the_process():
 
 
 def epochs(c):
-    """Return the leader epochs of the controllers and of the partitions, once each broker has had time to be fenced."""
+    """Return the quorum's epoch and the leader epochs of the partitions of `orders`.
+
+    First wait for six broker heartbeats, so that any pending fencing has happened.
+    """
     c.wait_request("BrokerHeartbeat", count=6, since=c.mark(), timeout_s=WAIT_S)
     partitions = c.read(lambda image: list(image.topics_by_name["orders"].partitions.values()))
     return c.leader_epoch, [each.leader_epoch for each in partitions]

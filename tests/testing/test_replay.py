@@ -109,7 +109,11 @@ def test_a_snapshot_or_a_text_dump_can_be_replayed(tmp_path):
 
 
 def with_a_fetched_snapshot(tmp_path, segment):
-    """Return a log with a snapshot of the topics a and b at offset 7, and a short, empty or diverged segment."""
+    """Create and return a follower's log directory with the leader's snapshot (topics a and b, up to offset 7).
+
+    `segment` selects the follower's own log segment: "short" ends before the snapshot, "diverged" has records that the
+    leader lacks, and any other value leaves it empty.
+    """
     leader = Log(tmp_path / "leader")
     leader.add(*topic("a", [1]))
     old = (leader.path / SEGMENT).read_bytes()

@@ -219,7 +219,7 @@ def test_a_replay_step_times_out_if_the_broker_dies_after_fetching_it(monkeypatc
 def test_a_broker_without_heartbeats_passes_a_replay_step_only_while_it_keeps_fetching(
     monkeypatch, requests, is_enough
 ):
-    """Each request is (kind, offset, time in seconds). The replay step makes offset 5 available at time 0."""
+    """`requests` lists the broker's requests as (kind, offset, seconds). The replay advances to offset 5 at time 0."""
     seen = Followers()
     with monkeypatch.context() as patch:
         for kind, offset, time_s in requests:

@@ -35,7 +35,7 @@ INCIDENT = DATA / "incident/follower"
 
 @contextmanager
 def reader(r, client_id="reader", software="reader"):
-    """Yield a function that sends a request to a replay."""
+    """Connect to the metadata log replay `r`, and yield a function that sends a request and returns the response."""
     with BlockingConnection(*HostPort.parse(r.address), client_id, WAIT_S) as connection:
 
         def send(key, version, **fields):

@@ -1,4 +1,4 @@
-"""The handle's methods for setting up topics, configs, reassignments and elections."""
+"""Tests a test controller's methods for creating topics, altering configs, reassigning and electing leaders."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ class Remote:
         self.process, self.ready = command.process, command.ready
 
     def send(self, method, path, body=None):
-        """Return the status and the decoded response."""
+        """Send an HTTP request to the control interface, and return the status code and the decoded body."""
         return send(self.ready, method, path, body)
 
     def get(self, path):

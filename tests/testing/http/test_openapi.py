@@ -42,7 +42,7 @@ OVER_HTTP = {
 }
 """Maps methods of the Python test API to their HTTP route names, where the two names differ."""
 EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
-"""Existing resources that every second fuzzed request names, since random values would never match them."""
+"""The names and ids of existing resources. Half of the fuzzed requests use them, as random values would not match."""
 ONLY_IN_PYTHON = {"ui", "of", "broker_gate"}
 
 
@@ -54,7 +54,10 @@ def q(tmp_path):
 
 @pytest.fixture
 def same_examples(monkeypatch):
-    """Keep Hypothesis from drawing the literals of imported modules, which depend on the worker's earlier tests."""
+    """Make Hypothesis's examples independent of the tests that ran earlier.
+
+    By default it draws constants from all imported modules, and earlier tests determine which are imported.
+    """
     monkeypatch.setattr(providers, "_get_local_constants", providers.Constants)
     monkeypatch.setattr(providers, "CONSTANTS_CACHE", {})
 

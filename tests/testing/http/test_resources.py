@@ -143,7 +143,7 @@ async def test_a_rule_with_an_unencodable_response_closes_the_connection_and_rep
 
 @pytest.mark.integration
 async def test_a_migration_can_be_paused_and_stepped_over_http(nursery: trio.Nursery, tmp_path: Path) -> None:
-    """This tests only the HTTP routes. Each state's work is tested through the Python handle."""
+    """This covers only the HTTP routes. What the migration does in each state is tested through the Python API."""
     c = Controlled(tmp_path, fake_zookeeper())
 
     async def reach(state: str) -> None:

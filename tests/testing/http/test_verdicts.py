@@ -1,4 +1,4 @@
-"""Waits over HTTP match only the intended events, and HTTP offers the same set-up calls as the Python API."""
+"""Tests the HTTP control API: waits match only the intended events, and rules, resets and topic changes work."""
 
 from __future__ import annotations
 

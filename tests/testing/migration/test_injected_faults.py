@@ -1,6 +1,6 @@
 """Migration safety checks tolerate a test's injected faults, but still block data loss and unexplained lag.
 
-The plain cases are among the frozen tests of 0.4.0 in tests/compatibility/frozen.
+The basic cases are covered by release 0.4.0's tests, which are kept in tests/compatibility/frozen.
 """
 
 import shutil

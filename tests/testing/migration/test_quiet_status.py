@@ -31,9 +31,9 @@ DEADLINE_S = 60
 
 @pytest.fixture
 def migrated(monkeypatch):
-    """Yield a function that starts a simulated migration and advances it to a stage.
+    """Yield a function that starts a simulated migration and advances it to a given stage.
 
-    Commands then connect to its ZooKeeper, whatever their --zookeeper argument is.
+    pykraft's CLI commands then connect to the simulated ZooKeeper, whatever their --zookeeper argument is.
     """
     with ExitStack() as stack:
 

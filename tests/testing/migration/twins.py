@@ -81,7 +81,10 @@ def recreate_while_broker_2_is_down(m):
 
 
 def fail_over_without_zookeeper(m, change):
-    """Call `change` while ZooKeeper is down, then restart the controller, so that its next term writes the change."""
+    """Call `change` while ZooKeeper is down, then kill the controller and start both again.
+
+    The restarted controller then has to write the change to ZooKeeper.
+    """
     assert m.zk_diff(timeout_s=TIMEOUT_S) == []
     m.zookeeper.kill()
     change()
