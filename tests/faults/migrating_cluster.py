@@ -115,9 +115,10 @@ class MigratingCluster:
             return error
 
     def crash_everywhere(self, state: str) -> None:
-        """Crash and restart the controller before and after each crash point, with the migration paused at `state`.
+        """Crash and restart the controller before and after each `CrashPoint`, with the migration paused at `state`.
 
-        The crashes at a ZooKeeper write come last, because the migration must resume to reach one. It is left running.
+        ZOOKEEPER_WRITE comes last, because reaching it requires resuming the migration. On return, the migration is
+        running.
         """
         c = self.c
         for at, before in product(CrashPoint, (True, False)):

@@ -69,7 +69,7 @@ def test_holding_at_an_unknown_or_unreached_state_raises() -> None:
 
 
 async def test_a_resume_that_races_with_a_pause_still_reaches_the_migration_driver() -> None:
-    """Simulate `go()` right after startup, while the hold is being delivered to the migration driver."""
+    """Simulate resuming with `go()` at startup, while the pause event is still being delivered to the driver."""
     hold = MigrationHold()
     hold.before = frozenset({MigrationDriverState.UNINITIALIZED})
     delivered: list[Event] = []

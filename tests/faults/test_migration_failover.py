@@ -33,7 +33,9 @@ class MigratingQuorum(MigratingCluster):
 
 @contextmanager
 def migrating_quorum(zookeeper: FakeZooKeeper, held_before: str) -> Iterator[Quorum]:
-    """Yield three controllers that migrate two simulated brokers, each held before the state `held_before`."""
+    """Yield three controllers with two simulated brokers. The migration pauses before the driver state
+    `held_before`.
+    """
     with quorum(3, node_id=FIRST_ID, zookeeper=zookeeper, seed=1) as q:
         for c in q.controllers.values():
             c.migration.hold(before=held_before)

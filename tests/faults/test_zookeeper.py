@@ -30,7 +30,7 @@ from pykraft.zookeeper.port import (
 
 
 class Side:
-    """A connection with fault rules to an in-memory ZooKeeper that has /a and /a/b."""
+    """An in-memory ZooKeeper with the znodes /a and /a/b, and a client (`port`) that is subject to fault `rules`."""
 
     def __init__(self) -> None:
         self.rules = Rules(seed=1)
