@@ -58,7 +58,10 @@ def _fields(struct: Any, hidden: Collection[str]) -> Iterator[tuple[str, Any]]:
 
 
 def _unwrap(name: str, value: Any, hidden: Collection[str]) -> tuple[str, Any] | None:
-    """Return a field's name and value, flattening a struct with one visible field. Return None if it has none."""
+    """Return the (name, value) to print for a field, or None if it is a struct without visible fields.
+
+    A struct with exactly one visible field is replaced by that field.
+    """
     struct = _only_struct(value)
     if not _is_struct(struct):
         return name, value

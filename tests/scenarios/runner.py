@@ -31,10 +31,13 @@ from tests.scenarios.describe import text as text_of
 
 
 class Harness(Protocol):
-    """The object that executes a scenario file. Its other public methods are the commands, and return their effects."""
+    """The object on which a scenario file runs.
+
+    Each public method except `facts` implements a scenario command and returns that command's effects.
+    """
 
     hidden: frozenset[str]
-    """Fields that no trace shows."""
+    """The names of the fields to omit when a command's effects are printed."""
 
     def facts(self) -> Mapping[str, object]:
         """Return the observable state by name. After each command, the trace shows the values that changed."""
