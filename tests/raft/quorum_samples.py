@@ -77,8 +77,11 @@ class FactLog:
 def node(
     log: FactLog | None = None, stored: QuorumStateData | None = None, *, follows_others: bool = True, **changes: Any
 ) -> RaftNode:
-    """Return a node that has not started. With `follows_others`, it accepts later epochs even as the only voter, like a
-    node whose log has named other voters before."""
+    """Return a `RaftNode` that has not started. `changes` override its config.
+
+    With `follows_others`, the node acts as if its quorum once had other voters, so it accepts later epochs even as the
+    sole voter.
+    """
     fields = {name: getattr(CONFIG, name) for name in CONFIG.__struct_fields__} | changes
     made = RaftNode(QuorumConfig(**fields), FactLog() if log is None else log, stored, random.Random(5))
     if follows_others:

@@ -15,7 +15,7 @@ VOTERS = (NODE, LEADER, OTHER)
 
 
 class Follower:
-    """A follower in epoch 5 with four records, and its last request."""
+    """A Raft follower in epoch 5 whose log has four records. `sent` is the last request that it sent."""
 
     def __init__(self):
         self.log = samples.FactLog([1, 1, 4, 4])

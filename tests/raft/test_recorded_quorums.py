@@ -73,10 +73,10 @@ DIFFERENCES: Final = {
 
 
 class Row(NamedTuple):
-    """One recorded event, usually a message.
+    """One event in a recording of a Kafka quorum, usually a request or response.
 
-    A row without a request means that `sender` restarts or, if `end_offset` is set, appends up to that offset as the
-    leader. `voters` are the voter sets that it appends.
+    A row with neither `request` nor `end_offset` is a restart of `sender`. A row with `end_offset` means that the
+    leader `sender` appends records up to that offset, including the voter sets in `voters`.
     """
 
     sender: int
@@ -153,7 +153,7 @@ class Replayed:
         self._step(LogFlushed(self.log.end_offset, voters))
 
     def is_in_epoch(self, epoch: int) -> None:
-        """If this node is a removed leader and `epoch` is later than its own, fire the timeout that ends its epoch."""
+        """Fire the next timeout if this node has resigned as leader, is no longer a voter, and is behind `epoch`."""
         if self._node.role is Role.RESIGNED and not self._node.is_voter and epoch > self._node.epoch:
             self._end_time()
 
@@ -163,7 +163,10 @@ class Replayed:
         self._step(Tick())
 
     def sends(self, to: int, request: Message) -> Message | None:
-        """Return this node's request of the same kind to node `to`, firing timeouts if needed, or None."""
+        """Return the latest request of the same kind as `request` that this node has sent to node `to`.
+
+        Fire timeouts, or resign for EndQuorumEpoch, to make the node send one. Return None if it still does not.
+        """
         if isinstance(request, EndQuorumEpochRequestData) and self._node.role is Role.LEADER:
             self._step(ResignRequested(self._node.epoch))
         for _ in range(4):
