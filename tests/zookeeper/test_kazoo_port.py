@@ -307,7 +307,7 @@ async def test_a_server_before_3_6_refuses_kerberos_by_closing_the_connection(st
 
 
 class ScriptedKazoo:
-    """Stands in for the kazoo client of a port. The test responds to requests, and changes the connection's state."""
+    """A fake kazoo client inside a `KazooPort`. It lets a test complete requests and change the connection state."""
 
     client_state = "CONNECTING"
 
