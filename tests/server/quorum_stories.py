@@ -289,8 +289,8 @@ class Story:
     def chunk_s(self):
         """The delay before each FetchSnapshot request is delivered.
 
-        It is 0 while the simulation pauses its writes and waits for all voters to catch up. The other voters still
-        commit then, so log retention would make the snapshot obsolete before a slow download ended.
+        It is 0 while the simulation waits for all voters to catch up. The log grows even without client writes, so
+        retention would otherwise make the snapshot obsolete before a slow download ended.
         """
         return 0 if self._is_paused else self._chunk_s
 
@@ -399,7 +399,9 @@ class Story:
         await self._make_needed(voter)
 
     async def _make_needed(self, voter):
-        """Bring a voter back, usually after taking down enough others that a majority requires it."""
+        """Restart or reconnect `voter`. In 80% of calls, first kill or isolate other voters until no majority
+        is left.
+        """
         if self.rng.random() < 0.8:
             while self._has_majority:
                 await self.rng.choice((self._kill, self._cut_off))()
@@ -469,9 +471,10 @@ class Story:
         await trio.sleep(2)
 
     async def delay_copy(self, message):
-        """Delay a ZooKeeper read or a leader change event while the migration copies metadata.
+        """Delay a ZooKeeper read or a LeaderChanged event while the migration copies metadata from ZooKeeper.
 
-        A leader change cancels the copy. On a real node, a long read of the metadata image can cause such a delay.
+        LeaderChanged cancels the copy, so delaying it lets a deposed leader keep copying. On a real node, a long read
+        of the metadata image can cause such a delay.
         """
         while self._is_zookeeper_slow:  # noqa: ASYNC110  The clock is virtual.
             await trio.sleep(POLL_S)
@@ -503,7 +506,7 @@ class Story:
         self._acknowledged = number
 
     def _records(self, number, is_in_transaction, ctx):
-        """Return records that store the change's number, set a few random configs, and grant or revoke an ACL."""
+        """Return a result whose records set the config `last` and a few random ones to `number`, and toggle an ACL."""
         names = ["last", *self.rng.sample([f"key-{each}" for each in range(30)], self.rng.randint(1, 5))]
         records = [ConfigRecord(TOPIC, "changes", name, str(number)) for name in names]
         topic = self.rng.choice(ACL_TOPICS)

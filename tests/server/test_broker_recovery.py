@@ -26,7 +26,10 @@ FULL = "U2 U1 L2"
 
 
 def publish(cluster, *changes):
-    """Commit and publish each change without yielding to the channels. A list of records counts as one change."""
+    """Commit each change (a record or a list of records) and pass its delta to the broker channels.
+
+    The channels' tasks do not run between the changes.
+    """
     for each in changes:
         cluster.channels.publish_delta(*cluster.commit(*(each if isinstance(each, list) else [each])))
 

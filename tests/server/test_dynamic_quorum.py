@@ -1,4 +1,4 @@
-"""kraft.version 1: the voters in the log, in its snapshots and in answers to brokers that use bootstrap servers."""
+"""Tests kraft.version 1 (KIP-853): storing the voter set in the log and snapshots, and upgrading a static quorum."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ def read(refusals: JoinFailureReporter, node: int) -> None:
 async def test_a_broker_that_fetches_but_never_registers_is_reported(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    """A wrong node id in a broker's controller.quorum.voters causes this. Such a broker may exit after one Fetch."""
+    """A broker with a wrong node id in controller.quorum.voters behaves this way, and may exit after one Fetch."""
 
     async def unregistered(nodes: frozenset[int]) -> frozenset[int]:
         return nodes - {6}

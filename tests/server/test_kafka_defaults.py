@@ -98,7 +98,10 @@ def tls_options(context):
 
 
 def effects(config):
-    """Yield what each consumer of security settings derives from `config`, or `SecurityError` if it rejects it."""
+    """Yield the TLS and SASL options that each security component derives from `config`.
+
+    For a component that rejects `config`, yield the class `SecurityError`.
+    """
     listener = SecuritySettings(config.properties, "CONTROLLER")
     readers = [
         lambda: tls_options(client_context(listener)),

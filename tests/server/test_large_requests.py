@@ -93,7 +93,7 @@ async def test_a_large_request_is_worked_on_outside_of_the_event_loop(
 async def test_a_request_with_too_many_partitions_gets_policy_violation(
     node: Node, monkeypatch: pytest.MonkeyPatch, partitions: list[int]
 ) -> None:
-    """The error response does not list the partitions, because that would take as much memory again."""
+    """The error response omits the partitions, because listing them would take as much memory as the request."""
     monkeypatch.setattr(errors, "PARTITIONS_NAMED_MAX", 2)
     moves = [ReassignablePartition(number, [1]) for number in partitions]
     async with connected(node) as client:
@@ -105,7 +105,7 @@ async def test_a_request_with_too_many_partitions_gets_policy_violation(
 
 
 def test_locating_a_decode_error_stops_after_5000_fields() -> None:
-    """The limit applies even if only the last byte is missing. A short message is checked to its end."""
+    """In a truncated message, the decoder finds the incomplete field only if it is among the first 5000."""
     long, short = (deletion(count).encode(VERSION) for count in (careful.FIELDS_MAX, 100))
     with pytest.raises(DecodeError, match=r"topics\[\d+\].* only 5000 fields are checked one by one"):
         DeleteTopicsRequestData.decode(long[:-1], VERSION)

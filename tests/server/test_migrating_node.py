@@ -1,4 +1,4 @@
-"""A node with zookeeper.metadata.migration.enable=true, over the wire, on a ZooKeeper in memory."""
+"""Tests a controller with zookeeper.metadata.migration.enable=true, using real sockets and an in-memory ZooKeeper."""
 
 from __future__ import annotations
 
@@ -234,7 +234,7 @@ async def start_fails(kind: type[Exception], match: str, **options: Any) -> None
 
 
 class Warnings(logging.Handler):
-    """Sets `seen` when a warning contains the text."""
+    """A logging handler that sets the event `seen` when a message at WARNING or above contains `text`."""
 
     def __init__(self, text: str) -> None:
         super().__init__(logging.WARNING)

@@ -1,4 +1,4 @@
-"""A running node: leadership lost and won again, its timers, a data directory of a Kafka controller."""
+"""Tests a running controller: re-election, timers, and starting on a data directory written by Kafka."""
 
 from __future__ import annotations
 

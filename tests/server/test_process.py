@@ -37,7 +37,7 @@ def controller(directory, *arguments, exit_code=0):
 
 
 def as_node(running: Running) -> Node:
-    """The attributes of a node that the client's helpers need."""
+    """Return a stand-in `Node` with only the running controller's `cluster_id`, for the test client's helpers."""
     return cast("Node", SimpleNamespace(cluster_id=running.ready["cluster_id"]))
 
 

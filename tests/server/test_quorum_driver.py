@@ -92,7 +92,10 @@ class HeldFlush(Gate):
 
 @asynccontextmanager
 async def former_majority(tmp_path: Path, gate: Gate | None = None, connect=Nobody):
-    """Yield the quorum driver and log of node 1, the sole voter. Node 2 is a former voter, so it can take over."""
+    """Yield the quorum driver and log of node 1, the sole voter.
+
+    Node 2 is a former voter, so node 1 accepts it as the leader of a later epoch.
+    """
     own = VoterNode(ReplicaKey(1), {LISTENER: ("localhost", 1)})
     recorded = (RecordedVoters(-1, VoterSet([own, VoterNode(ReplicaKey(2))])), RecordedVoters(0, VoterSet([own])))
     with MetadataLog.open(tmp_path) as log:

@@ -178,7 +178,10 @@ async def test_a_snapshot_is_abandoned_when_leadership_changes(tmp_path: Path, m
 
 
 async def test_a_snapshot_is_abandoned_when_a_takeover_drops_configs_from_the_image(tmp_path, nursery):
-    """The image's epoch does not reveal this takeover: the standby has already applied the new epoch's first record."""
+    """A standby that becomes leader drops obsolete configs, which invalidates the snapshot that it is writing.
+
+    The image's epoch stays the same here, because the standby has already applied the new epoch's first record.
+    """
     standby = Keeper(tmp_path / "standby")
     loader = ImageLoader(standby.log, Release(4, 4), [])
     await nursery.start(standby.writer.run)
@@ -199,7 +202,7 @@ async def test_a_snapshot_is_abandoned_when_a_takeover_drops_configs_from_the_im
 
 
 class FetchingStandby(Keeper):
-    """A standby that has ten configs and has begun a snapshot of them. Its leader has a snapshot of 20 others."""
+    """A standby controller that receives its leader's snapshot (20 configs) while writing its own (10 configs)."""
 
     async def begin(self, nursery, leader_directory):
         async with keeping(leader_directory, **{BYTES_KEY: 10**9}) as leader:

@@ -1,4 +1,4 @@
-"""The data directory: formatted once, then checked at every start; the log replayed into an image."""
+"""Tests formatting a data directory, validating it at startup, and replaying its log into a metadata image."""
 
 from __future__ import annotations
 

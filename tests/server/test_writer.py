@@ -1,4 +1,4 @@
-"""The single writer: groups, order, limits, and what happens when an operation or the disk fails."""
+"""Tests the metadata log writer: group commits, ordering, size limits, and operation or disk failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A writer on a real log, and operations that set configs."""
+"""A test harness that runs the metadata `Writer` on an on-disk log, and helpers that write config records."""
 
 from __future__ import annotations
 

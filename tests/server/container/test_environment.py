@@ -1,4 +1,6 @@
-"""Variables, mounted files and volumes of Kafka's container images."""
+"""Tests configuring a controller from the environment variables, mounted files and volumes of Kafka's container
+images.
+"""
 
 import os
 import socket
