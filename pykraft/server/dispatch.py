@@ -162,7 +162,7 @@ def _injected(error: ErrorCode) -> str:
 
 
 def error_response(request: KafkaRequest) -> bytes:
-    """Return the response to a request that a proxy rejects with its `error`. Raises BadRequestError."""
+    """Build the response frame with which a proxy injects the error code `request.error`. Raises BadRequestError."""
     header, position = request_header(request.frame)
     key, version = ApiKey(header.request_api_key), header.request_api_version
     try:

@@ -13,10 +13,10 @@ from pykraft.common import collector
 COLLECTED_OBJECTS_MIN: Final = 20_000
 """How many new objects there must be before the garbage collector scans them."""
 YOUNG_COLLECTIONS_MAX: Final = 4
-"""The number of young garbage collections before a middle-generation one, which leads to a full collection.
+"""The garbage collector's generation 1 threshold, set low so that full collections are frequent and short.
 
-Survivors of a full collection are frozen. With Python's thresholds of 10 and 10, it would scan up to two million
-objects at once.
+The survivors of a full collection are frozen, so the next one scans only newer objects. With Python's default
+thresholds of 10 and 10, that would be up to two million objects at once.
 """
 SWITCH_INTERVAL_S: Final = 0.0005
 """How long a worker thread may hold the GIL while the event loop waits.

@@ -147,7 +147,7 @@ class LineWriter:
         return True
 
     def close(self) -> None:
-        """Flush the queued lines and stop the writing thread. Each wait for it gives up after CLOSE_WAIT_S seconds."""
+        """Flush the queued lines and stop the writing thread. Gives up after at most twice CLOSE_WAIT_S seconds."""
         try:
             self._queue.put(None, timeout=CLOSE_WAIT_S)
         except queue.Full:

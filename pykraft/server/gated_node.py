@@ -22,9 +22,9 @@ from pykraft.server.settings import NodeSettings
 class NodeRunner:
     """Runs a node, and restarts it with the same ports and data directory.
 
-    The fault rules, the request journal and the migration hold survive restarts; `node` and `gate` are replaced at each
-    start. `shared` are the fault rules of the whole quorum. The attribute `journal` is this node's part of the given
-    journal.
+    The fault rules, the request journal and `hold`, which can pause a migration, survive restarts. `node` and `gate`
+    are replaced at each start. `shared` are the fault rules of the whole quorum. The attribute `journal` is this node's
+    part of the given journal.
     """
 
     def __init__(

@@ -39,7 +39,7 @@ _Steps: TypeAlias = Generator[int]
 
 
 class ImageListener(Protocol):
-    """State derived from the image: loaded with each new image, updated with each published change."""
+    """A subscriber to the metadata image. `load` receives each newly loaded image, and `update` each change."""
 
     def load(self, image: MetadataImage) -> None: ...
 
@@ -82,7 +82,10 @@ class ImageLoader:
         return image
 
     async def take_over(self, image: MetadataImage, publish: Callable[[], None], end_offset: int) -> MetadataImage:
-        """Catch up for a new leader, and drop unsupported configs so that the image equals a newly loaded one."""
+        """Bring the image up to `end_offset` when this node becomes the leader, and return it.
+
+        Configs that the emulated Kafka release does not support are dropped, as they are from a newly loaded image.
+        """
         current = await self.catch_up(image, publish, end_offset)
         if current is image:
             drop_unsupported_configs(current, self._release)
@@ -91,9 +94,8 @@ class ImageLoader:
     async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
         """Load and return a new image. Unless `delta_from` is given, also reload the `ImageListener` subscribers.
 
-        With `delta_from`, the subscribers later get the changes after that offset as a delta. Otherwise they are loaded
-        without the records of an open transaction, which they would keep after an abort, since an abort publishes
-        nothing.
+        Reloaded subscribers do not see the records of an open transaction, because they would not be notified if it is
+        aborted. With `delta_from`, the subscribers instead get the changes after that offset later, as a delta.
         """
         image = stable = await self.load(end_offset, delta_from)
         if delta_from is None:
@@ -126,7 +128,7 @@ class ImageLoader:
 
 
 class _Slices:
-    """Counts records in slices of SLICE_RECORDS."""
+    """Counts the applied records, so that loading can yield to other tasks after every SLICE_RECORDS records."""
 
     def __init__(self) -> None:
         self._count = 0

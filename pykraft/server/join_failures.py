@@ -23,14 +23,17 @@ REGISTRATION_MS_MAX: Final = 8_000
 """How long a node may fetch the log without registering before it is reported. Brokers need a second or two."""
 CHECK_INTERVAL_MS: Final = 1_000
 KEPT_MAX: Final = 1_000
-"""The maximum number of reported rejections, and of nodes, that are remembered."""
+"""The size limit of each of the reporter's tables: reported rejections, fetching nodes and registering nodes."""
 BROKER_ID_BYTES: Final = 4
 
 log = logging.getLogger("pykraft.server.refusals")
 """This logger's name differs from the module's, because users' logging configurations refer to it."""
 
 Unregistered = Callable[[frozenset[int]], Awaitable[Collection[int]]]
-"""Returns the given nodes that are neither registered brokers nor controllers. Raises ApiError if it cannot tell."""
+"""A callback that takes node ids, and returns those that are neither registered brokers nor controllers.
+
+It raises ApiError if it cannot determine them.
+"""
 
 
 class JoinFailureReporter:

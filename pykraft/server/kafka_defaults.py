@@ -25,7 +25,7 @@ def as_kafka_server(
 ) -> tuple[ControllerConfig, NodeSettings]:
     """Return the configuration and the settings with Kafka's defaults. Raises ConfigError, LogStateError.
 
-    Kafka does not format a directory by itself, so a procedure that leaves out that step fails here too.
+    As in Kafka, the data directory must already have been formatted with kafka-storage.sh.
     """
     if "max.connections" not in config.properties:
         config = config.with_changes({"max.connections": str(BROKER_CONFIGS["max.connections"].default)})

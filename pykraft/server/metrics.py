@@ -84,7 +84,7 @@ class Metrics(Collector):
         yield from self._of_channels()
 
     def _of_quorum(self) -> Iterator[Metric]:
-        """Yield each metric of `raft-metrics` under the JMX exporter's name and under the metrics reporter's."""
+        """Yield each Raft metric twice: as Strimzi's JMX exporter names it, and as its metrics reporter does."""
         for group in ("raftmetrics", "raft_metrics"):
             for name, value in self._gauges.of_raft().items():
                 yield GaugeMetricFamily(f"kafka_server_{group}_{name.replace('-', '_')}", f"Kafka's {name}.", value)

@@ -184,7 +184,10 @@ class Node:
             log.info("%s: node %d of cluster %s at %s", started, node_id, self.cluster_id, self.address)
 
     async def load_snapshot(self) -> None:
-        """Load the latest snapshot, which is committed, so that its ACLs and credentials apply to the first request."""
+        """Load the latest snapshot into the image, so that its ACLs and credentials apply from the first request on.
+
+        This needs no leader, because a snapshot has only committed records.
+        """
         await self.writer.follow(partial(self._loader.catch_up, end_offset=0))
 
     async def run(

@@ -15,9 +15,10 @@ _AVOIDED: Final = "pykraft avoided a problem with %s. Under Kafka's controller, 
 
 
 def reporting_differences(config: ControllerConfig, emit: Emit) -> DifferencePolicy:
-    """Return a `DifferencePolicy` that logs and emits each problem of Kafka's that pykraft avoids.
+    """Return a `DifferencePolicy` that logs a warning and emits an event when pykraft avoids a Kafka problem.
 
-    A safety check (`is_guard`) fires at every poll, so it is reported only when its subject changes.
+    Checks against operator mistakes (`is_guard`) run at every poll of the migration driver, so they are reported again
+    only if the affected entity changes.
     """
     last_subjects: dict[Difference, str] = {}
     logged_spellings: set[str] = set()  # Every sync finds them all again.

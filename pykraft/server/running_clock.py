@@ -1,7 +1,7 @@
-"""The clock of a node that shares its process with a test: time in which the node could not run does not count.
+"""A clock for nodes in a test's process, which excludes the time during which they could not run.
 
 A test that holds the GIL or stops in a debugger stops all nodes at once. On the real clock, their sessions and timeouts
-would have expired when they go on.
+would have expired by the time they resume.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ class Stalls(trio.abc.Instrument):
 
 
 class RunningClock(trio.abc.Clock):
-    """A trio clock that stands still while its own event loop, or the loop measured by `others`, is stalled.
+    """A trio clock that stops while its event loop is stalled, for example because a test holds the GIL.
 
-    A stall that begins while the loop sleeps is noticed only once the loop is due to wake, so after at most
-    `sleep_s_max`.
+    It also stops for the stalls of a second event loop, if `others` measures one. A stall that begins while the loop
+    sleeps is noticed when the loop should wake, which is after at most `sleep_s_max`.
     """
 
     def __init__(

@@ -42,10 +42,10 @@ job_epoch: Final[ContextVar[int | None]] = ContextVar("job_epoch", default=None)
 
 @contextmanager
 def within_epoch(epoch: int) -> Iterator[None]:
-    """Let each operation that the block or its tasks submit fail with NOT_CONTROLLER in any other leader epoch.
+    """Restrict the operations submitted in this block, or by its child tasks, to the leader epoch `epoch`.
 
-    A job needs this if an operation relies on what the job has read or written before. Between two submissions the
-    node can lose its leadership and win it back, which aborts the job's transaction, for example.
+    In any other epoch they fail with NOT_CONTROLLER. Use this if an operation relies on earlier reads or writes. In
+    between, the node can lose and regain its leadership, which aborts an open transaction, for example.
     """
     token = job_epoch.set(epoch)
     try:
@@ -68,9 +68,10 @@ class Scheduling(Enum):
     THREAD = auto()
     """Queued, then computed in a worker thread on the committed image, while INLINE work goes on."""
     LOW_PRIORITY = auto()
-    """A long read that cannot run in a thread.
+    """For a long read that cannot run in a worker thread.
 
-    One such read runs after each group of tasks, and the pending time slices of long operations go first.
+    At most one such read runs after each group of queued tasks. Up to SLICES_IN_A_ROW_MAX pending time slices of long
+    operations run before it.
     """
 
 
@@ -133,7 +134,10 @@ class Scheduler:
         return [] if self._unfinished or self._low_priority else [await self._receive.receive()]
 
     def next_group(self, first: list[Task[Any]]) -> list[Task[Any]]:
-        """Return `first` and the tasks that have arrived since, without the LOW_PRIORITY reads."""
+        """Return the next tasks to run together: those in `first`, and those queued since.
+
+        LOW_PRIORITY reads are set aside for `next_deferred`.
+        """
         tasks = self._drain(first)
         self._low_priority.extend(task for task in tasks if task.scheduling is Scheduling.LOW_PRIORITY)
         return [task for task in tasks if task.scheduling is not Scheduling.LOW_PRIORITY]

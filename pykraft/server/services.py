@@ -48,7 +48,7 @@ class ReadImage(Protocol[T_co]):
 
 
 class MetadataWriter(Protocol):
-    """The only access to the cluster's metadata (pykraft.server.writer)."""
+    """The interface through which handlers read and change the cluster's metadata; see pykraft.server.writer."""
 
     async def read(self, fn: ReadImage[T], /, scheduling: Scheduling = Scheduling.INLINE) -> T:
         """Return the result of `fn` on the committed image. Raises ApiError NOT_CONTROLLER."""
@@ -73,7 +73,7 @@ class Quorum(Protocol):
 
     @property
     def leader_id(self) -> int | None:
-        """The leader of `epoch`, None while there is none."""
+        """The node id of the current epoch's leader, or None if no leader is known."""
 
     @property
     def epoch(self) -> int:
@@ -109,7 +109,7 @@ class Quorum(Protocol):
 
 
 class SnapshotFiles(Protocol):
-    """Where the snapshots of the metadata log are."""
+    """The directory of the metadata log's snapshots, and the ids of those that can be fetched."""
 
     @property
     def directory(self) -> Path: ...
@@ -132,7 +132,7 @@ class FinalizedFeatures:
             self.levels, self.offset = dict(image.features), image.offset
 
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Apply a change of the image."""
+        """Reload the feature levels from the image if `delta` changes any."""
         if delta.features:
             self.load(image)
 
@@ -205,9 +205,9 @@ class RequestError(NamedTuple):
 
 
 Handle: TypeAlias = Callable[..., Awaitable[Any]]
-"""`handle(context, request)` gives the response or raises ApiError."""
+"""An API handler: `await handle(context, request)` returns the response or raises ApiError."""
 PlaceError: TypeAlias = Callable[..., Any]
-"""`place_error(context, request, error)` gives the response that says why the whole request failed."""
+"""A function `(context, request, error)` that builds the response for a request-level error."""
 CheckBody: TypeAlias = Callable[..., None]
 """`check_body(request, api_version)` raises DecodeError for a body that decodes but that Kafka refuses to parse."""
 

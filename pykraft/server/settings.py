@@ -91,7 +91,10 @@ class NodeSettings(msgspec.Struct, frozen=True):
     on_wait: Callable[[str | None], None] | None = None
     """Called with a description of what the startup waits for in ZooKeeper, and with None when the wait ends."""
     watch_gauges: Callable[[Callable[[], dict[str, dict[str, float | str]]]], Awaitable[None]] | None = None
-    """A task that runs beside the node. Its argument returns the node's gauges by the type of their MBeans."""
+    """An optional async function that runs alongside the node to monitor it.
+
+    It is passed a function that returns the node's current gauges, grouped by MBean type.
+    """
     stand_in: Callable[..., Awaitable[None]] | None = None
     """A function that is run instead of `run_node`, with the same arguments; a replay sets this."""
     plaintext_principal: str = ANONYMOUS
@@ -148,11 +151,11 @@ def settings_from_config(
 
 
 def check_earlier_directory(written: Mapping[str, str], directory: Path) -> None:
-    """Check whether this node has data in another directory, which earlier pykraft releases would have used.
+    """Check that this node's data was not left in the directory that earlier pykraft releases would have chosen.
 
-    That directory comes from `written`, the configuration read without support for log.dir, byte-order marks, trimming
-    or placeholders. If it has this node's data, raise ConfigError, or only log a warning if `directory` is formatted
-    too.
+    `written` is the configuration as those releases read it: they did not support log.dir, byte-order marks, trimming
+    or placeholders. If their directory differs from `directory` and has this node's data, raise ConfigError. If both
+    directories are formatted, only log a warning.
     """
     earlier = Path(written.get("metadata.log.dir") or written.get("log.dirs", "").split(",")[0] or DEFAULT_DATA)
     if not os.path.exists(earlier / FILE_NAME) or earlier.resolve() == directory.resolve():

@@ -26,7 +26,9 @@ class UnsentResponses:
         self.size = 0
         """Bytes of the responses that are being sent."""
         self.reading = trio.Lock()
-        """Held while records are read from disk, so that two responses do not count on the same free memory."""
+        """A lock held while a thread reads records for a response, so that concurrent reads respect the memory
+        limit.
+        """
 
     @property
     def records_bytes_max(self) -> int:

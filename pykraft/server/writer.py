@@ -147,11 +147,14 @@ class Writer:
         return self._epoch is not None
 
     def resign(self) -> None:
-        """Reject operations from now on, also those in flight: another leader may have decided their outcome."""
+        """Stop being the active controller, so that new and in-flight operations are rejected.
+
+        Whether the records in flight are committed is up to the next leader.
+        """
         self._epoch = None
 
     async def follow(self, catch_up: CatchUp) -> None:
-        """Apply the records that another leader has committed to the image. Does nothing while this node is active."""
+        """Bring a standby's image up to date by calling `catch_up`. Does nothing on the active controller."""
         async with self._lock:
             if self._epoch is None:
                 await self._adopt(catch_up(self._image, self._publish_changes))
@@ -224,7 +227,7 @@ class Writer:
         return self._image.offset == self._published_offset
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled. Raises WriterStoppedError when the log cannot be written."""
+        """Run the queued reads and operations until cancelled. Raises WriterStoppedError if a log write fails."""
         task_status.started()
         tasks: list[Task[Any]] = []
         try:
@@ -357,7 +360,7 @@ class Writer:
         return None
 
     async def _recover(self, task: Task[Any], error: Exception) -> None:
-        """Recover from records that cannot be applied: fail the task, append earlier batches, and reload the image."""
+        """Fail a task whose records cannot be applied, append the records of earlier tasks, and reload the image."""
         log.exception("%s: its records do not apply (%s); loading the image from the log again", task.name, error)
         task.error = ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error))
         await self._append_batches()

@@ -40,7 +40,10 @@ def key_of(name: str) -> str:
 
 
 def read(variables: Variables, file: dict[str, str], root: Path) -> ImageSettings:
-    """Apply the variables on top of the settings of a file. Raises ConfigError, UserFileError."""
+    """Apply apache/kafka's environment variables on top of the properties in `file`.
+
+    Raises ConfigError, UserFileError.
+    """
     properties = dict(file)
     for name, value in variables.values.items():
         is_unset = name == "KAFKA_ADVERTISED_LISTENERS" and not value

@@ -103,7 +103,10 @@ def read(variables: Variables, file: dict[str, str], root: Path, mounted: Path, 
 
 
 class _Files:
-    """Resolves Bitnami's config paths to the mounted files, which pykraft's image does not copy as Bitnami's does."""
+    """Maps paths in Bitnami's config directory to the mounted files.
+
+    Bitnami's image copies the mounted files into that directory, whereas pykraft reads them where they are mounted.
+    """
 
     def __init__(self, installed: Path, mounted: Path) -> None:
         self._installed = installed

@@ -15,7 +15,7 @@ from pykraft.server.container.variables import CLUSTER_ID, ImageSettings, Variab
 log = logging.getLogger(__name__)
 
 ROOT: Final = "PYKRAFT_CONTAINER_ROOT"
-"""The environment variable that the container image sets to `/`.
+"""The name of the environment variable with the container's root directory. pykraft's image sets it to `/`.
 
 Mounted files and the image's data directories are used only if it is set.
 """
@@ -23,7 +23,7 @@ NAMES_SHOWN_MAX: Final = 20
 
 
 def container_root(environment: Mapping[str, str]) -> Path | None:
-    """Return the directory below which the image's paths are, or None outside the image."""
+    """Return the container's root directory from PYKRAFT_CONTAINER_ROOT, or None if that is unset or empty."""
     return Path(environment[ROOT]) if environment.get(ROOT) else None
 
 

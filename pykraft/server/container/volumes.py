@@ -25,10 +25,12 @@ VOLUMES: Final = {
 
 
 def data_directory(root: Path, configured: str | None) -> Path:
-    """Return the configured directory, else the default directory that holds a cluster or is in a volume, else /data.
+    """Choose the container's data directory.
 
-    If /data holds a cluster and the configured directory is not formatted, /data is used, so that the cluster survives.
-    Raises ConfigError if several default directories hold a cluster, or if this user cannot write to the directory.
+    A `configured` directory is used, unless it is unformatted while /data holds a cluster, in which case /data is used.
+    Without one, the choice is a default directory that holds a cluster, else one in a mounted volume, else /data.
+
+    Raises ConfigError if it must choose between several clusters, or if this user cannot write to the directory.
     """
     own = root / OWN
     if configured is None:

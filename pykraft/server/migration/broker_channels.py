@@ -69,7 +69,10 @@ log = logging.getLogger(__name__)
 
 QUEUED_REQUESTS_MAX = 1_000
 UNSENT_PARTS_MAX = 1_000
-"""The most batches that may wait to be built into requests. Beyond that, every broker gets the full metadata."""
+"""The maximum number of metadata updates that wait to be turned into requests to brokers.
+
+Beyond that, the incremental updates are dropped, and every broker gets the full metadata instead.
+"""
 
 PARTITIONS_PER_STEP_MAX = 1_000
 """The number of changed partitions for which requests are built before other tasks run."""
@@ -78,7 +81,10 @@ MISSED_DELETIONS_MAX = 10_000
 """The most topics with unconfirmed replica deletions remembered per broker; beyond that the oldest are dropped."""
 
 LARGE_REQUESTS_MAX: Final = 8
-"""The most large requests that are sent at once. Their frames are slow to copy and are kept until the response."""
+"""The maximum number of large requests in flight to brokers.
+
+Their frames are slow to copy, and stay in memory until the response arrives.
+"""
 LARGE_REQUEST_TURN_MS: Final = 250
 """How long a large request without a response counts towards LARGE_REQUESTS_MAX."""
 
@@ -97,7 +103,7 @@ class BrokerConnection(Protocol):
 
 
 Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]]
-"""Opens a connection, as `pykraft.transport.connect`."""
+"""A function that opens a connection to a broker, such as `pykraft.transport.connect`."""
 
 
 @dataclass(eq=False)
@@ -137,7 +143,10 @@ class _Channel:
         self.wake.set()
 
     def drop_changes(self, position: int) -> None:
-        """Drop the queued changes up to `position`, and ask for full metadata. Queued full metadata is kept."""
+        """Drop the queued incremental updates, and mark the broker as needing the full metadata.
+
+        `position` is the sequence number of the latest change. Full metadata that is already queued is kept.
+        """
         self.queue = deque(each for each in self.queue if each.position == self.full_position)
         self.needs_full, self.dropped_position = True, position
         self.wake.set()
@@ -149,7 +158,7 @@ class _Channel:
 
 
 _Unbuilt: TypeAlias = tuple[Batch, list[_Channel]]
-"""A batch whose requests are not built yet, and the channels that existed when it was created."""
+"""A metadata update that still has to be turned into requests, with the broker channels that should receive it."""
 
 
 class BrokerChannels:
@@ -234,7 +243,7 @@ class BrokerChannels:
         self._more.set()
 
     def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
-        """Hold back a change's requests until `release_held` is called."""
+        """Keep a metadata change for the brokers, but do not send it until `release_held` is called."""
         self._held.extend(self._batches(image, delta, [delta], zk_controller_epoch))
 
     def release_held(self, *, is_lost: bool) -> None:

@@ -99,7 +99,7 @@ class BrokerErrors:
 
 
 def _after_replacement(response: ControlResponse, old_logs: list[str]) -> str:
-    """Return the part of the warning that tells the outcome of resending a FULL request as INCREMENTAL."""
+    """Describe, for a warning, how a broker responded when its rejected FULL request was resent as INCREMENTAL."""
     if response.error_code:
         return (
             f"The broker also rejected its partitions as an INCREMENTAL request, with {error_name(response.error_code)}"

@@ -19,7 +19,10 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 
 class CopySource:
-    """ZooKeeper as the source of the metadata copy. When imitating Kafka, `port` hides malformed znodes."""
+    """Reads and checks the ZooKeeper metadata that a migration will copy.
+
+    With `like_kafka`, the malformed znodes that Kafka would skip appear missing to the ZooKeeper client `self.port`.
+    """
 
     def __init__(self, port: ZooKeeperPort, passwords: PasswordEncoder, differences: DifferencePolicy) -> None:
         skips_malformed = differences.as_kafka(Difference.MALFORMED_ZNODE)
@@ -28,7 +31,7 @@ class CopySource:
         self._differences = differences
 
     async def assignments(self) -> Assigned:
-        """Scan the assignments of all topics. Their configs are left to `check`. Raises ZooKeeperError, ZnodeError."""
+        """Read all topics' replica assignments, without their configs. Raises ZooKeeperError, ZnodeError."""
         return await read_assigned(
             without_znodes(self.port, lambda path, _: path.startswith(paths.CONFIG)), self._passwords
         )

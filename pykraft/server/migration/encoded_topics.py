@@ -53,7 +53,7 @@ class UpdateMetadataWithEncodedTopics(UpdateMetadataRequestData):
 
 
 class TopicEncoder:
-    """Encodes each list of topics once, however many requests have it."""
+    """Encodes the topics of LeaderAndIsr and UpdateMetadata requests, once for all requests that share a list."""
 
     def __init__(self) -> None:
         self._by_identity: dict[int, _Encoded] = {}

@@ -139,12 +139,14 @@ class MigrationZooKeeper:
     ) -> ZkMigrationLeadershipState | ClaimRefusal:
         """Claim the controller role in ZooKeeper, then write `state` to `/migration` to get that znode's version.
 
-        It is safe to call this again after a lost connection: a claim that has succeeded is recognised. If the operator
-        has accepted a loss of metadata, even the claim of a later epoch is replaced. `confirm_leadership` prevents that
-        by raising if the later claim may belong to this node's successor.
+        Returns the new state, or a `ClaimRefusal`. It is safe to retry after a lost connection, even if the first
+        attempt succeeded. Raises ZooKeeperError, ZnodeError.
 
-        With `claimant`, ZooKeeper also records which metadata log made the claim. `check_copy` is called before a claim
-        that would depose a ZooKeeper-mode controller or keep one from being elected. Raises ZooKeeperError, ZnodeError.
+        If the operator has accepted a loss of metadata, this node takes over even from a controller with a later epoch.
+        It first calls `confirm_leadership`, which must raise if this node is no longer the quorum leader.
+
+        With `claimant`, ZooKeeper also records which metadata log this controller uses. `check_copy` is called before a
+        claim that would depose a ZooKeeper-mode controller or keep one from being elected.
         """
         port = self._port
         epoch_before, controller, epoch_after = [
@@ -257,7 +259,10 @@ class MigrationZooKeeper:
         return state
 
     def _split(self, ops: Sequence[Op], *, stores: bool) -> list[list[Op]]:
-        """Split ops into transactions that fit the request size limit. With `stores`, there is at least one."""
+        """Split `ops` into transactions that fit ZooKeeper's request size limit.
+
+        `stores` means that `/migration` must be written, so there is one transaction even if `ops` is empty.
+        """
         return list(split(ops, self._port.request_bytes_max, self._port.session.chroot)) or ([[]] if stores else [])
 
     async def _send(

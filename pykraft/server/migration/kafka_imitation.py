@@ -16,19 +16,25 @@ from pykraft.zookeeper.port import Op
 
 
 class KafkaImitation:
-    """Tracks whether Kafka's controller would still know the version of `/migration`, which every write needs."""
+    """Reproduces or reports the failures that Kafka's controller would have when it claims or writes ZooKeeper.
+
+    In some of them, Kafka loses track of the znode version of `/migration`, which every later write needs.
+    """
 
     def __init__(self, differences: DifferencePolicy) -> None:
         self._differences = differences
         self._claimed_kraft_epoch: int | None = None
         """The KRaft epoch in which this node last tried to claim the controller role in ZooKeeper."""
         self._stored_version: int | None = None
-        """The version that `/migration` has if the last transaction, which has no response yet, was applied."""
+        """The znode version that `/migration` gets if the unacknowledged transaction succeeds, or None."""
         self._version_lost_by: tuple[Difference, str] | None = None
-        """Why Kafka's controller would not know the version of `/migration` until its next claim."""
+        """The reproduced Kafka problem, as (difference, subject), that made the version of `/migration` unknown.
+
+        It makes writes fail until this node claims the controller role again.
+        """
 
     def ignores_rollback(self) -> bool:
-        """Return whether to claim ZooKeeper although the migration was rolled back."""
+        """Return whether to claim the controller role in ZooKeeper even after a rollback, as Kafka does."""
         return self._differences.as_kafka(Difference.ROLLED_BACK, "a migration that was rolled back")
 
     def ignores_later_epoch(self) -> bool:
@@ -54,7 +60,11 @@ class KafkaImitation:
         self._stored_version = None
 
     def on_claim_found(self, kraft_epoch: int) -> None:
-        """Handle a `/controller` that already names this controller and epoch. Raises ReproducedError."""
+        """Reproduce or report Kafka's problems with a `/controller` znode that already has this node's id and epoch.
+
+        With `like_kafka`, raises ReproducedError if the znode is left from an earlier migration attempt, or if the
+        version of `/migration` is unknown.
+        """
         if self._claimed_kraft_epoch != kraft_epoch:
             self._differences.fail_as_kafka(Difference.LEFTOVER_CLAIM, "the /controller of an earlier attempt")
         elif self._version_lost_by is None:
@@ -72,15 +82,16 @@ class KafkaImitation:
         self._stored_version = None
 
     def on_version_read(self, version: int) -> None:
-        """Report an avoided problem if the `version` of `/migration` shows that a write without a response
-        succeeded.
+        """Detect from the `version` of `/migration` that a write succeeded although its response was lost.
+
+        Kafka's controller mishandles that case, so it is reported as an avoided problem.
         """
         if version == self._stored_version:
             self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
         self._stored_version = None
 
     def on_migration_changed(self) -> None:
-        """Handle a `/migration` that another client has written or deleted. Raises ReproducedError."""
+        """Report that another client wrote or deleted `/migration`. With `like_kafka`, raise ReproducedError."""
         self._lose_version(Difference.CHANGED_MIGRATION, "a /migration that another client has changed")
 
     async def before_repair(
@@ -88,8 +99,9 @@ class KafkaImitation:
     ) -> None:
         """Reproduce or report Kafka's failure to create a topic whose config znode already exists.
 
-        Kafka creates the topic's other znodes, and fails before it records the version of `/migration`. With
-        `like_kafka`, this method does the same: it calls `run`, and raises ReproducedError.
+        Kafka creates the topic's other znodes, and fails before it records the version of `/migration`. If `ops` create
+        such a topic and `like_kafka` is set, this method creates those znodes through `run`, and raises
+        ReproducedError.
         """
         name = topic_with_leftover_config(ops, existing)
         if name is None:
@@ -100,7 +112,11 @@ class KafkaImitation:
         self._lose_version(Difference.LEFTOVER_CONFIG, f"the config of topic {name}")
 
     def _lose_version(self, difference: Difference, subject: str) -> None:
-        """With `like_kafka`, fail this write and all later ones until the controller role is claimed again."""
+        """Reproduce or report a problem in which Kafka's controller loses track of the version of `/migration`.
+
+        Reproducing it raises ReproducedError, for this write and for later ones until the controller role is claimed
+        again.
+        """
         if self._differences.as_kafka(difference, subject):
             self._version_lost_by = difference, subject
             self.require_version()

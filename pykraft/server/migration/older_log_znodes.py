@@ -17,7 +17,7 @@ from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, ReadError, SetData, ZooKeeperPort
 
 GUARD_PATHS: Final = (paths.CONTROLLER, refused_logs.PATH, claim_record.PATH)
-"""The znodes that are read together with `/migration`."""
+"""The znodes that are read together with `/migration`, to detect a metadata log older than ZooKeeper's state."""
 
 T = TypeVar("T")
 
@@ -25,9 +25,9 @@ T = TypeVar("T")
 async def first_read(
     port: ZooKeeperPort, job: int, migration: ZkMigrationLeadershipState, found: Sequence[DataResult | ReadError]
 ) -> events.MigrationStateRead:
-    """Build the MigrationStateRead event from `/migration` and the results of reading GUARD_PATHS.
+    """Build the migration driver's `MigrationStateRead` event from `/migration` and the znodes read with it.
 
-    Raises ZooKeeperError, ZnodeError.
+    `found` has one read result for each of GUARD_PATHS. Raises ZooKeeperError, ZnodeError.
     """
     controller, refusals, recorded = found
     holder, written_after_claim_ms = None, 0
@@ -54,12 +54,18 @@ async def record_of_last_claim(
 
 
 def stored_refusal(found: DataResult | ReadError) -> refused_logs.Stored:
-    """Decode the read result of the znode that lists the metadata logs refused as older than ZooKeeper."""
+    """Decode the znode that lists the metadata logs barred from migrating because ZooKeeper has newer metadata.
+
+    Returns None if the znode is missing, and `Unreadable` for another read error.
+    """
     return _content(found, refused_logs.decode)
 
 
 def stored_claim_record(found: DataResult | ReadError) -> claim_record.Stored:
-    """Decode the read result of the znode that says which metadata log made the last controller claim."""
+    """Decode the znode that identifies the metadata log of the controller that last took over in ZooKeeper.
+
+    Returns None if the znode is missing, and `Unreadable` for another read error.
+    """
     return _content(found, claim_record.decode)
 
 

@@ -16,9 +16,10 @@ _REMOVALS: Final = {bytes([RemoveTopicRecord.API_KEY]), bytes([RemoveUserScramCr
 
 
 def subjects_at_risk(log: MetadataLog) -> list[str]:
-    """Return the entities that Kafka could get wrong when it replays this log (Difference.REPLAYED_LOG).
+    """Describe the SCRAM credentials and topic configs that Kafka's controller could corrupt by replaying this log.
 
-    The check replays the log only if a record after the snapshot removes a topic or a SCRAM credential.
+    See Difference.REPLAYED_LOG. The check replays the log only if a record after the snapshot removes a topic or a
+    SCRAM credential.
     """
     start_offset = log.start_offset if log.latest_snapshot is None else log.latest_snapshot.offset
     batches = (batch for batch in log.iter_batches(start_offset, skip_no_ops=True) if not batch.header.is_control)

@@ -31,12 +31,12 @@ class Queued(NamedTuple):
     position: int
     is_large: bool = False
     sequel: Queued | None = None
-    """The request that follows at once if the broker accepts this one."""
+    """An INCREMENTAL copy of this FULL request, to send as soon as the broker has accepted the original."""
     is_sequel: bool = False
     """Whether this repeats a FULL request as an INCREMENTAL one."""
 
     def as_sequel(self) -> Queued:
-        """Return the INCREMENTAL repetition of this FULL request. Both share their encoded topics."""
+        """Return a copy of this FULL request with the type INCREMENTAL. The two share their encoded topics."""
         return Queued(incremental(self.request), self.position, self.is_large, is_sequel=True)
 
     @property
@@ -47,10 +47,11 @@ class Queued(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Batch:
-    """The data for building the requests to brokers about one `delta`, or the full metadata if `delta` is None.
+    """A metadata update from which the requests to ZooKeeper-mode brokers are built.
 
-    `position` is the change's sequence number; for full metadata, that of the last change included. With `is_refresh`,
-    the batch only resends the partitions of `image` to the brokers' metadata caches.
+    It is either one change (`delta`) or, if `delta` is None, the full metadata. `position` is the sequence number of
+    the latest change included. With `is_refresh`, the batch only resends the partitions of `image` to the brokers'
+    metadata caches.
     """
 
     position: int

@@ -1,8 +1,8 @@
 """Runs the migration driver: passes it events, and carries out its effects on ZooKeeper, the log and the brokers.
 
-The driver gets each change as it is committed, with the image of that moment, so brokers are told exactly that change.
-It plans its jobs later, between the writer's groups. One job runs at a time. Only the newest leader change and the last
-timer are kept.
+The driver gets each metadata change at its commit, together with the resulting image, so the requests to brokers
+contain exactly that change. It plans its jobs, such as ZooKeeper writes, later, between two commits. One job runs at a
+time. A new leader change or timer replaces one that is still pending.
 """
 
 from __future__ import annotations
@@ -109,9 +109,9 @@ class MigrationRunner:
         self._differences = reporting_differences(config, emit)
         self._report_avoided = self._differences.on_avoided
         self.at_risk: list[str] = []
-        """The entities that Kafka's controller could get wrong when it replays the log (Difference.REPLAYED_LOG).
+        """Descriptions of the metadata that Kafka's controller could corrupt when it replays the log at startup.
 
-        They are reported at the first full sync to ZooKeeper.
+        They are reported as Difference.REPLAYED_LOG at the first full sync to ZooKeeper.
         """
         self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
@@ -181,7 +181,7 @@ class MigrationRunner:
         self._leader_set.set()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Migrate, until cancelled or until the writer has stopped."""
+        """Run the migration driver and its jobs until cancelled, or until the metadata writer stops."""
         async with trio.open_nursery() as nursery:
             for task in (
                 self._watch_changes,
@@ -256,7 +256,10 @@ class MigrationRunner:
                 await self._deliver(events.Poll())
 
     async def _probe_zookeeper(self) -> None:
-        """Tell the driver that ZooKeeper responds to a read, if a change has waited PROBE_DELAY_MS for its write."""
+        """Probe ZooKeeper with a read whenever a metadata change has waited PROBE_DELAY_MS to be written there.
+
+        If ZooKeeper responds, the migration driver gets a `ZooKeeperResponded` event.
+        """
         while True:
             await self._probe_due.wait()
             self._probe_due = trio.Event()
@@ -319,7 +322,10 @@ class MigrationRunner:
                 self._job_set.set()
 
     def _check_outage(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Once per ZooKeeper outage, report that brokers got a partition change that Kafka would have held back."""
+        """Report, once per ZooKeeper outage, that ZooKeeper-mode brokers were sent a topic change during the outage.
+
+        Kafka's controller would not have sent it, because it writes ZooKeeper first.
+        """
         session = self._port.session
         is_new = not session.connected and session.status.connections != self._reported_outage
         if is_new and delta.topics and any(map(gets_requests, image.brokers.values())):
@@ -372,7 +378,10 @@ class MigrationRunner:
                 await self._deliver(await self._perform(job))
 
     async def _perform(self, job: effects.Job) -> events.Event:
-        """Run a job; an error of ZooKeeper or the log becomes its result. Raises ReproducedError to end the node."""
+        """Run a migration job, and return the event with its result, or `JobFailed` after an error.
+
+        With `like_kafka`, a copy that fails on a malformed znode raises ReproducedError instead, which stops the node.
+        """
         try:
             with within_epoch(self.driver.leadership.kraft_controller_epoch):
                 return await self._job_result(job)

@@ -35,7 +35,7 @@ def is_skipped_by_kafka(path: str, data: bytes | None) -> bool:
 
 
 def without_znodes(port: ZooKeeperPort, is_hidden: Callable[[str, bytes | None], bool]) -> ZooKeeperPort:
-    """Return a port whose reads do not find the znodes that `is_hidden` selects by their path and data."""
+    """Wrap a ZooKeeper client so that a znode's data reads as NO_NODE if `is_hidden(path, data)` is true."""
 
     class FilteredPort:
         def __getattr__(self, name: str) -> object:

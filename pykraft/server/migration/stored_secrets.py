@@ -18,7 +18,10 @@ log = logging.getLogger(__name__)
 
 
 def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
-    """Return the password encoder, warning if it cannot obey password.encoder.*. Raises MissingExtraError."""
+    """Return the encoder for passwords in ZooKeeper's broker configs. Raises MissingExtraError.
+
+    Logs a warning if pykraft does not support the `password.encoder.*` settings.
+    """
     encoder = password_encoder(config.password_encoder_secret, config.properties.known)
     if encoder is not None and (consequence := encoder.form.consequence):
         log.warning("pykraft cannot obey password.encoder.*: %s", consequence)
@@ -26,7 +29,10 @@ def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
 
 
 async def with_stored_secrets(port: ZooKeeperPort, passwords: PasswordEncoder | None, ops: list[Op]) -> list[Op]:
-    """Adjust broker config writes so that they keep stored secrets that must not change. Raises ZooKeeperError."""
+    """Return `ops`, adjusted so that they do not overwrite broker secrets that pykraft cannot safely re-encrypt.
+
+    `EncryptingPasswordEncoder.reason_to_keep` decides which secrets keep their stored value. Raises ZooKeeperError.
+    """
     if not isinstance(passwords, EncryptingPasswordEncoder):
         return ops
     return [

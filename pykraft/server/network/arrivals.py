@@ -25,7 +25,7 @@ class Arrivals:
         self._selector = DefaultSelector()
 
     async def wait_readable(self, connection: trio.socket.SocketType) -> None:
-        """Wait until the socket has data or is closed, and its turn has come. `run` must be running."""
+        """Wait until the socket has data or is closed. `run` must be running, and wakes a few waiters at a time."""
         readable = trio.Event()
         self._selector.register(connection, EVENT_READ, readable)
         try:

@@ -44,7 +44,7 @@ class Connection:
         self.principal = principal
         """The peer's principal if there is no SASL: from its TLS certificate, or else the listener's default."""
         self.login: SaslServerAuthenticator | None = None
-        """The SASL exchange, if the listener has SASL."""
+        """The connection's SASL authenticator, or None if the listener does not use SASL."""
         self.scope = trio.CancelScope()
         self.idle_since_s = math.inf
         """The time at which the connection became idle; infinite while a request is being handled."""
@@ -103,7 +103,7 @@ class Connection:
         return bool(polled.poll(0))
 
     async def wait_closed(self) -> None:
-        """Return when the peer closes the connection; never, if it sends another request first."""
+        """Wait until the peer closes the connection. If it sends more data first, wait until cancelled."""
         with suppress(OSError):
             await trio.lowlevel.wait_readable(self.socket)
             if await self.socket.recv(1, socket.MSG_PEEK):

@@ -43,7 +43,7 @@ _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 class ControllerAddresses:
     """Rewrites the controllers' addresses in responses.
 
-    `instead` maps each real address to its replacement. An address that it lacks is logged once.
+    `instead` maps each real address to its replacement. An unknown address is left unchanged, with one warning.
     """
 
     def __init__(self, instead: Mapping[Address, Address]) -> None:
@@ -71,7 +71,11 @@ class ControllerAddresses:
         return response_header.encode(header_version) + body.encode(version) if any(changed) else response
 
     def asked(self, request: bytes) -> bytes:
-        """Map a FetchSnapshot's positions back to those in the controller's file. Other requests stay unchanged."""
+        """Return the request to forward to the controller, with its byte positions corrected if it is a FetchSnapshot.
+
+        Rewriting addresses changes a snapshot's size, so the broker's positions differ from those in the controller's
+        file.
+        """
         if not self._growth or int.from_bytes(request[:2], "big") != ApiKey.FETCH_SNAPSHOT:
             return request
         try:

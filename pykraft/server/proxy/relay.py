@@ -42,7 +42,7 @@ class Route(NamedTuple):
 
 
 class _RejectedEnvelopeError(Exception):
-    """An Envelope got an error of its own, so the request inside has no response."""
+    """The Envelope request itself was rejected, so there is no response to the request inside it."""
 
     def __init__(self, response: bytes) -> None:
         super().__init__("the Envelope was rejected")
@@ -73,7 +73,7 @@ async def run_proxy(
 
 
 class _Proxy:
-    """Serves the proxy's connections. `reached` maps each controller's address to its address on the proxy."""
+    """Serves the proxy's connections. `reached` maps each controller's real address to the proxy address for it."""
 
     def __init__(self, gate: Gate, reached: Mapping[Address, Address], security: ClientSecurity | None) -> None:
         self._security = security

@@ -46,15 +46,18 @@ log = logging.getLogger(__name__)
 
 REMOVAL_CHECK_TIMEOUT_S: Final = 0.5
 _ACKNOWLEDGED: Final = (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
-"""The UpdateRaftVoter results that end the retries. A 3.9 leader sends UNSUPPORTED_VERSION at kraft.version 0."""
+"""The error codes after which a follower stops resending UpdateRaftVoter to the current leader.
+
+A Kafka 3.9 leader responds with UNSUPPORTED_VERSION at kraft.version 0.
+"""
 FAILURES_KEPT_MAX: Final = 1_000
 IGNORED_REPORT_INTERVAL_MS: Final = 60_000
 """The minimum interval between warnings about inconsistent responses, which can arrive every 20 ms."""
 TAIL_RECORDS_MAX: Final = 3_000
 """A Fetch within this many records of the log's end is read on the event loop instead of in a worker thread.
 
-A thread would have to wait for the next step of a migration. The limit covers a commit of 1 000 topics, or of the
-partition changes that a broker failure causes at once.
+During a migration, the busy event loop would pick up a thread's result late. The limit is large enough for one commit
+with 1 000 new topics, or with one batch of partition changes after a broker failure.
 """
 FETCHES_AT_ONCE: Final = 16
 """The number of Fetch requests to handle or complete before other requests are read.
@@ -102,7 +105,9 @@ class QuorumDriver:
         self.node_id = own.key.id
         self._connect = connect
         self.has_grown = trio.Event()
-        """Set once the only voter has added a second voter."""
+        """An event that is set when this node appends a voter set with other voters, as when a single-node quorum
+        grows.
+        """
         self._quorum_ms = without_pauses(now_ms)
         self._changes = VoterChanges(
             quorum,
@@ -128,7 +133,7 @@ class QuorumDriver:
         self._ready: deque[_Waiting] = deque()
         self._wakeup = trio.Event()
         self._free = 0
-        """How many more requests may proceed in this turn of the event loop."""
+        """How many more Raft requests may proceed in this event loop iteration, out of FETCHES_AT_ONCE."""
         self._stepping = trio.Lock()
         self._appending = trio.Lock()
         self._rescheduled = trio.Event()
@@ -138,7 +143,7 @@ class QuorumDriver:
 
     @property
     def leader_id(self) -> int | None:
-        """The leader of `epoch`, None while there is none."""
+        """The node id of the current epoch's leader, or None if no leader is known."""
         return self._quorum.leader_id
 
     @property
@@ -148,7 +153,7 @@ class QuorumDriver:
 
     @property
     def voted_id(self) -> int | None:
-        """The candidate that this node has voted for in `epoch`, if any."""
+        """The candidate that this node has voted for in the current epoch, if any."""
         return self._quorum.voted_id
 
     @property
@@ -163,7 +168,7 @@ class QuorumDriver:
 
     @property
     def has_live_leader(self) -> bool:
-        """Whether this node is a working leader, or fetches from one."""
+        """Whether this node leads and has committed in its epoch, or follows a leader that has responded to a Fetch."""
         return self._quorum.has_live_leader
 
     @property
@@ -333,7 +338,10 @@ class QuorumDriver:
         return self._changes.announcement()
 
     async def announce(self, request: Message) -> int:
-        """Send a request about this node to the leader and return the error code. Raises VoterUnreachableError."""
+        """Send this node's ControllerRegistration or UpdateRaftVoter to the leader, and return the error code.
+
+        Raises VoterUnreachableError.
+        """
         epoch = self.epoch
         response = await self._others.ask(self._quorum.leader_address, request)
         if isinstance(request, UpdateRaftVoterRequestData) and response.error_code in _ACKNOWLEDGED:
@@ -341,8 +349,11 @@ class QuorumDriver:
         return int(response.error_code)
 
     async def is_removed(self) -> bool:
-        """Whether this node is running and not a voter. A follower checks with the leader, since a removal can be
-        committed before the removed voter has fetched it."""
+        """Return whether this running node is outside the voter set.
+
+        A follower that considers itself a voter checks with DescribeQuorum at the leader, since its removal can be
+        committed before it has fetched that record.
+        """
         if self.is_voter and self.follows:
             with trio.move_on_after(REMOVAL_CHECK_TIMEOUT_S), suppress(PykraftError):
                 response = await self._others.ask(self._quorum.leader_address, requests.describe_quorum())

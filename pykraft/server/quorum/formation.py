@@ -59,7 +59,10 @@ class Membership(msgspec.Struct, frozen=True):
     initial: VoterSet
 
     def voter_sets(self, own: VoterNode) -> tuple[RecordedVoters, ...]:
-        """Return the voter sets of the log, followed by the set that the next leader has to write, if any."""
+        """Return the voter sets in the log, followed by a new set from the startup options, if there is one.
+
+        The new set is not in the log yet. It has either this node (`own`) alone, or the --initial-controllers.
+        """
         unwritten = {Origin.ALONE: VoterSet([own]), Origin.INITIAL: self.initial}.get(self.origin)
         return self.in_log if unwritten is None else (*self.in_log, RecordedVoters(-1, unwritten))
 
@@ -67,9 +70,10 @@ class Membership(msgspec.Struct, frozen=True):
 async def open_membership(
     config: ControllerConfig, settings: NodeSettings, cluster_id: str | None, rng: Random
 ) -> Membership:
-    """Open the data directory, and format it if it is new. A start that is refused leaves a new directory unformatted.
+    """Open the data directory, formatting it if it is new, and decide where this node's voter set comes from.
 
-    Raises ConfigError, StorageError, LogError, ProtocolError, OSError.
+    A new directory stays unformatted if the startup options are rejected. Raises ConfigError, StorageError, LogError,
+    ProtocolError, OSError.
     """
     directory, listener = settings.data_directory, config.controller_listener_names[0]
     initial = VoterSet(

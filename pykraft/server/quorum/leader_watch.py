@@ -42,7 +42,7 @@ class Watched(Protocol):
 
 
 class Waiting(NamedTuple):
-    """The voters from which this node has no usable response, and a message that explains why it has no leader."""
+    """Why a node has no leader: the voters that have not responded successfully, and a message for the operator."""
 
     voter_ids: list[int]
     reason: str

@@ -17,10 +17,10 @@ RESOLVE_TIMEOUT_S: Final = 5.0
 
 
 async def first_other_server(servers: Sequence[HostPort], settings: NodeSettings) -> HostPort | None:
-    """Return the first server address that is not known to lead to this node, or None if there is none.
+    """Return the first of `servers` that is not known to be this node's own address, or None.
 
-    A listener on port 0 gets a port that cannot be configured in advance. So if all servers have the same unused port,
-    that port is assumed to stand for the listener.
+    If this node listens on port 0, `servers` cannot name its real port. A local address then counts as its own if all
+    servers have the same port and that port is unused.
     """
     stand_in = servers[0].port if len({server.port for server in servers}) == 1 else None
     for server in servers:

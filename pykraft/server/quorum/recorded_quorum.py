@@ -42,7 +42,10 @@ def voters_in(batches: Iterable[bytes]) -> tuple[RecordedVoters, ...]:
 
 
 def voters_in_snapshot(opened: MetadataLog) -> tuple[RecordedVoters, ...]:
-    """The voters as of the latest snapshot, with its last offset. Raises CorruptLogError, ProtocolError."""
+    """Return the voter sets in the latest snapshot, if any, each with the snapshot's last offset as its offset.
+
+    Raises CorruptLogError, ProtocolError.
+    """
     snapshot = opened.latest_snapshot
     if snapshot is None:
         return ()

@@ -26,16 +26,16 @@ from pykraft.server.writer import Writer
 log = logging.getLogger(__name__)
 
 ANNOUNCEMENT_INTERVAL_S: Final = 1.0
-"""The pause between two registrations or voter updates."""
+"""How long a standby waits after sending a ControllerRegistration or UpdateRaftVoter before it sends another."""
 LAST_REGISTRATION_TIMEOUT_S: Final = 5.0
 """How long a removed voter delays its shutdown for its last registration. It may have to wait for an election."""
 LAST_REGISTRATION_BACKOFF_S: Final = 0.1
 
 
 class Standby:
-    """Replays the committed log while another node leads.
+    """Replays the committed log and registers this controller while another node is the leader.
 
-    `missing_registration` returns this node's registration unless the image has it.
+    `missing_registration(image)` returns the registration that this node still has to send, or None.
     """
 
     def __init__(
@@ -71,10 +71,10 @@ class Standby:
                     await self._register_as_removed()
 
     async def _register_as_removed(self) -> None:
-        """Register as a controller that supports every feature level, unless this node is a voter or has done so.
+        """If this node is no longer a voter, update its registration to advertise every feature level.
 
-        Before an upgrade Kafka checks the registration of every controller, even of one that is long gone, and it
-        cannot unregister any before 4.4.
+        Otherwise the registration could block feature upgrades: Kafka checks every registered controller, even a
+        decommissioned one, and cannot unregister any before 4.4.
         """
         if not await self._quorum.is_removed():
             return

@@ -92,7 +92,10 @@ class VoterChanges:
         self._write = _Write()
         self._write.done.set()
         self._announced: dict[tuple[int, int], VoterNode] = {}
-        """The UpdateRaftVoter data of static voters, by epoch and node id."""
+        """The voter details received in UpdateRaftVoter at kraft.version 0, by (epoch, node id).
+
+        They are needed for the upgrade to kraft.version 1.
+        """
 
     async def change(self, request: VoterRequest, writer: MetadataWriter) -> None:
         """Add, remove or update a voter. Raises ApiError."""

@@ -40,7 +40,10 @@ class Cursor:
     def __init__(
         self, recorded: StoredLog, directory: Path, addresses: Addresses, start: int | None, last_offset: int
     ) -> None:
-        """Make the log fetchable through offset `start`, or by default up to the metadata.version that brokers need."""
+        """Start a replay in which brokers can fetch the log through offset `start`.
+
+        By default they can fetch just enough to start up: through the first feature level or broker registration.
+        """
         self.last_offset = last_offset
         self._recorded, self._addresses = recorded, addresses
         points = recorded.starting_points(last_offset if start is None else start)
@@ -89,7 +92,7 @@ class Cursor:
 
     @property
     def next_change_offset(self) -> int:
-        """The offset of the next record that changes something, or else `last_offset`."""
+        """The offset of the next metadata change to replay, or the replay's last offset if no change is left."""
         return self.last_offset if self._next_change is None else self._next_change.offset
 
     def release(self) -> Released:
@@ -143,9 +146,10 @@ class Cursor:
             raise PointError(f"offset {offset} is past: the replay is at {self.offset}, and cannot go back")
 
     def find(self, selection: Selection, matches: Callable[[Change], object]) -> int:
-        """Return the offset of the next change in `selection` for which `matches` is true.
+        """Return the offset of the next metadata change in `selection` for which `matches` is true.
 
-        Raises SubjectError if the log lacks the selected subject, and NotALogError if there is no such change.
+        Raises SubjectError if `selection` names a topic or other entity that is not in the log, and NotALogError if no
+        change matches.
         """
         kinds: dict[str, None] = {}
         for change in self._history(selection):

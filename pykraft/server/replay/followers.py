@@ -1,4 +1,4 @@
-"""How far the brokers of a replay have read."""
+"""Tracks how far each broker has fetched and applied the metadata log that is being replayed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ class ReportedOffset(NamedTuple):
 
 
 class Followers:
-    """The offsets that brokers report. The server's thread notes them, and any thread may read them."""
+    """Tracks the metadata offsets in the brokers' Fetch and heartbeat requests during a replay.
+
+    The server's thread records them, and any thread may read them.
+    """
 
     def __init__(self) -> None:
         self._fetches: dict[int, ReportedOffset] = {}
@@ -53,12 +56,14 @@ class Followers:
         return broker_id in self._fetches and self._fetches[broker_id].offset > offset
 
     def lack(self, broker_id: int, offset: int, stable_offset: int, since_s: float) -> str | None:
-        """Explain why a broker has not caught up to `offset`, or return None if it has fetched and applied the log.
+        """Explain why a broker has not caught up to `offset`, or return None if it has.
 
-        Applying lags behind fetching, and stops at `stable_offset` during a transaction. A real Kafka broker must also
-        have registered and finished its startup, since it first acts on the records then. Any other reader that has
-        never registered only has to fetch them. A broker whose heartbeats have stopped must send another Fetch after
-        the monotonic time `since_s`, to show that the records have not crashed it.
+        The broker must have fetched past `offset`. If it has registered, it must also have applied the log through
+        `stable_offset`, the last offset outside a transaction. If its heartbeats have stopped, another Fetch after the
+        monotonic time `since_s` is enough, since that shows that the records have not crashed it.
+
+        A real Kafka broker must also have registered and finished its startup, since it does not act on the records
+        before then.
         """
         fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
         if fetch is None:
@@ -83,11 +88,14 @@ class Followers:
         return f"broker {broker_id} {lack}{silence}"
 
     def _silent_from_s(self, broker_id: int, heartbeat: ReportedOffset) -> float:
-        """Return the time from which a broker's heartbeats count as stopped; later if it may be restarting."""
+        """Return the monotonic time at which to stop waiting for a broker's next heartbeat.
+
+        That is SILENCE_S after its last heartbeat or, if it has reconnected since, RESTART_S after the reconnection.
+        """
         connected_s = self._kafka_connected_s.get(broker_id, heartbeat.time_s)
         return connected_s + RESTART_S if connected_s > heartbeat.time_s else heartbeat.time_s + SILENCE_S
 
     def _goes_on_fetching(self, broker_id: int, offset: int, since_s: float) -> bool:
-        """Return whether a broker has fetched past `offset` twice in a row, the second time since `since_s`."""
+        """Return whether a broker's last two Fetches were past `offset`, and the last came at or after `since_s`."""
         repeated = self._repeated_fetches.get(broker_id)
         return repeated is not None and repeated.offset > offset and repeated.time_s >= since_s

@@ -46,7 +46,7 @@ class ServedLog:
         return OffsetAndEpoch(self.end_offset, self.last_epoch) if found is None else found
 
     def append(self, batches: Iterable[Batch]) -> None:
-        """Add the next batches. The first may begin inside the snapshot."""
+        """Append batches to the log, leaving out any leading records that the snapshot already covers."""
         encoded = []
         for batch in batches:
             encoded.append(_encoded(batch, self.end_offset))

@@ -1,8 +1,8 @@
 """Serves a recorded metadata log to live brokers, to which it looks like an active controller.
 
-Fetch and FetchSnapshot return the recorded batches that have been released. A registration gets the epoch that the log
-has for the broker, a heartbeat gets what the broker wants, and AssignReplicasToDirs is acknowledged. Nothing is ever
-written: the changes that brokers forward are rejected. A second listener serves admin clients.
+Fetch and FetchSnapshot return the log up to the replay's current position. Registrations, heartbeats and
+AssignReplicasToDirs get responses but write no records, and a recorded broker gets its recorded epoch. Forwarded
+requests that would change metadata are rejected. A second listener serves admin clients.
 """
 
 from __future__ import annotations
@@ -209,16 +209,20 @@ def _no_changes() -> ApiError:
 
 
 class RecordedBrokers:
-    """Gives a registering broker its recorded epoch, and grants the state that a heartbeat requests."""
+    """Handles the brokers' ApiVersions, registration and heartbeat requests during a replay.
+
+    A broker that is in the recorded log gets its recorded epoch. Requests to be fenced or to shut down are granted at
+    once, and a request to be unfenced once the broker has caught up.
+    """
 
     def __init__(self, cursor: Cursor, last: MetadataImage, followers: Followers, emit: Emit) -> None:
         self._cursor, self._last, self._followers, self._emit = cursor, last, followers, emit
         self._offset_when_registered: dict[int, int] = {}
 
     async def api_versions(self, context: RequestContext, request: ApiVersionsRequestData | None) -> object:
-        """Respond as a controller does, and note if the request comes from the Raft client of Kafka's broker.
+        """Handle ApiVersions as a controller does, and record whether a real Kafka broker's Raft client sent it.
 
-        `request` is None if its version is too new. The client then repeats it in a supported version.
+        `request` is None if its version is too new. The client then retries with a supported version.
         """
         software = None if request is None else request.client_software_name
         client_id = context.requester.client_id or ""
@@ -365,9 +369,9 @@ class ReplayServer:
         await listener.serve([BoundListener([socket], endpoint)])
 
     async def release(self, offset: int, pace: float, on_change: Callable[[Change], None]) -> None:
-        """Make the log visible to brokers through `offset`, at `pace` times the recorded speed.
+        """Advance the replay through `offset`, at `pace` times the recorded speed, so that brokers can fetch that far.
 
-        Raises LogError, OSError.
+        `on_change` is called with each metadata change. Raises LogError, OSError.
         """
         cursor, begun_s = self.cursor, trio.current_time()
         begun_ms = cursor.time_ms or cursor.next_time_ms or 0

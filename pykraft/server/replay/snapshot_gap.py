@@ -17,10 +17,11 @@ log = logging.getLogger(__name__)
 
 
 def points_on_one_side(recorded: StoredLog, start: int | None, until: int | None) -> tuple[int | None, int | None]:
-    """Return a replay's `start` and `until`, adjusted so that no gap in the log lies between them.
+    """Return a replay's `start` and `until`, adjusted so that no records are missing between them.
 
-    A missing bound is chosen on the same side of the gap as the given one. Without either, the replay covers the
-    segments, if they have records to step through. Raises PointError, LogError, OSError.
+    A log can have a gap between its segments and a newer snapshot. If only one bound is given, the other is chosen on
+    the same side of the gap. If neither is, the replay covers the segments if possible, and else starts at the
+    snapshot. Raises PointError, LogError, OSError.
     """
     if not recorded.segments and start is not None and start + 1 < recorded.start_offset:
         if until is not None and until > start:

@@ -1,4 +1,4 @@
-"""Finds out from the journal whether a broker is behind because its requests get no response in time."""
+"""Detects from a broker's recorded requests whether it lags behind a replay because they are timing out."""
 
 from __future__ import annotations
 
