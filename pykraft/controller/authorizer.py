@@ -68,7 +68,7 @@ class AclPermission(IntEnum):
 CLUSTER_NAME: Final = "kafka-cluster"
 """The name of the only resource of type CLUSTER."""
 WILDCARD: Final = "*"
-"""Matches every host, or as the name of a literal pattern every resource."""
+"""The ACL host that matches every host, and the LITERAL resource name that matches every resource."""
 EVERYONE: Final = "Everyone:pykraft"
 """A special entry for super.users that matches all principals, so that ACLs are stored but not enforced."""
 WILDCARD_PRINCIPAL: Final = "User:*"
@@ -111,11 +111,10 @@ def authorized_operations(authorize: Authorize, resource_type: AclResourceType, 
 
 
 class Authorizer:
-    """The rules of StandardAuthorizer on the committed entries of the image.
+    """Authorizes requests against the committed ACLs, by the rules of Kafka's StandardAuthorizer.
 
-    A super user may do anything. For others the entries on patterns that match the resource decide: an entry that
-    denies comes first, then one that allows; if none applies, the request is refused. For a resource without entries
-    allow.everyone.if.no.acl.found decides. Without authorizer.class.name everything is permitted.
+    A super user may do anything. Any other user needs a matching ALLOW ACL and no matching DENY ACL. For a resource
+    without ACLs, allow.everyone.if.no.acl.found decides. Without authorizer.class.name, everything is permitted.
     """
 
     def __init__(self, config: ControllerConfig) -> None:

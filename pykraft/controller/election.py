@@ -114,7 +114,10 @@ def _elect(
 
 
 def balance_partition_leaders(ctx: OperationContext) -> ControllerResult[bool]:
-    """Elect preferred leaders where possible. The response is True if the limit was reached and another run is due."""
+    """Move partition leadership to the preferred replicas where possible.
+
+    The result's response is True if it stopped at ELECTIONS_PER_RUN_MAX elections and should be called again.
+    """
     builder = PartitionChangeBuilder(ctx)
     records: list[ApiMessageAndVersion] = []
     for topic_id, number in sorted(ctx.image.not_preferred):
@@ -130,7 +133,7 @@ def balance_partition_leaders(ctx: OperationContext) -> ControllerResult[bool]:
 def elect_unclean_leaders(ctx: OperationContext) -> ControllerResult[bool]:
     """Elect leaders for leaderless partitions whose topics allow unclean elections.
 
-    The response is True if the limit was reached and another run is due.
+    The result's response is True if it stopped at ELECTIONS_PER_RUN_MAX elections and should be called again.
     """
     builder = PartitionChangeBuilder(ctx)
     records: list[ApiMessageAndVersion] = []

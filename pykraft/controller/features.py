@@ -40,7 +40,7 @@ def upgrades_quorum(request: UpdateFeaturesRequestData, release: Release) -> boo
 
 
 class UpgradeType(IntEnum):
-    """How a level may move (FeatureUpdate.UpgradeType)."""
+    """Whether a feature update is an upgrade, a safe downgrade or an unsafe one (FeatureUpdate.UpgradeType)."""
 
     UPGRADE = 1
     SAFE_DOWNGRADE = 2

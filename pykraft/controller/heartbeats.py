@@ -61,7 +61,7 @@ class Guard(Enum):
     """The broker has read the log up to its own RegisterBrokerRecord."""
     LEADS_PARTITIONS = "it leads partitions"
     OTHERS_CAUGHT_UP = "the others have read of its shutdown"
-    """Every broker that is unfenced and not shutting down has read up to where the shutdown began."""
+    """All active brokers (unfenced, not shutting down) have reached this broker's controlled shutdown offset."""
 
 
 class Transition(NamedTuple):
@@ -94,7 +94,10 @@ HEARTBEAT_TRANSITIONS: Final = (
     Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
     Transition(CONTROLLED_SHUTDOWN, _ANY, Guard.ALWAYS, CONTROLLED_SHUTDOWN),
 )
-"""The transitions on a heartbeat; the first matching row applies. A broker that was sent SHUTDOWN_NOW is FENCED."""
+"""The broker state transitions that a heartbeat can cause. The first matching row applies.
+
+No row starts from SHUTDOWN_NOW, because a broker that was told to shut down counts as FENCED afterwards.
+"""
 
 EXPIRY_TRANSITIONS: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
 """The transitions when a session expires. A fenced broker has no session."""
@@ -138,7 +141,7 @@ class SessionExpired(NamedTuple):
 
 
 class SessionRemoved(NamedTuple):
-    """A broker was unregistered."""
+    """A session change that removes the heartbeat session of an unregistered broker."""
 
     broker_id: int
 

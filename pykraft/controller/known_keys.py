@@ -1,4 +1,7 @@
-"""Detects misspelt keys in individually passed settings. A properties file may have any key, as in Kafka."""
+"""Detects misspelt config keys in command line overrides and test API arguments.
+
+A properties file is not checked: as in Kafka, it may have any key.
+"""
 
 from __future__ import annotations
 

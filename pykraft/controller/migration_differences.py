@@ -322,7 +322,7 @@ class Difference(Enum):
 
 
 class ReproducedError(PykraftError):
-    """A step fails on purpose, because it fails under Kafka's controller."""
+    """A migration step fails on purpose, to reproduce a known failure of Kafka's controller."""
 
     def __init__(self, difference: Difference, subject: str) -> None:
         super().__init__(f"{subject} fails as under Kafka's controller ({difference.label}): {difference.value.kafka}")
@@ -339,10 +339,10 @@ class DifferencePolicy:
     on_avoided: Callable[[Difference, str], None] = lambda difference, subject: None
 
     def as_kafka(self, difference: Difference, subject: str | None = None) -> bool:
-        """Return whether to reproduce Kafka's behaviour.
+        """Return whether to behave as Kafka's controller does in the situation that `difference` describes.
 
-        If Kafka's problem would occur now, pass the affected entity as `subject`, such as `topic orders`. Without
-        `like_kafka`, it is reported to `on_avoided`.
+        If Kafka's behaviour would cause a problem now, pass the affected entity as `subject`, such as `topic orders`.
+        Unless `like_kafka` is set, the problem is then reported to `on_avoided`.
         """
         if subject is not None and not self.like_kafka:
             self.on_avoided(difference, subject)

@@ -36,7 +36,7 @@ RECOVERY_STATE_NO_CHANGE = -1
 
 UNCLEAN_ELECTION_CONFIG = "unclean.leader.election.enable"
 NO_TOPIC = ""
-"""A name that no topic has, with which a lookup finds the default of a topic config."""
+"""A placeholder topic name for looking up the default value of a topic config. No real topic has this name."""
 
 _WITHOUT_EPOCHS = attrgetter(*(name for name in PartitionRegistration.__struct_fields__ if not name.endswith("_epoch")))
 

@@ -121,10 +121,10 @@ class Release(NamedTuple):
 
     @property
     def rejects_non_voters(self) -> bool:
-        """Whether Vote, BeginQuorumEpoch and EndQuorumEpoch from a node that is no voter get an error.
+        """Whether Vote, BeginQuorumEpoch and EndQuorumEpoch from a non-voter get INCONSISTENT_VOTER_SET.
 
-        With dynamic quorums they are processed: the log may name that node as a voter further on.
-        Source: KafkaRaftClient.java.
+        Releases with dynamic quorums process them, since a record that the receiver has not fetched yet may make the
+        sender a voter. Source: KafkaRaftClient.java.
         """
         return not self.has_dynamic_quorums
 
@@ -287,7 +287,7 @@ class Release(NamedTuple):
 
     @property
     def completes_smaller_set_with_all_in_sync(self) -> bool:
-        """Whether all replicas that stay have to be in sync when a reassignment removes more than it adds.
+        """Whether a reassignment that lowers the replica count completes only when all target replicas are in sync.
 
         Source: PartitionReassignmentReplicas.java.
         """
@@ -387,9 +387,9 @@ class Release(NamedTuple):
 
     @property
     def shows_replication_quotas_as_dynamic(self) -> bool:
-        """Whether DescribeConfigs says that the throttled rates of replication can be changed.
+        """Whether DescribeConfigs reports the replication throttle rates as writable.
 
-        Earlier releases call them read-only, and change them all the same. Source: DynamicBrokerConfig.java.
+        Earlier releases report them as read-only, although they can be altered. Source: DynamicBrokerConfig.java.
         """
         return self >= (4, 3)
 
@@ -440,7 +440,7 @@ class Release(NamedTuple):
 
     @property
     def verifies_transactions(self) -> bool:
-        """Whether a leader has the coordinator confirm a transaction before its first batch (KIP-890).
+        """Whether a partition leader verifies a transaction with its coordinator before appending to it (KIP-890).
 
         Source: AddPartitionsToTxnManager.scala.
         """
@@ -448,7 +448,10 @@ class Release(NamedTuple):
 
     @property
     def has_abortable_transactions(self) -> bool:
-        """Whether a failed verification is TRANSACTION_ABORTABLE, not INVALID_TXN_STATE. Source: Errors.java."""
+        """Whether a failed transaction verification returns TRANSACTION_ABORTABLE instead of INVALID_TXN_STATE.
+
+        Source: Errors.java.
+        """
         return self >= (3, 8)
 
     @property
@@ -469,9 +472,9 @@ class Release(NamedTuple):
 
     @property
     def fences_before_every_verification(self) -> bool:
-        """Whether a leader rejects an old producer epoch before verifying a transaction, even below transaction v2.
+        """Whether a partition leader rejects a stale producer epoch before it verifies a transaction of any version.
 
-        Source: UnifiedLog.maybeStartTransactionVerification.
+        Other releases do so only with transaction v2. Source: UnifiedLog.maybeStartTransactionVerification.
         """
         return self >= (4, 1)
 
@@ -490,7 +493,10 @@ class Release(NamedTuple):
 
     @property
     def fails_fetch_with_null_records(self) -> bool:
-        """Whether the partitions of a Fetch that fails as a whole have null records. Source: FetchResponse.java."""
+        """Whether a Fetch response with a top-level error has null `records` in its partitions.
+
+        Source: FetchResponse.java.
+        """
         return self < (4, 0)
 
     @property
@@ -532,7 +538,7 @@ class Release(NamedTuple):
 
     @property
     def lets_fenced_members_rejoin(self) -> bool:
-        """Whether a known member may always join again with epoch 0."""
+        """Whether an existing consumer group member may rejoin with epoch 0 instead of getting FENCED_MEMBER_EPOCH."""
         return self >= (4, 2)
 
     @property

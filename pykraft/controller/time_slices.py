@@ -1,7 +1,7 @@
 """Splits a long operation into time slices, so that other operations need not wait for all of it.
 
-The operation is a generator: it yields where others may run, and continues with the metadata as they are afterwards. A
-small request takes one time slice. pykraft.server.scheduler decides when the next one runs.
+The operation is a generator. Other operations may run wherever it yields, so the metadata may have changed when it
+resumes. A small request takes one time slice. pykraft.server.scheduler decides when the next slice runs.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ ENTRY_RESPONSE_US: Final = 1
 
 
 class Rejection(msgspec.Struct, frozen=True, gc=False):
-    """The code and message of an ApiError. The error itself would keep its stack frames alive."""
+    """The code and message of an ApiError, stored instead of the exception so that its traceback can be freed."""
 
     code: ErrorCode
     message: str

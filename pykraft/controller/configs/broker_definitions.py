@@ -97,7 +97,7 @@ def applicable_dynamic_configs(configs: Mapping[str, str], *, per_broker: bool) 
 def dynamic_config_problem(
     configs: Mapping[str, str], definitions: Definitions = BROKER_CONFIGS, *, per_broker: bool
 ) -> str | None:
-    """Return the message with which a broker rejects dynamic configs that it would not apply, or None."""
+    """Validate dynamic broker configs as a broker does, and return its error message, or None if they are valid."""
     obstacles = {name: _obstacle(name, value, definitions, per_broker=per_broker) for name, value in configs.items()}
     first = next(filter(None, obstacles.values()), None)
     if first not in (_READ_ONLY, _NEEDS_PREFIX, _NEEDS_BROKER_ID):

@@ -369,7 +369,7 @@ SETTINGS: Final[Mapping[str, str]] = {
 
 
 def _check_unsupported(properties: KafkaConfig) -> None:
-    """Raise ConfigError for a policy class, and log a warning for each setting that has no effect here."""
+    """Raise ConfigError if a Java policy class is configured, and warn about settings that pykraft does not support."""
     for key in _POLICY_KEYS:
         if properties.get(key, "").lower() not in ("", "false"):
             raise ConfigError(

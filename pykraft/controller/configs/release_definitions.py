@@ -24,7 +24,7 @@ topic config's synonyms, whether the config is internal, and the releases that h
 
 
 class UpdateMode(Enum):
-    """How a config can change: only with a restart, for one node, or also for all nodes at once."""
+    """A broker config's dynamic update mode: read-only (needs a restart), per-broker or cluster-wide."""
 
     READ_ONLY = "read-only"
     PER_BROKER = "per-broker"

@@ -41,7 +41,7 @@ def _throttled_replicas(name: str, value: ConfigValue) -> None:
 
 
 def _version_texts(release: Release) -> frozenset[str]:
-    """The names that message.format.version may have in a release up to 3.9."""
+    """Return the valid values of message.format.version in a Kafka release up to 3.9."""
     released = (*_OLD_VERSIONS, *(version.text for version in release.metadata_versions))
     unreleased = _UNRELEASED_VERSIONS.get(release, ())
     return frozenset((*released, *unreleased, *(text.partition("-")[0] for text in released)))
