@@ -52,7 +52,10 @@ _PLACES_MAX: Final = 2 * SHARED_MAX
 Row: TypeAlias = tuple[int, int, bytes]
 """A record as (offset, a number chosen by the caller such as the timestamp, encoded value)."""
 PartitionStep: TypeAlias = tuple[int, int, TopicImage, int, PartitionRegistration, PartitionRegistration]
-"""An applied PartitionChangeRecord: (offset, the caller's number from `Row`, topic, partition, old and new state)."""
+"""An applied PartitionChangeRecord: (offset, mark, topic, partition id, old state, new state).
+
+The mark is the number that the caller passed with the record, such as its timestamp.
+"""
 _Place: TypeAlias = tuple[TopicImage, dict[int, PartitionRegistration], int]
 _IsrAndLeader: TypeAlias = tuple[tuple[int, ...] | None, int]
 
@@ -90,10 +93,11 @@ class FastForward:
             image.offset, image.epoch = offsets[-1], epoch
 
     def change(self, rows: Iterator[Row], steps: list[PartitionStep] | None = None) -> Row | None:
-        """Apply consecutive PartitionChangeRecords and append them to `steps`, without advancing the image's offset.
+        """Apply consecutive PartitionChangeRecords from `rows`, without advancing the image's offset.
 
-        NoOpRecords are skipped. Returns the first row that has another record type or is invalid, or None at the end.
-        The caller replays that row through the image, which raises any error.
+        Each change is appended to `steps`, if given. NoOpRecords are skipped. Returns the first row that has another
+        record type or is invalid, or None if `rows` is exhausted. The caller must replay that row normally, which
+        raises the error of an invalid record.
         """
         place_of, known, size = self._places.get, self._isr_and_leader.get, CHANGE_HEAD.size
         for offset, mark, value in rows:
@@ -147,9 +151,9 @@ class FastForward:
         self._places.clear()
 
     def place(self, value: bytes) -> _Place | None:
-        """Return (topic, its partitions, partition id) for an encoded PartitionChangeRecord, and track that partition.
+        """Look up the partition that an encoded PartitionChangeRecord changes, and save its old state for `flush`.
 
-        Returns None for another record type or an unknown partition.
+        Returns (topic, the topic's partitions, partition id), or None for another record type or an unknown partition.
         """
         if value[:3] not in CHANGE_FRAMES or len(value) <= CHANGE_HEAD.size:
             return None
@@ -164,10 +168,10 @@ class FastForward:
         return place
 
     def decoded(self, value: bytes) -> _IsrAndLeader | PartitionChangeRecord:
-        """Decode and cache a PartitionChangeRecord. Raises ProtocolError.
+        """Decode a PartitionChangeRecord, using a cache of earlier changes. Raises ProtocolError.
 
-        Returns (ISR, leader) if the record changes nothing else. Otherwise returns a record with the same change, which
-        may come from the cache and name another partition.
+        Returns (ISR, leader) if the record changes nothing else, and otherwise the decoded record. Ignore its topic and
+        partition ids: a cached record may be the same change to another partition.
         """
         tail = value[CHANGE_HEAD.size :]
         if (known := self._records.get(value[:3] + tail)) is not None:

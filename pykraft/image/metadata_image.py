@@ -487,7 +487,7 @@ class MetadataImage(PartitionTallies):
         """Replay a NoOpRecord, which changes no metadata."""
 
     def revert(self, delta: MetadataDelta) -> None:
-        """Put every changed key back to the value that `delta` holds."""
+        """Undo the changes in `delta` by restoring the previous values that it holds."""
         for mine, before in (
             (self.features, delta.features),
             (self.brokers, delta.brokers),

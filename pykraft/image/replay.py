@@ -151,7 +151,10 @@ def _apply_partitions(image: MetadataImage, reader: _Reader, data: bytes, positi
 
 @functools.lru_cache(SHAPES_MAX)
 def _reader_of(version: int, shape: Shape, size: int) -> _Reader | None:
-    """Return a fast reader for PartitionRecords of this shape and size, or None if they have fields outside READ."""
+    """Return a bulk reader for PartitionRecords with the array lengths `shape` and `size` bytes each.
+
+    Returns None if such records have fields that the bulk reader does not support.
+    """
     shaped = Shaped(PartitionRecord, version, shape, flexible=True)
     read = [part for part in shaped.parts if part.fmt or part.field.attr in READ]
     if tuple(part.field.attr for part in read) != READ[: len(read)] or FRAME_BYTES + shaped.size != size:

@@ -58,10 +58,11 @@ def snapshot_records(image: MetadataImage) -> Iterator[ApiMessageAndVersion]:
 
 
 class SnapshotCursor:
-    """Gives the records of the image as it was when the cursor was created, a few at a time, while the image changes.
+    """Produces the snapshot records of an image in chunks, while the image keeps changing.
 
-    It does not copy the image. Pass every later delta to `add_delta`: the old values of changed keys come from there.
-    `take` must not be called while a transaction is open, because its changes are not in any delta yet.
+    The records describe the image as it was when the cursor was created. The image is not copied, so pass every later
+    delta to `add_delta`, which saves the old values. `take` must not be called while a transaction is open, because its
+    changes are not in any delta yet.
     """
 
     def __init__(self, image: MetadataImage) -> None:
