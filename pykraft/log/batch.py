@@ -145,7 +145,7 @@ def _encode_records(values: Sequence[bytes]) -> bytes:
 _SINGLE_HEADS: Final = {
     len(record): record[: -size - 1] for size in range(1, 128) for record in [_encode_records([bytes(size)])]
 }
-"""Maps the size of a small record that is alone in its batch to the expected bytes before its value."""
+"""The bytes that precede the value of a batch's only record, by record size, for values below 128 bytes."""
 
 
 def _encode_control_records(records: Sequence[tuple[int, bytes]]) -> bytes:

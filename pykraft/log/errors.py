@@ -101,7 +101,7 @@ class UnusableDirectoryError(LogWriteError):
 
 
 class LogClosedError(LogError):
-    """A call on a log after `close`."""
+    """The metadata log was used after it was closed."""
 
 
 class OffsetOutOfRangeError(LogError):

@@ -38,7 +38,7 @@ _LENGTH_AT: Final = LENGTH_OVERHEAD - 1
 _PRODUCER_AT: Final = 43
 _NO_ATTRIBUTES_OR_DELTA: Final = bytes(6)
 _NO_OP_LENGTHS: Final = bytes([NO_OP_BATCH_BYTES - LENGTH_OVERHEAD]) * 24
-"""The low batchLength bytes of 24 consecutive NoOp batches, used to detect a long series of such batches.
+"""The lowest byte of a NoOp batch's batchLength, repeated 24 times, for detecting 24 NoOp batches in a row.
 
 `no_ops.run_length` validates a series of 24 or more faster than this module does.
 """

@@ -434,7 +434,10 @@ class MetadataLog:
         return now_ms - last_contained_timestamp_ms(self.directory / checkpoint_name(snapshot)) > retention_ms
 
     def _delete_before(self, snapshot: OffsetAndEpoch) -> None:
-        """Makes the log begin at `snapshot` and removes segments whose records are all before it. OSError."""
+        """Advance the log start offset to `snapshot`, and delete older snapshots and the segments it fully covers.
+
+        Raises `LogClosedError`, OSError.
+        """
         with self._state_guard:
             if self._closed:
                 raise LogClosedError(f"{self.directory} is closed")

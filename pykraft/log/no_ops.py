@@ -38,10 +38,10 @@ _ROW: Final = struct.Struct(">q9xI14xq29x")
 
 
 def run_length(data: bytes | mmap, position: int) -> int:
-    """Return the number of intact NoOp batches that follow each other from `position` on, or 0 for fewer than three.
+    """Return the number of consecutive intact NoOp batches at `position`, or 0 if there are fewer than three.
 
-    The batches of a run have one leader epoch, consecutive offsets, correct CRCs, and ascending times within one hour
-    of UTC. The caller checks the offset and epoch of the first batch.
+    The counted batches have one leader epoch, consecutive offsets, correct CRCs, and ascending timestamps in the same
+    clock hour (UTC). The caller checks the offset and epoch of the first batch.
     """
     size = NO_OP_BATCH_BYTES
     if _THREE.match(data, position) is None:

@@ -36,7 +36,7 @@ READ_CHUNK_BYTES = 4 * 1024 * 1024
 WALK_BYTES = 64 * 1024
 
 Progress = Callable[[int, int], None]
-"""Called with (bytes done, bytes in all) while a log is read."""
+"""A callback that receives (bytes read, total bytes) while a log is read."""
 
 _WALK = struct.Struct(">qi11xi")
 
@@ -120,7 +120,10 @@ class Segment:
 
     @classmethod
     def open(cls, directory: Path, base_offset: int, *, create: bool) -> Segment:
-        """Opens the file, with O_EXCL when `create`; the caller syncs the directory. OSError."""
+        """Open a segment file or, with `create`, create it with O_EXCL. Raises OSError.
+
+        The caller must fsync the directory after creating a segment.
+        """
         path = directory / segment_name(base_offset)
         flags = os.O_RDWR | (os.O_CREAT | os.O_EXCL if create else 0)
         return cls(path, base_offset, open_private(path, flags))
@@ -161,7 +164,7 @@ class Segment:
             yield header, position, skipped
 
     def unlink(self) -> None:
-        """Removes the file and Kafka's index files for it; the caller syncs the directory. OSError."""
+        """Delete the segment file and Kafka's index files for it. The caller fsyncs the directory. Raises OSError."""
         for suffix in _KAFKAS_SUFFIXES:
             self.path.with_suffix(suffix).unlink(missing_ok=True)
         self.path.unlink(missing_ok=True)
