@@ -1,4 +1,4 @@
-"""Keeps positional arguments working for generated classes whose constructors had another field order."""
+"""Lets generated message classes accept positional arguments in an older field order, for compatibility."""
 
 from __future__ import annotations
 

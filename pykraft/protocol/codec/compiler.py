@@ -1,4 +1,4 @@
-"""Makes the code that reads or writes one version of a message, from the layout of its classes."""
+"""Generates and compiles the decoder or encoder for one version of a message, from its field definitions."""
 
 from __future__ import annotations
 

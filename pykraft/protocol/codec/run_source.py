@@ -72,10 +72,10 @@ def _shape(cls: type[AnyStruct], version: int) -> str:
 
 
 def reader(shaped: Shaped) -> str:
-    """Generate the two bulk readers for structs with one byte layout, as the pair `both`.
+    """Return the source of two functions that decode structs of one byte layout in bulk.
 
     `read(data, p, n)` returns (structs, end position), or None unless all n structs have this layout. `read_run(run)`
-    decodes bytes that are known to contain only such structs.
+    decodes bytes that are known to contain only such structs. The source assigns the pair to the variable `both`.
     """
     fmt = "".join("x" * len(part.prefix) + part.fmt for part in shaped.parts) + "x" * shaped.flexible
     variables = "".join(f"{name}, " for part in shaped.parts for name in _variables(part))
@@ -113,9 +113,9 @@ both = read, read_run
 
 
 def writer(shaped: Shaped) -> str:
-    """Generate the two writers for structs with one byte layout, as the pair `both`.
+    """Return the source of two functions that encode structs of one byte layout, and raise for any other layout.
 
-    They are `write(structs, out)` and `write_one(struct) -> bytes`, and raise for a struct with another layout.
+    They are `write(structs, out)` and `write_one(struct) -> bytes`. The source assigns the pair to the variable `both`.
     """
     lines, fmt, values = list[str](), "", list[str]()
     for part in shaped.parts:

@@ -28,7 +28,7 @@ RUN_MIN: Final = 3
 RUN_MAX: Final = 5_000
 """The maximum number of structs decoded in one bulk call, during which no other thread can run."""
 SAMPLE: Final = 16
-"""How many structs are handled one by one, and their layouts counted, before the bulk path is tried again."""
+"""The number of structs that are coded one by one, to sample their byte layouts, before bulk coding is retried."""
 MET_MIN: Final = 64
 """How often a struct layout must be seen before code is compiled for it. Compiling costs as much as 1,000 reads."""
 PAUSE_MAX: Final = 4096
@@ -39,7 +39,7 @@ The pause doubles whenever `MET_MIN` structs were sampled without benefit.
 SHAPES_MAX: Final = 32
 """The maximum number of compiled byte layouts per struct type, because a peer could keep sending new ones."""
 COUNTED_MAX: Final = 256
-"""The number of distinct layouts of a struct type at which their frequency counts are reset."""
+"""The maximum number of byte layouts whose frequency is counted per struct type. At this limit, counting restarts."""
 
 ReadArray: TypeAlias = Callable[[bytes, int, int], tuple[list[Any], int]]
 WriteArray: TypeAlias = Callable[[Sequence[Any], list[bytes]], None]
@@ -91,7 +91,7 @@ class Shapes(ABC):
             self.next_pause = min(2 * self.next_pause, PAUSE_MAX)
 
     def was_useful(self) -> None:
-        """Reset the backoff, because the bulk path was used or has gained a new layout."""
+        """Reset the backoff that suspends bulk coding, because bulk coding succeeded or a new layout was compiled."""
         self.useless, self.next_pause = 0, MET_MIN
 
     @abstractmethod

@@ -114,7 +114,10 @@ def beside_the_line(cls: type[AnyStruct], version: int, value: str) -> list[str]
 
 
 def run(source: str, cls: type[AnyStruct], name: str, given: dict[str, Any]) -> Any:
-    """Execute generated source with the globals of the module of `cls` plus `given`, and return its object `name`."""
+    """Execute generated source, and return the object that it defines as `name`.
+
+    The source can use the names in `given`, and the globals of the module that defines `cls`.
+    """
     module = vars(sys.modules[cls.__module__])
     structs = [member for member in module.values() if isinstance(member, type) and issubclass(member, AnyStruct)]
     defaults = {

@@ -18,7 +18,10 @@ STRUCTS_AT_ONCE: Final = 5_000
 
 
 class AnyCount(dict[int, Callable[..., Any]]):
-    """Maps a count n to the `struct` method that packs or unpacks the format `before` followed by n numbers."""
+    """A cache of `struct` pack or unpack methods for numeric arrays, keyed by array length.
+
+    The format for length n is the prefix `before`, followed by n items of type `char`.
+    """
 
     def __init__(self, before: str, char: str, method: str) -> None:
         super().__init__()

@@ -249,7 +249,7 @@ class Writer(Function):
         return self.packed(("B", str(tag)), ("B", str(size)), *items)
 
     def framed_parts(self, field: Field, value: str, depth: int) -> None:
-        """Emit code that writes a tagged field's value, then joins the output and prepends the tag and size."""
+        """Emit code that encodes a tagged field's value into one bytes object, prefixed with its tag and size."""
         repeated, self.repeated = self.repeated, None  # These parts are joined below, so they cannot be reused.
         self.emit(f"parts_{depth} = len(out)")
         if field.struct is not None and not field.is_array and self.version in field.nullable:
