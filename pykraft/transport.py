@@ -153,9 +153,10 @@ class FrameStream:
             await self._stream.send_all(frame)
 
     async def break_off(self, fault: NoResponseError) -> None:
-        """Inject `fault` instead of sending a frame; return when the connection can be closed.
+        """Simulate a lost or truncated response by sending only the bytes in `fault.beginning`, if any.
 
-        Raises trio.BrokenResourceError.
+        Unless `fault.closes` is set, then discard incoming data until the peer disconnects. Raises
+        trio.BrokenResourceError.
         """
         if fault.beginning:
             await self._stream.send_all(fault.beginning)
@@ -277,7 +278,7 @@ class BlockingConnection:
         self.send_frame(encode_request(header, request))
 
     def send_frame(self, frame: bytes) -> None:
-        """Send a request that is encoded. Raises OSError."""
+        """Send an already encoded request, adding its size prefix. Raises OSError."""
         self._socket.sendall(_LENGTH.pack(len(frame)) + frame)
 
     def receive(self) -> bytes:
