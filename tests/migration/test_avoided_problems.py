@@ -78,7 +78,9 @@ def test_a_topic_recreated_over_a_stray_replica_is_reported_once(cluster):
 
 
 @pytest.mark.parametrize(("ending", "expected"), [(FENCE, STRAY), (register(1), {})])
-def test_unsent_replica_deletions_count_as_stray_after_a_fencing_but_not_a_reregistration(cluster, ending, expected):
+def test_undeleted_replicas_are_reported_as_stray_if_their_broker_is_fenced_not_if_it_reregisters(
+    cluster, ending, expected
+):
     assert cluster.commit(DELETE) == {}
     cluster.undeleted = [("t", 0, topic_id(5))]
     cluster.commit(ending)
@@ -89,7 +91,9 @@ def test_unsent_replica_deletions_count_as_stray_after_a_fencing_but_not_a_rereg
 
 @pytest.mark.parametrize("is_back", [False, True])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_failover_clears_the_stray_replicas_of_unfenced_brokers_only(cluster, is_back, restarts):
+def test_after_a_failover_stray_replicas_are_reported_only_for_brokers_that_were_still_fenced(
+    cluster, is_back, restarts
+):
     cluster.commit(FENCE), cluster.commit(DELETE)
     if is_back:
         cluster.commit(UNFENCE)
@@ -107,7 +111,7 @@ def test_the_number_of_tracked_stray_replicas_is_limited(cluster, monkeypatch):
     assert cluster.commit(UNFENCE) == {"STRAY_REPLICA": "topics a, b on broker 1"}
 
 
-def test_token_and_fencing_problems_are_reported_only_while_a_broker_is_in_zookeeper_mode(cluster):
+def test_kafkas_delegation_token_and_fencing_bugs_are_reported_only_with_zookeeper_mode_brokers(cluster):
     token = DelegationTokenRecord(owner="User:u", requester="User:u", token_id="x")
     for each in (token, RemoveDelegationTokenRecord(token_id="x")):
         assert list(cluster.commit(each)) == ["TOKEN_NOT_ANNOUNCED"]
@@ -132,7 +136,7 @@ def test_quota_changes_that_kafka_would_write_incorrectly_are_reported(cluster, 
     assert list(cluster.commit(quota("rate", 0, entity, remove=True))) == when_removed
 
 
-def test_a_report_names_five_topics_and_counts_the_rest():
+def test_named_topics_lists_at_most_five_topics_and_counts_the_rest():
     subjects = [named_topics(set("abcdefghijkl"[:count])) for count in (1, 2, 5, 6, 12)]
     five = "topics a, b, c, d, e"
     assert subjects == ["topic a", "topics a, b", five, f"{five} and 1 more", f"{five} and 7 more"]

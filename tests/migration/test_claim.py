@@ -84,7 +84,7 @@ def operation(*ops: Op) -> list[ZkOperation]:
 # -- the state in /migration -------------------------------------------------------------------------------------
 
 
-async def test_the_migration_znode_is_created_with_unknown_values_and_read_back(
+async def test_a_missing_migration_znode_is_created_with_minus_1_for_its_id_epochs_and_offset(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     first = await zookeeper.read_migration_state()
@@ -345,7 +345,9 @@ def test_a_transaction_is_classified_by_its_result_codes(codes: Sequence[ZkCode]
     assert transaction_result([OpResult(code) for code in codes]) == expected
 
 
-async def test_nothing_can_be_written_without_a_claim(server: FakeZooKeeper, zookeeper: MigrationZooKeeper) -> None:
+async def test_writing_to_zookeeper_before_claiming_the_controller_role_raises_fenced_error(
+    server: FakeZooKeeper, zookeeper: MigrationZooKeeper
+) -> None:
     await zookeeper.read_migration_state()
     with pytest.raises(FencedError):
         await zookeeper.write(operation(Create("/x")), LEADER, store=True)
@@ -448,7 +450,7 @@ async def test_l3_the_migration_znode_version_is_tracked_after_node_exists_error
     assert text(server, paths.topic_partition_state("t", 0)) == "new"
 
 
-async def test_writes_split_over_several_transactions_are_repaired_in_order(
+async def test_repeated_deletes_and_creates_that_span_several_transactions_are_applied_in_order(
     server: FakeZooKeeper, zookeeper: MigrationZooKeeper
 ) -> None:
     state = await claimed(zookeeper)
@@ -496,7 +498,7 @@ def test_operations_are_split_into_transactions_within_the_count_and_size_limits
     assert max(len(part) for part in split(ops, 10_000)) < 60
 
 
-def test_repair_creates_missing_ancestors_and_accounts_for_earlier_operations() -> None:
+def test_repairing_a_transaction_creates_missing_parent_znodes_and_keeps_a_delete_then_create() -> None:
     ops: list[Op] = [
         Delete("/a/b", -1),
         Create("/a/b", b"1"),

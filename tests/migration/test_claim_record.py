@@ -83,22 +83,22 @@ async def test_the_claim_record_is_stored_in_json_format_1(site):
     }
 
 
-async def test_another_log_with_the_same_epochs_and_offsets_is_refused_permanently(site):
+async def test_a_log_from_an_earlier_migration_attempt_is_refused_despite_matching_epochs_and_offsets(site):
     assert await site.refused() == [False, True]
     assert (await site.guard(EARLIER_ATTEMPT)).take_refusal_to_store().logs == (NEXT,)
 
 
-async def test_another_log_is_refused_even_before_the_first_sync(site):
+async def test_a_controller_with_a_different_log_is_refused_even_before_the_first_zookeeper_sync(site):
     site.server.set(paths.MIGRATION, MIGRATION.with_offset(-1, -1).encode())
     assert await site.refused() == [False, True]
 
 
-async def test_another_log_is_refused_even_after_the_controller_znode_is_deleted(site):
+async def test_a_controller_with_a_different_log_is_refused_even_after_the_controller_znode_is_deleted(site):
     site.server.delete(paths.CONTROLLER)
     assert await site.refused() == [False, True]
 
 
-async def test_another_log_is_refused_while_later_claims_have_not_updated_the_migration_znode(site):
+async def test_a_different_log_is_refused_even_if_later_leaders_have_not_updated_the_migration_znode(site):
     for epoch in 3, 4:
         await site.claim(EpochStart(epoch, 300 * epoch, site.now_ms), MIGRATION.with_leader(NODE, epoch))
         site.server.set(paths.MIGRATION, MIGRATION.encode())
@@ -132,7 +132,7 @@ async def test_repeating_a_claim_leaves_its_record_and_the_controller_znode_unch
     assert (site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)) == before
 
 
-async def test_an_unreadable_claim_record_blocks_every_log_until_it_is_deleted(site):
+async def test_every_controller_is_refused_until_a_corrupt_claim_record_znode_is_deleted(site):
     site.server.set(claim_record.PATH, b"{")
     assert await site.refused() == [True, True]
     assert (await site.guard(OWN_LOG)).take_refusal_to_store() is None
@@ -157,7 +157,7 @@ def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
         (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
     ],
 )
-def test_a_log_with_deleted_segments_is_accepted_only_if_it_starts_after_the_recorded_claim(first, may_have_had):
+def test_a_log_may_lack_the_record_stored_at_the_zookeeper_takeover_only_if_it_starts_after_it(first, may_have_had):
     assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
 
 

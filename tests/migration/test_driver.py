@@ -239,7 +239,7 @@ def test_a_backlog_of_deltas_is_merged_into_one_zookeeper_write():
     assert [operation.type.name for operation in write.operations] == ["DELETE_TOPIC"]
 
 
-def test_loading_an_image_with_the_missing_brokers_makes_the_driver_recheck_them_at_once() -> None:
+def test_a_driver_waiting_for_brokers_rechecks_at_once_when_a_snapshot_has_their_registrations() -> None:
     harness = DriverHarness()
     harness.reach(S.WAIT_FOR_BROKERS)
     only(effects.ReportWaiting, harness.done())

@@ -194,7 +194,7 @@ async def test_an_unescaped_znode_emits_an_event_on_every_sync_but_is_logged_onl
 @pytest.mark.parametrize(
     ("removed", "is_deleted"), [("192.0.2.1", False), ("kafka.example", True), ("fe80::1%eth0", True), ("::1", True)]
 )
-async def test_removing_an_ip_quota_deletes_the_znode_for_a_host_name_or_a_scoped_or_duplicate_ip(removed, is_deleted):
+async def test_removing_an_ip_quota_deletes_its_znode_unless_it_is_a_plain_ip_without_a_duplicate(removed, is_deleted):
     sides = sides_with({})
     await sides.both(*(quota("connection_creation_rate", 5, {"ip": ip}) for ip in (removed, "0:0:0:0:0:0:0:1")))
     await sides.both(quota("connection_creation_rate", 0, {"ip": removed}, remove=True))
@@ -217,7 +217,7 @@ async def test_a_client_id_that_is_a_dot_is_escaped():
         ({"/config/clients/a:b": {"producer_byte_rate": "+5"}, "/config/clients/a%3Ab": RATE}, False),
     ],
 )
-def test_two_znodes_of_one_entity_conflict_if_the_value_that_a_broker_reads_is_ambiguous(held, is_ambiguous):
+def test_escaped_and_unescaped_config_znodes_conflict_if_a_broker_could_apply_differing_values(held, is_ambiguous):
     found = [*conflicts(held | {"/config/users/bob": CURRENT})]
     assert [all(path in str(error) for path in held) for error in found] == [True] * is_ambiguous
 

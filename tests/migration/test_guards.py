@@ -48,7 +48,7 @@ def test_each_operator_mistake_triggers_its_safety_check_once_by_default(name):
 
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("deletion", [["delete-user", "app2"], ["delete-topic", "orders"]], ids=["user", "topic"])
-def test_the_replayed_log_problem_is_reported_only_for_a_restart_after_a_deletion(deletion, like_kafka):
+def test_kafkas_log_replay_bug_is_reported_only_on_a_restart_after_a_user_or_topic_deletion(deletion, like_kafka):
     story = short_story([*MIGRATE, START, deletion, START])
     _, reported = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
     assert reported.count("replayed-log") == 1
@@ -102,7 +102,7 @@ def test_an_unreachable_broker_or_unsupported_record_blocks_the_claim_unless_lik
 
 
 @pytest.mark.parametrize(("kraft_epochs", "reports"), [([6], 0), ([7], 1), ([6, 7], 0), ([6, 8], 1), ([1, 7], 0)])
-async def test_the_controller_epoch_problem_is_reported_only_if_kafkas_epoch_would_break_a_rollback(
+async def test_a_problem_is_reported_only_if_kafka_would_leave_controller_epoch_too_low_for_a_rollback(
     way, told, kraft_epochs, reports
 ):
     zookeeper = MigrationZooKeeper(small_zookeeper().connect(), lambda: 1, way)  # /controller_epoch is 4.
@@ -194,7 +194,7 @@ REMOVE_T = RemoveTopicRecord(topic_id=topic_id(5))
         ([], [scram("a"), *topic(5, "t"), REMOVE_T], False),
     ],
 )
-def test_the_snapshot_determines_whether_kafka_would_replay_a_removal_incorrectly(snapshot, log, is_at_risk):
+def test_wrongly_replayed_detects_the_deletions_after_a_snapshot_that_kafka_would_mishandle(snapshot, log, is_at_risk):
     image = MetadataImage()
     for records in snapshot, log:
         for record in records:

@@ -28,7 +28,7 @@ def test_broker_requests_for_a_topic_with_a_config_wait_for_its_zookeeper_write(
     assert pauses(harness.done()) == [None]
 
 
-def test_broker_requests_for_a_topic_without_a_config_wait_for_any_later_zookeeper_response(harness):
+def test_a_new_topic_without_configs_is_sent_to_brokers_once_zookeeper_responds_to_a_later_read(harness):
     before = harness.image.offset
     harness.create_topic("new")
     assert pauses(harness.step(events.ZooKeeperResponded(before))) == []

@@ -42,7 +42,9 @@ async def test_a_failed_copy_does_not_abort_its_transaction_twice(autojump_clock
     assert "stays open" not in caplog.text
 
 
-async def test_a_refused_abort_does_not_hide_why_the_copy_failed(autojump_clock, caplog, monkeypatch):
+async def test_a_failed_copy_raises_its_original_error_even_if_aborting_its_transaction_fails(
+    autojump_clock, caplog, monkeypatch
+):
     async def refuse(*_, **__):
         raise ApiError(ErrorCode.NOT_CONTROLLER, "node 3001 leads")
 

@@ -49,7 +49,7 @@ async def test_reclaiming_zookeeper_in_the_same_epoch_after_a_restart_fails_only
     assert (state.zk_controller_epoch, site.avoided) == (51, ["leftover-claim"])
 
 
-async def test_a_repeated_claim_is_reported_as_an_interrupted_write(site):
+async def test_taking_over_zookeeper_twice_in_one_epoch_succeeds_and_reports_an_avoided_kafka_problem(site):
     zookeeper, _ = await site.claim(like_kafka=False)
     assert (await zookeeper.claim(LEADER)).zk_controller_epoch == 51
     assert site.avoided == ["interrupted-write"]
@@ -124,7 +124,7 @@ async def test_by_default_creating_a_topic_overwrites_a_leftover_config_znode(si
 
 
 @pytest.mark.parametrize(("quorum_epoch", "avoided"), [(52, []), (53, ["controller-epoch"])])
-async def test_the_controller_epoch_problem_is_reported_only_if_the_quorum_is_over_2_epochs_ahead(
+async def test_a_problem_is_reported_only_if_the_kraft_epoch_exceeds_zookeepers_by_more_than_2(
     site, quorum_epoch, avoided
 ):
     await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))

@@ -288,7 +288,7 @@ def test_a_kafka_problem_is_reported_as_avoided_only_outside_like_kafka_mode(lik
     assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
 
 
-def test_in_like_kafka_mode_skipping_a_missing_znodes_deletion_keeps_earlier_notifications():
+def test_in_like_kafka_mode_repair_drops_the_delete_of_a_missing_znode_but_not_earlier_operations():
     note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
     assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
 
@@ -323,7 +323,7 @@ def test_by_default_update_metadata_has_zero_epochs_for_a_deleted_partition(side
     } == {(-2, 0, 0)}
 
 
-def test_a_rejected_change_is_dropped_even_if_storing_its_offset_fails_too():
+def test_a_write_rejected_by_zookeeper_is_dropped_even_if_the_offset_update_is_rejected_too():
     queue = write_queue.WriteQueue()
     queue.add(["an operation"], 9, 1)
     assert queue.on_rejected() is None
@@ -339,7 +339,7 @@ def test_in_like_kafka_mode_one_partitions_directory_change_rewrites_the_topic_z
     assert count_by_type(operations)["UpdateTopic"] == 1
 
 
-async def test_in_like_kafka_mode_a_reconcile_rewrites_a_topic_if_a_replica_has_a_directory(sides):
+async def test_in_like_kafka_mode_a_reconcile_rewrites_the_topic_znode_if_a_replica_has_a_directory_id(sides):
     await sides.follow(*topic(1, "t", 2), change(directories=[DIRECTORY_MIGRATING, DIRECTORIES[0]]))
     contents = await read_contents(sides.port, PlainPasswords(), strict=False)
     operations = ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)

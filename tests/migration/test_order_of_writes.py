@@ -54,7 +54,7 @@ async def test_a_recreated_topics_config_and_its_change_notification_are_written
 
 @pytest.mark.parametrize("is_recreated", [True, False], ids=["recreated", "new"])
 @pytest.mark.parametrize("operations_max", [5, 6, 7, 8, 9, 10])
-async def test_an_interrupted_creation_leaves_no_config_without_its_topic(
+async def test_an_interrupted_topic_creation_leaves_no_orphaned_config_znode(
     sides, monkeypatch, is_recreated, operations_max
 ):
     """The next sync would wrongly report an orphaned config znode as Kafka's `leftover-config` problem."""
@@ -82,7 +82,7 @@ async def test_a_deleted_topic_never_has_the_config_of_the_topic_that_replaces_i
     assert all(each in (before, topic_and_config()) for each in seen)
 
 
-async def test_the_sync_after_a_failed_recreation_reports_no_leftover_config(sides):
+async def test_reconciling_after_an_interrupted_topic_recreation_reports_no_orphaned_config_znode(sides):
     avoided, multi = [], sides.port.multi
     differences = DifferencePolicy(on_avoided=lambda difference, _: avoided.append(difference.label))
     sides.zookeeper = MigrationZooKeeper(sides.port, lambda: 1, differences)
@@ -134,14 +134,14 @@ async def test_a_reconcile_deletes_many_acls_whose_names_have_a_slash(sides):
     assert children(sides.server, "/kafka-acl/Group") == []
 
 
-async def test_a_long_write_succeeds_even_if_every_transaction_finds_its_znodes_missing(sides):
+async def test_set_data_on_missing_znodes_creates_them_even_across_many_transactions(sides):
     sides.port.request_bytes_max = 3_000
     writes = tuple(SetData(f"/missing/{n}", bytes(1_000), ANY_VERSION) for n in MANY)
     await sides.run([ZkOperation(ZkOperationType.UPDATE_CONFIG, "missing", writes)])
     assert len(children(sides.server, "/missing")) == len(MANY)
 
 
-async def test_a_write_fails_if_another_client_undoes_each_repair(sides):
+async def test_deleting_a_znode_fails_if_another_client_adds_a_child_before_each_retry(sides):
     await sides.run([])
     make(sides.server, {"/a/first": None})
     sent = seen_after_each_transaction(sides, lambda: None)

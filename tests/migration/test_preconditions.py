@@ -47,7 +47,7 @@ def test_log_behind_zookeeper_compares_epochs_first_and_then_offsets(image):
     assert behind == [False, False, False, True, True]
 
 
-def test_offset_0_counts_as_metadata_but_a_completed_migration_needs_offset_1(image):
+def test_has_metadata_is_true_from_offset_0_and_initial_migration_complete_from_offset_1(image):
     first = MetadataImage()
     first.apply(FeatureLevelRecord(name="metadata.version", feature_level=21), 0, 1)
     assert [preconditions.has_metadata(each) for each in (MetadataImage(), image, first)] == [False, False, True]
@@ -69,7 +69,9 @@ def test_a_migrated_log_is_refused_if_the_migration_znode_has_no_controller_epoc
     ("offset", "epoch", "is_lacking"),
     [(5, 1, False), (19, 2, False), (20, 2, True), (19, 3, True), (20, 4, False), (31, 5, True), (99, 0, False)],
 )
-def test_a_log_without_the_offset_and_epoch_in_the_migration_znode_has_diverged(offset, epoch, is_lacking):
+def test_a_log_has_diverged_if_it_lacks_the_offset_and_epoch_that_the_migration_znode_records(
+    offset, epoch, is_lacking
+):
     state = EMPTY.with_leader(3000, 5).with_offset(offset, epoch)
     assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking
 
@@ -84,7 +86,9 @@ def test_the_log_behind_zookeeper_message_does_not_change_as_the_log_grows(image
 @pytest.mark.parametrize(
     ("claimed_epoch", "is_lacking"), [(1, False), (2, False), (3, True), (4, False), (5, True), (6, True)]
 )
-def test_a_log_without_the_epoch_of_the_last_claim_is_refused(claimed_epoch, is_lacking):
+def test_a_log_is_refused_if_it_lacks_the_epoch_in_which_a_controller_last_took_over_zookeeper(
+    claimed_epoch, is_lacking
+):
     epochs = [(2, 10), (4, 20), (5, 30)]
     stored = EMPTY.with_leader(3000, claimed_epoch)
     assert bool(preconditions.log_lacks_last_claim(epochs, stored.with_offset(5, 1), 5)) == is_lacking

@@ -30,13 +30,13 @@ NEWEST_LOG = [SHARED, EpochStart(2, 40, 2_000), EpochStart(5, 70, 3_000), EpochS
     ],
     ids=["refused", "newest", "refused-without-its-beginning", "newest-without-its-beginning"],
 )
-def test_a_stored_refusal_applies_only_to_the_refused_log(log, is_refused):
+def test_a_log_recorded_as_refused_is_refused_again_but_the_newest_log_is_not(log, is_refused):
     assert bool(preconditions.log_refused_before(log, MIGRATION, REFUSAL)) == is_refused
 
 
 @pytest.mark.parametrize("stored", [REFUSAL, Unreadable("cut short")])
 @pytest.mark.parametrize("migration", [MIGRATION.with_offset(900, 0), EMPTY], ids=["accepted", "rolled-back"])
-def test_accepting_data_loss_or_rolling_back_clears_a_stored_refusal(stored, migration):
+def test_a_log_is_no_longer_refused_after_the_operator_accepts_data_loss_or_rolls_back(stored, migration):
     assert preconditions.log_refused_before(REFUSED_LOG, MIGRATION, stored)
     assert preconditions.log_refused_before(REFUSED_LOG, migration, stored) is None
     assert refused_logs.after_claim(REFUSED_LOG, stored, migration) is None
@@ -58,7 +58,7 @@ def test_refusing_a_second_restored_log_keeps_the_first_one_refused():
     assert all(refused_logs.is_refused(log, stored, MIGRATION) for log in (REFUSED_LOG, [SHARED, other]))
 
 
-def test_the_refusal_znode_round_trips_in_format_1_and_other_content_is_unreadable():
+def test_the_refused_logs_znode_round_trips_and_malformed_or_newer_data_decodes_as_unreadable():
     content = {"format": 1, "migration": [NODE, 5, 900, 5], "logs": [{"epoch": 2, "offset": 40, "timestamp_ms": 9_000}]}
     assert json.loads(REFUSAL.encode()) == content
     assert refused_logs.decode(json.dumps(content | {"later": 1}).encode()) == REFUSAL
@@ -70,7 +70,9 @@ def test_the_refusal_znode_round_trips_in_format_1_and_other_content_is_unreadab
     ("log", "claimed_epoch", "is_repeated"),
     [(REFUSED_LOG, 5, True), (NEWEST_LOG, 5, False), (REFUSED_LOG, 6, False), (REFUSED_LOG[2:], 5, False)],
 )
-def test_an_epoch_that_began_after_its_zookeeper_claim_is_detected_as_reused(log, claimed_epoch, is_repeated):
+def test_an_epoch_counts_as_reused_if_it_began_in_the_log_after_the_controller_znode_recorded_it(
+    log, claimed_epoch, is_repeated
+):
     claim = Controller(broker_id=NODE, timestamp_ms=3_000, kraft_controller_epoch=claimed_epoch)
     assert bool(preconditions.log_repeats_claimed_epoch(log, MIGRATION, claim)) == is_repeated
 
@@ -95,6 +97,6 @@ def test_an_outdated_log_is_reported_even_if_storing_its_refusal_in_zookeeper_fa
     assert "keep a copy of the newest directory" in report.reason
 
 
-def test_no_refusal_is_stored_for_a_log_that_merely_lags():
+def test_a_log_that_has_not_yet_reached_zookeepers_offset_is_not_recorded_as_refused():
     _, (*_, report, _) = elected(NEWEST_LOG, MIGRATION)
     assert "has not reached that" in report.reason

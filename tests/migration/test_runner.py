@@ -96,7 +96,7 @@ async def test_partition_changes_report_an_avoided_kafka_problem_once_per_zookee
         assert emitted(c, "kafka_problem_avoided", "subject") == ["topic old"] * outages
 
 
-async def test_fencing_a_broker_reports_the_avoided_kafka_problem(autojump_clock, c):
+async def test_fencing_a_broker_emits_a_kafka_problem_avoided_event(autojump_clock, c):
     await c.write(BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=c.image.brokers[1].epoch, fenced=1))
     assert emitted(c, "kafka_problem_avoided", "problem") == ["fenced-broker-listed"]
 
@@ -182,7 +182,7 @@ async def test_read_ahead_reads_at_most_one_item_ahead(autojump_clock):
 
 
 @pytest.mark.parametrize("code", [ErrorCode.NOT_CONTROLLER, ErrorCode.POLICY_VIOLATION, ErrorCode.REQUEST_TIMED_OUT])
-async def test_the_runner_ends_quietly_only_when_the_writer_has_stopped(autojump_clock, c, code):
+async def test_the_runner_stops_on_not_controller_and_propagates_other_api_errors(autojump_clock, c, code):
     async def task():
         raise ApiError(code, "x")
 

@@ -33,7 +33,7 @@ ALL_BUT_ONE = [["restart-broker", broker_id, "kraft"] for broker_id in (1, 2, 3)
         ("outside", False, [*MIGRATE, ["retire-broker"], ["unregister-broker"], ["start-spare-broker", "zookeeper"]]),
     ],
 )
-def test_an_operator_mistake_blocks_the_migration_until_the_status_advice_is_followed(cause, like_kafka, steps):
+def test_migration_status_reports_each_operator_mistake_and_its_advice_unblocks_the_migration(cause, like_kafka, steps):
     seen = judge(short_story(steps) | {"like_kafka": like_kafka, "patience": len(steps) - 1})
     assert {f"followed {cause}", "complete" if cause == "left-behind" else "on track"} <= seen
 
@@ -44,7 +44,7 @@ def test_the_migration_status_matches_the_cluster_after_each_silent_dual_write_f
 
 
 @pytest.mark.parametrize("seed", seeds(22, nightly=200))
-def test_the_status_is_correct_after_each_step_of_a_generated_procedure(seed):
+def test_migration_status_matches_the_cluster_after_each_step_of_a_random_migration(seed):
     story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")
     story["hidden_faults"] = rng.sample(list(HIDDEN_FAULTS), 3)
     story["hidden_faults_from"] = rng.randrange(len(story["steps"]))

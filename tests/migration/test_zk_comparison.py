@@ -86,7 +86,7 @@ async def test_the_comparison_rereads_only_the_znodes_that_differed(autojump_clo
     assert {paths.topic_of(path) or path for path in read_paths} == {"t1", paths.PRODUCER_ID_BLOCK}
 
 
-async def test_only_the_real_difference_is_reported_while_its_topic_keeps_changing(autojump_clock):
+async def test_a_wrong_partition_znode_is_reported_but_concurrent_changes_to_its_topic_are_not(autojump_clock):
     sides = Sides()
     await sides.follow(*topic(1, "orders", 200))
     wrong = paths.topic_partition_state("orders", 0)

@@ -60,7 +60,7 @@ def test_an_unsupported_combination_of_quota_entity_types_has_no_znode_path(enti
     assert entity_path(entity) is None
 
 
-def test_cleanup_after_a_failed_copy_deletes_configs_separately_unless_their_topic_is_removed(sides):
+def test_cleanup_after_a_failed_copy_writes_no_config_deletions_for_topics_that_it_removes(sides):
     sides.apply(*topic(1, "0"), *(config(*each, "k", "v") for each in ((TOPIC, "0"), (TOPIC, "u"), (BROKER, "0"))))
     removal, *others = (each.message for each in leftover_records(sides.image))
     assert (type(removal).__name__, others) == (

@@ -142,7 +142,7 @@ async def test_l1_a_reconcile_recreates_a_topics_missing_partition_znodes(sides:
     assert await sides.reconcile() == {}
 
 
-async def test_c41_pending_deletions_are_carried_out_and_cleared(sides: Sides) -> None:
+async def test_c41_a_reconcile_deletes_a_topic_marked_for_deletion_and_its_marker_znode(sides: Sides) -> None:
     make(
         sides.server,
         {
