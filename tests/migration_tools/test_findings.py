@@ -26,7 +26,7 @@ def test_a_finding_id_needs_no_escaping_in_a_shell_or_toml():
     assert tomllib.loads(f'accept = ["{id_}"]') == {"accept": [id_]}
 
 
-def test_only_the_accepted_blocker_passes_and_an_unmatched_id_is_reported():
+def test_accepting_a_finding_id_unblocks_only_that_finding_and_unknown_ids_are_reported():
     found = [blocker("code", name, "p", "r") for name in ("a", "b")]
     accepted = Acceptances(["code:a", "code:typo"])
     result = accepted.apply(found)

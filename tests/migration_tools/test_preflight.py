@@ -452,7 +452,7 @@ def test_an_unparsable_broker_id_is_reported_as_invalid_rather_than_missing(valu
     assert value in found[0].problem
 
 
-def test_the_finding_about_confluent_server_names_its_two_settings() -> None:
+def test_the_remedy_for_confluent_server_mentions_its_cluster_link_and_acl_settings() -> None:
     (found,) = check_properties(changed_file("b0", {"confluent.balancer.enable": "true"}), facts(), CONNECT)
     assert "confluent.cluster.link.metadata.topic.enable=true" in found.remedy
     assert "KRAFT_ACL" in found.remedy

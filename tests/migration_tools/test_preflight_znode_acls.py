@@ -110,7 +110,7 @@ async def test_sampled_acl_reads_detect_unwritable_partition_znodes_added_by_a_l
     assert await ids(zookeeper) == [TOPICS]
 
 
-def test_znodes_are_assumed_to_have_equal_acls_only_within_a_topic_and_with_equal_acl_history(monkeypatch):
+def test_acl_sampling_groups_only_znodes_of_one_topic_whose_acls_have_not_changed(monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     histories = {
         "a": (1, 0),

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
-def test_after_a_log_recovery_rollback_writes_are_proportional_to_the_partition_epoch_increase(
+def test_a_rollback_after_log_recover_needs_few_znode_writes_unless_partition_epochs_jumped(
     epoch_step, tmp_path, monkeypatch, caplog
 ):
     built, reported_at, set_data = [], [], zookeeper_handback.SetData

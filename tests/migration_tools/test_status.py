@@ -112,13 +112,13 @@ def test_a_broker_with_a_controllers_id_blocks_the_migration() -> None:
 
 
 @pytest.mark.parametrize(("fenced", "expected"), [(True, "complete"), (False, "blocked")])
-def test_only_an_unfenced_zookeeper_mode_broker_blocks_a_finalized_migration(fenced, expected):
+def test_after_finalization_a_zookeeper_mode_broker_makes_the_status_blocked_unless_it_is_fenced(fenced, expected):
     image = image_of(ZkMigrationState.POST_MIGRATION, broker(10, zk=False), broker(11, zk=True, fenced=fenced))
     facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 5_000})
     assert verdict(stages(facts)) == expected
 
 
-def test_status_advises_a_max_lag_0_check_before_the_first_restart_in_kraft_mode():
+def test_status_advises_checking_for_zero_dual_write_lag_before_brokers_restart_in_kraft_mode():
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=True))
     assert "--max-lag 0" in stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED).steps[0]
 

@@ -112,6 +112,6 @@ def test_many_differences_are_counted_and_can_be_accepted_together():
     assert len(unaccepted(found, Acceptances([findings[0].id]))) == 24
 
 
-def test_the_docs_list_every_aspect_and_every_expected_difference():
+def test_the_docs_list_each_compared_category_and_each_broker_config_that_is_expected_to_change():
     page = (Path(__file__).parents[3] / "docs/reference/migration-checks.md").read_text()
     assert [word for word in (*Aspect, *EXPECTED_BROKER_CONFIGS) if f"`{word}`" not in page] == []

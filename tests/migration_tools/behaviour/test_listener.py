@@ -25,6 +25,6 @@ async def test_a_plaintext_listener_is_contacted_without_the_login(address):
 
 
 @pytest.mark.parametrize("login", [None, SSL_LOGIN])
-async def test_a_secured_listener_needs_a_login_for_its_protocol(address, login):
+async def test_connecting_to_a_sasl_ssl_listener_without_sasl_ssl_credentials_raises(address, login):
     with pytest.raises(NodeRequestError, match="no login for A, which uses SASL_SSL"):
         connected_to_listener("A", Listener(address, SecurityProtocol.SASL_SSL), 60, login)

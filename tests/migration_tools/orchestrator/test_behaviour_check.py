@@ -102,7 +102,9 @@ async def test_changed_cluster_behaviour_stops_the_migration_but_not_a_rollback(
     assert await cluster.run(FORWARD) is Outcome.REACHED, "a new attempt has a new baseline"
 
 
-async def test_a_change_between_runs_is_shown_by_the_dry_run_and_can_be_accepted(autojump_clock, cluster):
+async def test_a_cluster_behaviour_change_between_two_runs_appears_in_the_dry_run_and_can_be_accepted(
+    autojump_clock, cluster
+):
     cluster.begin()
     assert not (await dry_run(cluster, FORWARD)).waiting_for
     assert ROOT not in cluster.zookeeper.tree.nodes
@@ -121,7 +123,7 @@ async def test_a_transient_difference_does_not_stop_the_run(autojump_clock, clus
     assert await cluster.run(KRAFT_BROKERS) is Outcome.REACHED
 
 
-async def test_an_end_offset_that_fell_since_the_last_restart_stops_every_run_until_it_is_accepted(
+async def test_a_drop_in_a_partitions_end_offset_blocks_the_migration_until_the_operator_accepts_it(
     autojump_clock, cluster
 ):
     cluster.behave = lambda done: observation(offsets=(100 * done - (101 if done == 7 else 0), 0))

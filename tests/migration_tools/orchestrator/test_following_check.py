@@ -123,7 +123,9 @@ async def test_brokers_with_stale_metadata_and_deposed_partition_leaders_are_det
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
-async def test_a_broker_that_still_leads_a_partition_that_was_moved_away_is_found(has_snapshot, autojump_clock):
+async def test_a_partition_is_reported_at_risk_if_its_former_leader_missed_the_reassignment(
+    has_snapshot, autojump_clock
+):
     site = Site()
     former = site.partition("t0").leader
     site.move("t0", missed_by=[former])
@@ -149,7 +151,7 @@ async def test_a_restarted_broker_that_never_received_full_metadata_is_detected(
     assert site.asked[10] < TOPICS
 
 
-async def test_brokers_are_queried_for_all_topics_only_once_and_only_if_a_snapshot_hides_the_history():
+async def test_all_topics_are_queried_only_in_the_first_poll_after_a_snapshot_hides_which_ones_changed():
     site = Site()
     await site.poll()
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)
@@ -161,7 +163,7 @@ async def test_brokers_are_queried_for_all_topics_only_once_and_only_if_a_snapsh
     assert site.asked.total() < 0.4 * TOPICS * len(BROKERS)
 
 
-async def test_a_persistently_stale_partition_is_found_among_many_transient_ones(autojump_clock):
+async def test_a_partition_that_stays_stale_on_a_broker_is_detected_among_many_that_are_briefly_stale(autojump_clock):
     site, names = Site(), [f"t{number}" for number in range(TOPICS)]
     site.move("t59", missed_by=[10])
     for _ in range(3):

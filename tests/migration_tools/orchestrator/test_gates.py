@@ -36,7 +36,7 @@ def test_no_step_stops_a_node_that_the_cluster_cannot_spare():
 
 @pytest.mark.parametrize("goal", ["finalized", "back"])
 @pytest.mark.parametrize("check_works", [True, False])
-def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
+def test_retrying_a_controller_restart_waits_while_another_controller_is_down(goal, check_works):
     """The retried restart must wait even if the node's `check` command fails, which may only mean that ssh is down."""
     cluster = Cluster()
     cluster.go(FORWARD, 9)
@@ -61,7 +61,7 @@ def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
         (["no-spare-replica"], Action.CHANGE),
     ],
 )
-def test_a_partition_without_a_spare_replica_blocks_the_first_step_until_accepted(accept, action):
+def test_a_partition_at_min_isr_blocks_the_migration_until_the_operator_accepts_the_risk(accept, action):
     tight = without_spare_replica([Partition("orders", 0, 1, [1, 2], [1, 2], 2)], Acceptances(accept))
     step = next_step(Cluster().facts(without_spare=tight), FORWARD)
     assert step.action is action

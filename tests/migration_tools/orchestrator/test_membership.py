@@ -168,7 +168,7 @@ def test_unsupported_node_additions_and_removals_during_a_migration_are_refused(
     assert (step.action, [reason.kind for reason in step.reasons]) == expected
 
 
-def test_the_status_says_how_to_unregister_a_broker_that_stays_fenced():
+def test_migration_status_shows_the_command_to_unregister_a_fenced_broker():
     image = image_of(ZkMigrationState.MIGRATION, broker(11, zk=False), broker(12, zk=False, fenced=True))
     details = {each.stage: each.detail for each in stages(replace(after(9).status, image=image))}
     assert "kafka-cluster unregister --id 12" in details[StageName.KRAFT_BROKERS]

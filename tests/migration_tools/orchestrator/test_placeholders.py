@@ -72,7 +72,7 @@ async def test_the_message_json_placeholder_is_escaped_for_use_in_a_json_string(
         "echo {message} | xargs",
     ],
 )
-def test_passing_the_message_to_a_nested_shell_is_refused_and_a_valid_command_is_suggested(notify):
+def test_a_notify_command_that_passes_the_message_to_a_nested_shell_is_refused_with_a_valid_fix(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
         plan(notify)
     plan(**tomllib.loads(str(error.value).partition(": write ")[2]))
@@ -100,7 +100,7 @@ async def test_the_notify_command_receives_the_message_as_a_single_argument(tmp_
 
 
 @pytest.mark.usefixtures("script")
-async def test_the_notify_setting_suggested_for_a_rejected_script_command_delivers_the_message(tmp_path):
+async def test_the_suggested_replacement_for_a_rejected_notify_command_delivers_the_message(tmp_path):
     with pytest.raises(PlanError) as error:
         plan("./page.sh --text 'Kafka: {message}'")
     assert await notified(tmp_path, **tomllib.loads(str(error.value).partition(": write ")[2])) == f"Kafka: {MESSAGE}"
@@ -153,5 +153,5 @@ def test_placeholders_are_substituted_and_other_braces_are_left_unchanged(host):
     assert command == f"inspect -f '{{{{.State}}}}' k1 ${{id}} \"{host}\" 1.properties"
 
 
-def test_a_value_is_not_searched_for_placeholders():
+def test_placeholders_inside_a_substituted_value_are_not_expanded():
     assert plan(host="{id}", properties="{host}-{id}", restart="true").brokers.path(1) == "{id}-1"

@@ -106,7 +106,7 @@ def test_brokers_rejecting_the_controller_block_the_migration_until_accepted_or_
 
 
 @pytest.mark.parametrize("apis", [("LeaderAndIsr", "UpdateMetadata"), ("LeaderAndIsr",)], ids="+".join)
-def test_rejected_requests_after_a_failover_stop_the_run_after_one_restart(m, caplog, apis):
+def test_the_migration_stops_after_one_broker_restart_if_brokers_reject_a_restarted_controller(m, caplog, apis):
     reach(m, "dual-write")
     reject(m, apis)
     m.controller.restart()
@@ -118,7 +118,7 @@ def test_rejected_requests_after_a_failover_stop_the_run_after_one_restart(m, ca
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_after_a_failover_checking_that_brokers_accept_the_controller_needs_a_metadata_change(m, caplog):
+def test_after_a_failover_the_check_that_brokers_accept_the_controller_is_skipped_until_a_change(m, caplog):
     reach(m, "dual-write")
     m.controller.restart()
     reach(m, "dual-write")
@@ -140,7 +140,7 @@ def test_a_rollback_restarts_the_last_in_sync_replica_only_if_unclean_elections_
     assert "may take no writes" in caplog.text
 
 
-def test_a_resumed_restart_also_waits_for_unreplicated_messages(m):
+def test_a_rollback_does_not_resume_an_interrupted_restart_while_messages_are_unreplicated(m):
     reach(m, "kraft-brokers")
     m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
     reject(m)
@@ -161,7 +161,7 @@ def test_a_rollback_does_not_wait_for_brokers_that_the_controller_rejects(m):
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])
-def test_a_rollback_waits_for_a_readable_metadata_log_unless_accepted(m, is_accepted):
+def test_an_unreadable_metadata_log_blocks_a_rollback_unless_the_operator_accepts_the_risk(m, is_accepted):
     reach(m, "dual-write")
     m.controller.kill()
     stops(m, ROLLBACK_GOAL, "log-unreadable")
@@ -184,7 +184,7 @@ def test_an_external_znode_edit_blocks_the_migration_until_it_is_repeated_via_th
 
 
 @pytest.mark.parametrize("m", [{"controllers": 3}], indirect=True)
-def test_a_rollback_notices_erased_credentials_although_a_controller_is_down(m):
+def test_scram_credentials_missing_from_zookeeper_block_a_rollback_even_if_a_standby_is_down(m):
     key = base64.b64encode(bytes(range(32))).decode()
     credential = f"salt={key},stored_key={key},server_key={key},iterations=4096"
     write(m, Create("/config/users/alice", encode_config({"SCRAM-SHA-256": credential}), acls=WORLD_ALL))

@@ -156,7 +156,9 @@ async def test_a_stalled_copy_triggers_at_most_three_elections(autojump_clock: t
     assert [each - cluster.times[0] for each in cluster.times[1:]] == pytest.approx([85, 170, 255], abs=2)
 
 
-async def test_a_long_wait_and_a_prompt_send_a_notification(autojump_clock: trio.abc.Clock) -> None:
+async def test_the_operator_is_notified_of_a_long_wait_and_of_a_pending_approval(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     cluster = TimedCluster(settle_s=1, sync_s=400)
     assert await run(cluster, FORWARD[:1], timeout_s=1000) is Outcome.REACHED
     assert [round(after_s, -1) for after_s, _ in cluster.messages] == [300] * 4

@@ -79,7 +79,7 @@ def in_dual_write(**facts):
 
 @pytest.mark.parametrize("count", [1, 2, 50])
 @pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
-def test_accepting_the_shown_id_ends_a_wait_for_under_replicated_partitions(count, phases):
+def test_under_replicated_partitions_stop_blocking_once_the_operator_accepts_their_finding_id(count, phases):
     found = {f"junk-{number}": {9} for number in range(count)}
     [reason] = next_step(in_dual_write(under_replicated=found), phases).reasons
     acceptances = Acceptances([reason.split('"')[1]])
@@ -113,7 +113,7 @@ def test_last_error_extracts_the_innermost_exception_from_a_server_log():
     assert (last_error(LOG), last_error("INFO started\n")) == (ERROR, "")
 
 
-def test_the_plans_log_command_is_not_run_at_every_poll(tmp_path):
+def test_last_error_caches_its_result_instead_of_fetching_the_nodes_log_again(tmp_path):
     (tmp_path / "1.log").write_text(LOG)
     commands = {"hosts": {1: "h"}, "properties": "{id}", "restart": "true", "check": "false"}
     brokers = Nodes(**commands, log="echo >> calls; cat {id}.log >&2  # docker logs does so")
@@ -178,7 +178,7 @@ def test_brokers_that_cannot_be_queried_do_not_block_the_next_restart(phases):
     assert any("not checked" in text for text in warnings(state, phases)) is (phases is FORWARD)
 
 
-def test_a_rollback_with_a_cut_off_broker_waits_if_another_broker_cannot_be_queried():
+def test_a_rollback_waits_if_one_broker_gets_no_metadata_updates_and_another_cannot_be_queried():
     following = Following(lags={0: Lag(FENCED, is_cut_off=True)}, unqueried={1: "no login"})
     [reason] = next_step(in_dual_write(following=following), ROLLBACK).reasons
     assert reason.kind is Wait.LEADERS_UNKNOWN
@@ -208,7 +208,7 @@ def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
 @pytest.mark.parametrize(
     ("closed", "link"), [([], Link.CONTROLLER_TO_CONTROLLER), (["c:9093"], Link.CONTROLLER_TO_ZOOKEEPER)]
 )
-def test_the_wait_for_a_quorum_leader_names_one_connection_to_check(closed, link):
+def test_without_a_quorum_leader_the_wait_message_says_which_network_connection_to_check(closed, link):
     cluster = Cluster()
     cluster.go(FORWARD, 3)
     text = "".join(next_step(cluster.facts(status=None, closed_addresses=closed), FORWARD).all_reasons)
@@ -219,7 +219,7 @@ def test_the_wait_for_a_quorum_leader_names_one_connection_to_check(closed, link
 @pytest.mark.parametrize(
     ("steps", "facts"), [(2, {"other_cluster_id": ""}), (4, {"other_cluster_id": "x"}), (7, {"is_log_behind": True})]
 )
-def test_a_wrong_metadata_log_blocks_even_an_interrupted_restart_but_not_a_rollback(steps, facts, down):
+def test_an_outdated_log_or_a_wrong_cluster_id_blocks_the_next_migration_step_but_not_a_rollback(steps, facts, down):
     cluster = Cluster()
     cluster.go(FORWARD, steps)
     cluster.down = cluster.due = down
