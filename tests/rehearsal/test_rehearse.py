@@ -72,7 +72,7 @@ def test_a_rehearsal_fails_if_the_metadata_copy_loses_an_acl(tmp_path, real_node
     assert "changed:acl:TOPIC:LITERAL:clicks" in log
 
 
-def test_a_rehearsal_checks_the_real_value_of_a_setting_that_it_overrides_locally(tmp_path, real_nodes, rehearse):
+def test_a_rehearsal_is_refused_if_the_real_controllers_super_users_exclude_the_brokers(tmp_path, real_nodes, rehearse):
     arguments = write_cluster(tmp_path, real_nodes)
     with (tmp_path / "controller-9000.properties").open("a") as file:
         file.write("super.users=User:somebody-else\n")
@@ -126,7 +126,7 @@ def test_a_nodes_reserved_port_cannot_be_bound_until_it_is_released():
 
 @pytest.mark.integration
 @pytest.mark.parametrize("has_faults", [False, True])
-def test_znodes_are_read_once_before_the_copy_unless_faults_can_change_them(
+def test_a_rehearsal_reads_partition_znodes_only_once_before_the_copy_unless_faults_are_injected(
     tmp_path, real_nodes, rehearse, monkeypatch, has_faults
 ):
     readings, read = [], partitions.partitions_in_zookeeper

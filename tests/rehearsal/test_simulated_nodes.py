@@ -393,7 +393,7 @@ def test_a_running_restart_command_is_not_cancelled_by_a_zookeeper_disconnect(cl
         (2, ROLLBACK, "restart 1", "broker 1 still runs in migration mode"),
     ],
 )
-def test_a_command_without_effect_is_reported_and_repeated(
+def test_a_restart_or_stop_command_that_has_no_effect_is_retried_and_reported(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, done, phases, command, text
 ) -> None:
     """The orchestrator retries the command once and gives up, and its next run tries again.
@@ -491,7 +491,7 @@ async def test_a_returning_agent_does_not_restart_a_running_node_for_a_stale_req
     assert commands_.count("restart 0") == restarts
 
 
-def test_agents_repeat_an_ineffective_restart_and_raise_znode_versions_in_a_rollback(
+def test_a_rollback_through_agents_retries_an_ineffective_restart_and_bumps_state_znode_versions(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dual_write_with_epoch_9_and_version_7(cluster)
