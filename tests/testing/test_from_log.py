@@ -125,7 +125,7 @@ def test_a_recorded_reassignment_completes_only_after_resume_replication(tmp_pat
         c.wait(lambda image: state(image).replicas == (2, 4), WAIT_S)
 
 
-def test_fenced_brokers_are_down_and_catch_up_when_they_start():
+def test_brokers_that_are_fenced_in_the_log_begin_stopped_and_rejoin_the_isr_after_a_reset():
     with cluster(from_log=INCIDENT, **PATIENT) as c:
         assert [key for key, each in c.brokers.items() if not each.running] == [14, 15]
         c.reset()
@@ -241,7 +241,7 @@ def test_invalid_options_for_a_cluster_from_a_log_raise_config_error(options):
         pass
 
 
-def test_simulated_brokers_with_recorded_ids_take_the_recorded_directories(tmp_path: Path):
+def test_a_simulated_broker_reuses_the_directory_ids_that_the_log_has_for_its_broker_id(tmp_path: Path):
     with controller(data_directory=tmp_path / "first") as c, simulated_brokers(c, [11, 12], seed=1):
         c.create_topic("orders", 4, 2)
     first = open_log(tmp_path / "first").image()

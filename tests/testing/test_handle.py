@@ -207,7 +207,7 @@ def test_broker_properties_name_the_quorum_and_a_formatted_directory() -> None:
 
 
 @pytest.mark.parametrize("key", ["unstable.api.versions.enable", "unstable.feature.versions.enable"])
-def test_settings_for_unstable_versions_get_a_warning(key, caplog):
+def test_enabling_unstable_api_or_feature_versions_warns_that_it_has_no_effect(key, caplog):
     with pykraft.testing.controller(**{key.replace(".", "_"): False}):
         assert key not in caplog.text
     with pykraft.testing.controller(**{key.replace(".", "_"): True}) as c:

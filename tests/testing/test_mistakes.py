@@ -80,12 +80,12 @@ def test_a_wrong_option_raises_with_a_hint(start, options, named):
         (lambda c: testing.cluster().bootstrap_servers, AttributeError, "with cluster("),
     ],
 )
-def test_a_wrong_call_raises_with_a_hint(c, call, error, named):
+def test_misusing_a_test_clusters_methods_raises_an_error_that_shows_the_correct_usage(c, call, error, named):
     with pytest.raises(error, match=re.escape(named)):
         call(c)
 
 
-def test_a_controller_method_called_on_a_migration_suggests_its_controller(m):
+def test_calling_create_topic_on_a_migration_raises_and_suggests_controller_create_topic(m):
     with pytest.raises(AttributeError, match=r"write controller\.create_topic"):
         m.create_topic("payments")
 
@@ -104,7 +104,7 @@ def test_a_callbacks_exception_propagates_even_if_its_signature_looks_wrong(c):
         c.read(patched)
 
 
-def test_an_exception_from_a_subclass_method_is_not_replaced_by_an_argument_hint():
+def test_a_simulated_broker_subclass_keeps_its_own_exceptions_and_gets_hints_for_keyword_typos():
     class Tagged(testing.SimulatedBroker):
         def tag(self, name):
             raise LookupError(name)
@@ -198,7 +198,7 @@ def test_cluster_and_migration_brokers_have_the_same_stop_and_restart_methods(c,
     assert (c.broker(1).epoch > epoch, c.broker(1).fenced) == (True, False)
 
 
-def test_only_releases_with_a_zookeeper_mode_are_suggested():
+def test_kafka_migration_with_an_unsupported_release_suggests_only_releases_up_to_3_9():
     with pytest.raises(PykraftError, match=r"3\.9$"), testing.kafka_migration(simulated=True, release="2.8"):
         pass
 

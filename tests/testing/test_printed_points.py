@@ -117,7 +117,7 @@ def test_a_time_without_milliseconds_warns_of_later_changes_in_that_second(capsy
     assert not caplog.text
 
 
-def test_a_timestamp_that_goes_backwards_gets_a_hint_with_its_offset(tmp_path, capsys, caplog):
+def test_selecting_by_time_suggests_an_offset_if_the_logs_timestamps_go_backwards(tmp_path, capsys, caplog):
     log = Log(tmp_path)
     log.add(*topic("early", [1]), after_s=10)
     offset = log.add(*topic("late", [1]), after_s=-5)

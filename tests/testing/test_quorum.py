@@ -102,7 +102,7 @@ def test_a_change_at_an_isolated_leader_reaches_no_follower(kraft_quorum: Quorum
 
 @pytest.mark.integration
 @pytest.mark.expiry
-def test_set_up_succeeds_when_the_leader_crashes_after_the_commit(kraft_quorum: Quorum) -> None:
+def test_create_topic_succeeds_even_if_the_leader_crashes_right_after_committing_it(kraft_quorum: Quorum) -> None:
     q = kraft_quorum
     with pykraft.testing.simulated_brokers(q, 1):
         crash = q.crash(at="commit")

@@ -39,7 +39,7 @@ def shared(tmp_path: Path) -> Iterator[SharedKafka]:
     shared.close()
 
 
-def test_requests_with_the_same_options_share_one_cluster(shared: SharedKafka) -> None:
+def test_shared_kafka_returns_the_same_cluster_for_the_same_options(shared: SharedKafka) -> None:
     first = shared.get(start, release="3.9.1", brokers=2)
     assert first.options == {"release": "3.9.1", "brokers": 2}
     assert shared.get(start, brokers=2, release="3.9.1") is first

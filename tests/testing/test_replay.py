@@ -143,7 +143,7 @@ def with_a_fetched_snapshot(tmp_path, segment):
         ("empty", {}, 7, ["a", "b"]),
     ],
 )
-def test_a_log_with_a_gap_before_its_snapshot_is_replayed_either_before_or_after_the_gap(
+def test_a_replay_covers_only_one_side_of_a_gap_between_the_log_segments_and_the_snapshot(
     tmp_path, caplog, segment, options, end, topics
 ):
     with replay(with_a_fetched_snapshot(tmp_path, segment), **options) as r, simulated_brokers(r, [7]) as [broker]:

@@ -104,7 +104,7 @@ def test_a_broker_too_old_for_a_replayed_metadata_version_upgrade_gets_a_warning
     assert "release='4.0'" in caplog.text
 
 
-def test_a_recorded_broker_gets_the_directories_of_its_current_or_next_registration(tmp_path):
+def test_broker_properties_uses_the_directory_ids_of_the_brokers_registration_in_the_replayed_log(tmp_path):
     log = open_log(DATA / "diagnosis/failed-directory")
     first = next(log.history(broker=1)).offset
     assert len(log.image().brokers[1].directories) == 1
@@ -114,7 +114,7 @@ def test_a_recorded_broker_gets_the_directories_of_its_current_or_next_registrat
             assert directory_ids(r.broker_properties(99)["log.dirs"]) == [None]
 
 
-def test_broker_properties_keeps_given_and_already_formatted_directories(tmp_path):
+def test_broker_properties_does_not_format_explicit_log_dirs_or_reformat_existing_ones(tmp_path):
     with replay(SHAPES / "two-disks") as r:
         own = r.broker_properties(1, log_dirs=tmp_path)["log.dirs"]
         assert (own, directory_ids(own)) == (str(tmp_path), [None])
@@ -125,7 +125,7 @@ def test_broker_properties_keeps_given_and_already_formatted_directories(tmp_pat
         assert directory_ids(r.broker_properties(1)["log.dirs"]) == ids[::-1]
 
 
-def test_a_brokers_choice_of_directories_is_acknowledged_and_changes_nothing():
+def test_assign_replicas_to_dirs_succeeds_in_a_replay_without_writing_to_the_log():
     with replay(SHAPES / "two-disks", start=12) as r:
         topic_id = r.read(lambda image: image.topics_by_name["orders"].id)
         topics = [assign.TopicData(topic_id, [assign.PartitionData(0)])]
@@ -138,7 +138,7 @@ def test_a_brokers_choice_of_directories_is_acknowledged_and_changes_nothing():
     assert [(each.partition_index, each.error_code) for each in topic.partitions] == [(0, 0)]
 
 
-def test_a_broker_with_a_combined_nodes_id_is_refused_until_the_replay_gets_another_node_id(settings_of, caplog):
+def test_a_broker_cannot_join_the_replay_of_a_combined_nodes_log_if_both_have_the_same_node_id(settings_of, caplog):
     log, remedy = SHAPES / "one-combined", "combined node.*node_id=3000"
     with replay(log) as r:
         with pytest.raises(FaultError, match=remedy), simulated_brokers(r, [1]):
@@ -216,7 +216,7 @@ def test_a_replay_step_times_out_if_the_broker_dies_after_fetching_it(monkeypatc
         ([("heartbeat", 4, -99), ("fetch", 6, 1), ("fetch", 6, 2)], True),
     ],
 )
-def test_a_broker_without_heartbeats_passes_a_replay_step_only_while_it_keeps_fetching(
+def test_a_replay_counts_a_broker_without_heartbeats_as_caught_up_only_if_it_keeps_fetching(
     monkeypatch, requests, is_enough
 ):
     """`requests` lists the broker's requests as (kind, offset, seconds). The replay advances to offset 5 at time 0."""

@@ -120,7 +120,7 @@ def test_a_replay_step_timeout_names_the_broker_requests_that_timed_out(monkeypa
     ("key", "fields"),
     [(K.FETCH_SNAPSHOT, {"replica_id": 11, "topics": []}), (K.BROKER_REGISTRATION, {"broker_id": 11})],
 )
-def test_a_replay_timeout_blames_timed_out_startup_requests_rather_than_the_step(monkeypatch, key, fields):
+def test_a_replay_timeout_says_that_the_brokers_fetch_snapshot_or_registration_timed_out(monkeypatch, key, fields):
     monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
     with replay(INCIDENT, start=400) as r, reader(r, "raft-client-11", "apache-kafka-java") as send:
         if key is K.BROKER_REGISTRATION:

@@ -87,7 +87,7 @@ def test_a_killed_broker_can_register_again_only_after_its_session_ends() -> Non
 
 
 @pytest.mark.integration
-def test_concurrent_brokers_get_distinct_ids_and_later_ones_reuse_them() -> None:
+def test_simulated_brokers_get_distinct_ids_that_are_reused_after_they_stop() -> None:
     with controller() as c:
         for _ in range(2):
             with simulated_brokers(c, 2) as first, simulated_brokers(c, 1) as second:
@@ -144,7 +144,7 @@ def test_wait_unfenced_and_catch_up_ignore_state_from_before_an_outage(is_cut_of
 
 
 @pytest.mark.integration
-def test_wait_unfenced_notices_a_fencing_before_the_broker_does() -> None:
+def test_wait_unfenced_waits_even_if_the_broker_does_not_yet_know_that_it_is_fenced() -> None:
     with controller() as c, simulated_brokers(c, [2, 3], heartbeat_interval_s=0.3) as (_, second):
         c.create_topic("orders", assignments=[[2, 3]])
         second.wait(lambda each: each.partitions)

@@ -252,7 +252,7 @@ def test_a_misspelt_or_mistyped_argument_is_refused_at_once(shared, message):
         SLIPS[message](shared)
 
 
-def test_wait_event_accepts_broker_for_broker_id(c, simulated_brokers):
+def test_wait_event_accepts_the_keyword_broker_as_an_alias_of_broker_id(c, simulated_brokers):
     simulated_brokers(2)
     assert c.wait_event("broker_unfenced", 0, broker=3)["broker_id"] == 3
 

@@ -242,7 +242,9 @@ async def test_a_wrong_http_method_gets_405_with_an_allow_header(c, path, allowe
 
 
 @pytest.mark.defect("a bug in a diagnostic")
-async def test_the_controller_outlives_its_control_interface(nursery, tmp_path, monkeypatch, caplog):
+async def test_the_controller_keeps_serving_brokers_after_its_http_server_crashes(
+    nursery, tmp_path, monkeypatch, caplog
+):
     async def fail_to_accept(self, listeners):
         async with listeners[0]:
             raise RuntimeError("a bug in a diagnostic")

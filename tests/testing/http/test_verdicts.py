@@ -88,7 +88,7 @@ def test_topics_are_created_altered_and_deleted_over_http(c):
     assert c.get("/topics") == []
 
 
-def test_the_image_hides_secrets(c):
+def test_get_image_redacts_password_configs(c):
     c.post("/alter_configs", broker=2, configs={"listener.name.x.ssl.key.password": "hunter2"})
     assert c.get("/image")["configs"]["BROKER/2"] == {"listener.name.x.ssl.key.password": "[hidden]"}
 

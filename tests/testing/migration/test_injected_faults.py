@@ -30,7 +30,7 @@ def assert_rollback_waits(m, id_):
 
 
 @pytest.mark.parametrize("is_reset", [False, True])
-def test_advance_tolerates_stale_broker_metadata_caused_by_a_removed_fault_rule(m, is_reset):
+def test_a_broker_left_stale_by_a_fault_rule_does_not_block_migration_after_the_rule_is_removed(m, is_reset):
     m.advance("dual-write")
     rule = m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH")
     m.controller.create_topic("payments", partitions=2, replication_factor=1)
@@ -43,7 +43,7 @@ def test_advance_tolerates_stale_broker_metadata_caused_by_a_removed_fault_rule(
     m.advance("dual-write", timeout_s=30)
 
 
-def test_advance_tolerates_a_stale_broker_only_if_a_rule_blocks_the_controllers_requests_to_it(m, monkeypatch):
+def test_a_stale_broker_blocks_the_migration_unless_a_fault_rule_holds_its_update_metadata(m, monkeypatch):
     async def without_metadata(*_):
         return BrokerView(has_metadata=False, has_kraft_controller=False, partitions={})
 

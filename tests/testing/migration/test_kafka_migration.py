@@ -111,7 +111,7 @@ def test_an_advance_timeout_says_why_the_stage_was_not_reached(kafka_migration):
 
 @pytest.mark.integration
 @simulated
-def test_a_broker_that_fails_ends_the_wait_with_its_error(kafka_migration, monkeypatch):
+def test_advancing_a_migration_raises_the_error_of_a_broker_that_fails_to_register(kafka_migration, monkeypatch):
     """The error is raised only by `advance`, even if the broker is still shutting down at that time."""
 
     async def stop_slowly(broker, serve=SimulatedBroker.serve, **options):

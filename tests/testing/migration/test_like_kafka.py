@@ -170,7 +170,7 @@ def test_like_kafka_a_write_that_zookeeper_rejects_is_lost(m, like_kafka):
         assert (m.zk_diff(timeout_s=TIMEOUT_S), [*told(c)]) == ([], ["lost-write"])
 
 
-def test_like_kafka_an_acl_without_a_parent_znode_is_not_written(m, like_kafka):
+def test_in_like_kafka_mode_an_acl_is_not_written_if_its_parent_znode_is_missing(m, like_kafka):
     with m.zookeeper.lock:
         m.zookeeper.tree.multi([Delete("/kafka-acl/Group", ANY_VERSION)], 0, ())
     twins.set_acl(m.controller, True, "readers")
@@ -204,7 +204,7 @@ def test_like_kafka_unwritten_changes_are_lost_or_stall_the_sync_after_a_failove
         assert told(c).keys() >= {"topic-lost-in-sync", "missing-partition"}
 
 
-def test_like_kafka_a_copied_topics_deletion_mark_is_ignored(m, like_kafka):
+def test_a_migrated_topics_delete_topics_znode_is_ignored_only_in_like_kafka_mode(m, like_kafka):
     with m.zookeeper.lock:
         m.zookeeper.tree.multi([Create(paths.delete_topic("orders"), acls=WORLD_ALL)], 0, ())
     twins.fail_over(m.controller)
@@ -219,7 +219,7 @@ def test_like_kafka_a_new_users_znode_is_world_readable(like_kafka):
     assert (create.acls, avoided) == ((CREATOR_ALL_WORLD_READ, []) if like_kafka else (None, ["readable-secret"]))
 
 
-def test_like_kafka_3_8_a_controller_elects_no_unclean_leader(like_kafka):
+def test_a_3_8_controller_elects_an_unclean_leader_except_in_like_kafka_mode(like_kafka):
     """Kafka's controllers before 3.9 elect no unclean leader by themselves."""
     options = {"release": "3.8.1", "topics": {"orders": 1}, "unclean_leader_election_enable": True}
     with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:

@@ -157,7 +157,9 @@ def test_a_run_restarts_no_broker_while_a_change_has_not_reached_zookeeper(migra
     until(has_named_the_change, "the timeout names the change", deadline_s=DEADLINE_S)
 
 
-def test_stalled_dual_write_times_out_a_wait_for_dual_write_but_not_for_the_copy(migrated, monkeypatch, capsys):
+def test_if_dual_write_stalls_wait_until_dual_write_times_out_but_wait_until_copy_succeeds(
+    migrated, monkeypatch, capsys
+):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
@@ -219,7 +221,7 @@ def test_records_that_need_no_zookeeper_write_do_not_count_as_dual_write_lag(mig
     assert status(m, "--max-lag", "0")["verdict"] == "on track"
 
 
-def test_a_topic_change_is_checked_although_user_znodes_are_unreadable(migrated, status):
+def test_migration_status_detects_an_unwritten_topic_config_even_if_user_znodes_are_unreadable(migrated, status):
     m = migrated("dual-write")
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert m.zk_diff(timeout_s=DEADLINE_S) == []
@@ -283,7 +285,7 @@ def wait_until_a_run_is_held_by(m, id_):
     until(has_named_the_id, f"the timeout names {id_}", deadline_s=DEADLINE_S)
 
 
-def test_a_dropped_write_blocks_the_restart_of_the_second_broker_until_a_failover(
+def test_a_lost_zookeeper_write_blocks_further_broker_restarts_until_the_controller_restarts(
     migrated, status, monkeypatch, capsys
 ):
     monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0.1)
@@ -318,7 +320,7 @@ def test_status_lists_unreadable_znodes_as_not_compared_and_still_detects_a_drop
 
 
 @pytest.mark.parametrize("is_written", [True, False])
-def test_status_is_on_track_for_a_constantly_changing_config_only_if_dual_write_works(
+def test_status_distinguishes_working_from_stalled_dual_write_while_a_config_keeps_changing(
     is_written, migrated, status, monkeypatch
 ):
     m = migrated("dual-write", like_kafka=True)
@@ -336,7 +338,7 @@ def test_status_is_on_track_for_a_constantly_changing_config_only_if_dual_write_
     assert status(m, "--max-lag", "0")["verdict"] == ("on track" if is_written else "blocked")
 
 
-def test_the_migration_znode_keeps_the_key_order_that_identifies_pykraft():
+def test_the_json_key_order_of_the_migration_znode_shows_whether_pykraft_or_kafka_wrote_it():
     released = (
         b'{"version":0,"kraft_controller_id":-1,"kraft_controller_epoch":-1,"kraft_metadata_offset":-1,'
         b'"kraft_metadata_epoch":-1}'
@@ -356,9 +358,7 @@ def lose_the_response_to_an_idle_write(m, **fields):
     idle_beyond_the_limit(m)
 
 
-def test_dual_write_stalled_on_an_idle_cluster_blocks_advance_until_accepted_but_not_rollback(
-    migrated, status, monkeypatch
-):
+def test_stalled_dual_write_on_an_idle_cluster_blocks_the_migration_but_not_a_rollback(migrated, status, monkeypatch):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
     lose_the_response_to_an_idle_write(m)
@@ -405,7 +405,7 @@ def test_commands_succeed_if_the_first_controller_address_never_responds(migrate
         assert main(["log", "image", *quorum]) == 0
 
 
-def test_a_voter_without_migration_settings_is_reported_as_blocked_but_advance_succeeds(migrated, status, capsys):
+def test_a_voter_without_migration_settings_is_flagged_by_status_but_the_migration_can_finish(migrated, status, capsys):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     standby = restart_a_standby(m, "kraft")
     found = status(m)

@@ -155,7 +155,7 @@ def test_a_rollback_after_restoring_a_backup_keeps_newer_topics_and_deletes_the_
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
-def test_an_unreadable_refusal_znode_blocks_dual_write_until_data_loss_is_accepted(kafka_migration, tmp_path):
+def test_a_corrupt_refused_logs_znode_blocks_dual_write_until_the_operator_accepts_data_loss(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)
@@ -264,7 +264,7 @@ def test_dual_write_resumes_after_retention_has_deleted_the_start_of_the_log(kaf
     controllers=3,
     controller_settings={"controller.quorum.fetch.timeout.ms": 5_000},
 )  # The copied quorum-state may name the voter that starts last as the leader.
-def test_the_advised_repair_keeps_the_newest_log_even_if_its_voter_starts_last(kafka_migration, tmp_path):
+def test_copying_the_newest_log_to_all_voters_loses_no_topic_even_if_its_source_starts_last(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
     start_and_see_the_refusal(m)

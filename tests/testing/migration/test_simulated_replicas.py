@@ -42,7 +42,7 @@ def test_a_restarted_broker_rejoins_the_isr_only_after_it_receives_leader_and_is
     assert reaches(m, "orders", [1, 2])
 
 
-def test_stale_epochs_are_rejected(m):
+def test_a_simulated_broker_rejects_requests_with_a_stale_controller_or_broker_epoch(m):
     c = m.controller
     c.wait_request("LeaderAndIsr", broker=2, timeout_s=TIMEOUT_S)
     for api in ("LeaderAndIsr", "UpdateMetadata", "StopReplica"):
@@ -76,7 +76,7 @@ def test_partition_leaders_are_elected_in_zookeeper_mode_before_the_migration(is
 
 @pytest.mark.expiry
 @pytest.mark.kafka_migration(simulated=True, controllers=3)
-def test_zk_diff_waits_for_an_election(kafka_migration):
+def test_zk_diff_waits_for_a_new_quorum_leader_after_the_leader_is_killed(kafka_migration):
     (m := kafka_migration).advance("dual-write")
     m.controller.kill_leader()
     assert m.zk_diff(timeout_s=TIMEOUT_S) == []

@@ -53,7 +53,7 @@ def test_in_a_zookeeper_outage_a_leader_change_after_a_new_topic_is_withheld_fro
     assert "zookeeper-first" not in caplog.text
 
 
-def test_in_a_zookeeper_outage_a_lone_leader_change_reaches_the_brokers_and_is_reported(m):
+def test_a_partition_leader_change_reaches_brokers_while_zookeeper_is_down_and_emits_an_event(m):
     c = m.controller
     m.zookeeper.stop()
     before = c.mark()
