@@ -44,7 +44,7 @@ def test_a_rule_applies_once_by_default(c: Controller) -> None:
     ]
 
 
-def test_the_response_is_recorded_when_wait_returns(c: Controller) -> None:
+def test_waiting_for_a_delay_rule_returns_only_after_the_response_is_in_the_journal(c: Controller) -> None:
     slow = c.on("BrokerHeartbeat", delay_s=0.05)
     with connect(c) as connection:
         connection.send(Heartbeat(broker_id=2, broker_epoch=9), 1)
@@ -126,7 +126,7 @@ def test_a_callback_with_a_wrong_return_type_fails_the_test(c: Controller) -> No
     rule.remove()
 
 
-def test_the_response_to_an_unknown_version_can_be_changed(c: Controller) -> None:
+def test_a_rule_can_change_the_response_to_an_api_versions_request_of_an_unknown_version(c: Controller) -> None:
     """The response to an unknown ApiVersions version is encoded as version 0 (KIP-511)."""
     c.on("ApiVersions", change=lambda request, response: replace(response, error_code=REFUSED))
     host, _, port = c.address.rpartition(":")
