@@ -35,7 +35,7 @@ def topics(*errors: int, names: str = "ab", uuid: bytes = bytes(16)) -> CreateTo
     )
 
 
-def test_order_epochs_and_topic_ids_are_ignored() -> None:
+def test_comparing_journals_ignores_ordering_and_differences_in_epochs_and_topic_ids() -> None:
     first = [heartbeat(), heartbeat(), request(create("a"), 7, topics(0, 36))]
     second = [request(create("a"), 7, topics(36, 0, names="ba", uuid=b"0123456789abcdef")), heartbeat(epoch=9)]
     assert not list(compare(summarize(first), summarize(second)))
