@@ -35,7 +35,7 @@ def test_each_kazoo_error_is_translated_to_the_matching_port_error(reads, kazoos
     assert type(translated(kazoos(), reads[0])) is expected
 
 
-def test_a_batch_is_delivered_once_with_a_result_for_each_read(reads, delivered):
+def test_the_results_of_a_batch_of_reads_are_delivered_once_when_all_reads_are_complete(reads, delivered):
     reads[1].set_exception(exceptions.NoNodeError())
     assert delivered == []
     reads[0].set("data")

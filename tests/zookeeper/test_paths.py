@@ -19,7 +19,7 @@ from pykraft.zookeeper.acls import CREATOR_ALL, CREATOR_ALL_WORLD_READ, WORLD_AL
         ("<default>", "%3Cdefault%3E"),
     ],
 )
-def test_c53_sanitize_is_javas_form_encoding_with_percent_spaces(name: str, escaped: str) -> None:
+def test_c53_sanitize_percent_encodes_names_and_desanitize_restores_them(name: str, escaped: str) -> None:
     assert paths.sanitize(name) == escaped
     assert paths.desanitize(escaped) == name
 
