@@ -15,7 +15,7 @@ from tests.server.channels import is_sending
 from tests.server.scripted_broker import SHRINK, register, started
 
 
-async def test_held_back_changes_are_sent_in_order_on_release_unless_marked_as_lost(nursery):
+async def test_release_held_sends_the_oldest_deferred_delta_or_drops_it_if_is_lost_is_set(nursery):
     cluster = await started(nursery, like_kafka=True)
     for each in (SHRINK, RemoveTopicRecord(topic_id=topic_id(2)), SHRINK):
         cluster.channels.hold_delta(*cluster.commit(each))
@@ -83,7 +83,7 @@ async def test_queued_changes_beyond_the_limit_are_replaced_by_full_metadata(nur
         assert await cluster.sent() == expected
 
 
-async def test_deleted_and_moved_replicas_count_as_undeleted_until_the_broker_responds(nursery):
+async def test_undeleted_replicas_lists_a_removed_replica_until_the_broker_responds_to_stop_replica(nursery):
     cluster = await started(nursery)
     cluster.is_responding = trio.Event()
     moved = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, replicas=[0], isr=[0])
@@ -107,7 +107,7 @@ async def test_each_error_in_a_response_is_logged_and_not_retried(nursery, caplo
     assert (await cluster.sent(), [each.levelname for each in caplog.records]) == ("L1 U1", ["WARNING"] * warnings)
 
 
-async def test_full_metadata_replaces_the_held_requests(nursery):
+async def test_a_full_metadata_update_discards_the_deltas_queued_by_hold_delta(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.channels.hold_delta(*cluster.commit(SHRINK))
     cluster.channels.publish_full(cluster.image, 6)
@@ -138,7 +138,9 @@ async def test_no_pending_deletions_are_kept_for_a_kraft_broker(nursery):
     assert [len(list(cluster.channels.undeleted_replicas(cluster.image, broker_id))) for broker_id in (0, 1)] == [0, 1]
 
 
-async def test_held_back_changes_are_replaced_by_full_metadata_after_a_queue_overflow(nursery, monkeypatch):
+async def test_deferred_deltas_that_overflow_a_brokers_queue_are_replaced_by_a_full_metadata_update(
+    nursery, monkeypatch
+):
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 2)
     cluster = await started(nursery, like_kafka=True)
     for _ in range(3):  # The first fills the queue, and the second overflows it.
@@ -147,7 +149,7 @@ async def test_held_back_changes_are_replaced_by_full_metadata_after_a_queue_ove
     assert await cluster.sent() == "U0 L2 U2"
 
 
-async def test_a_late_response_removes_no_request_from_a_replaced_queue(nursery):
+async def test_a_late_response_to_an_earlier_request_does_not_dequeue_part_of_a_full_metadata_update(nursery):
     cluster = await started(nursery, like_kafka=True)
     cluster.is_responding = trio.Event()
     cluster.channels.publish_delta(*cluster.commit(SHRINK))

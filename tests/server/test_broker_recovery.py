@@ -117,7 +117,7 @@ async def test_a_queue_overflow_does_not_restart_a_full_metadata_update_in_progr
     assert await cluster.sent() == f"{FULL} S U1 {FULL}"
 
 
-async def test_a_held_change_included_in_full_metadata_is_not_sent_afterwards(nursery, monkeypatch):
+async def test_a_deferred_delta_is_not_sent_if_a_full_metadata_update_has_already_included_it(nursery, monkeypatch):
     monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 1)
     cluster = await started(nursery, like_kafka=True)
     for change in [SHRINK], [DELETE], topic(3, "t"):
@@ -222,7 +222,7 @@ async def test_after_a_failover_a_returning_broker_gets_full_metadata_before_top
     assert await cluster.sent() == expected
 
 
-async def test_a_repeated_or_missed_deletion_adds_and_removes_a_partition_to_clear_the_topic_id(
+async def test_a_resent_or_late_topic_deletion_adds_a_dummy_partition_so_brokers_forget_the_topic_id(
     nursery, autojump_clock
 ):
     """A Kafka broker that has no partitions of the deleted topic would keep its topic id after a plain deletion."""

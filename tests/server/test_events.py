@@ -35,7 +35,7 @@ def test_the_event_table_matches_the_events_emitted_in_the_source() -> None:
     assert reported == {name: set(event.fields) for name, event in events.EVENTS.items()}
 
 
-def test_ready_is_the_first_line_even_after_a_long_wait_for_a_leader():
+def test_the_ready_event_is_printed_first_even_if_other_events_were_emitted_before_it():
     stream = io.BytesIO()
     emit = EventWriter(stream)
     for event in ("no_leader", "migration_state", "ready", "no_leader"):

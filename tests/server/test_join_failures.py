@@ -60,7 +60,9 @@ async def test_a_broker_that_fetches_but_never_registers_is_reported(
         assert len(events) == reported
 
 
-async def test_a_broker_that_registers_during_the_check_is_not_reported(autojump_clock, nursery):
+async def test_a_broker_that_registers_during_the_scan_for_unregistered_brokers_is_not_reported(
+    autojump_clock, nursery
+):
     """The check for unregistered brokers can be slow, because it waits for the log writer and thus for the disk."""
 
     async def unregistered(nodes):

@@ -270,7 +270,7 @@ async def test_a_bootstrap_checkpoint_of_a_later_release_is_refused(tmp_path: Pa
             await serve_controller(nursery, data_directory=tmp_path)
 
 
-async def test_a_bootstrap_checkpoint_for_another_release_is_refused_with_one_message(
+async def test_a_bootstrap_checkpoint_for_4_0_fails_a_3_9_start_and_suggests_the_release_option(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / BOOTSTRAP_NAME).write_bytes(

@@ -177,7 +177,7 @@ async def test_a_snapshot_is_abandoned_when_leadership_changes(tmp_path: Path, m
         assert list(keeper.log.directory.glob("*.checkpoint*")) == []
 
 
-async def test_a_snapshot_is_abandoned_when_a_takeover_drops_configs_from_the_image(tmp_path, nursery):
+async def test_a_snapshot_is_abandoned_when_the_node_becomes_leader_and_drops_obsolete_configs(tmp_path, nursery):
     """A standby that becomes leader drops obsolete configs, which invalidates the snapshot that it is writing.
 
     The image's epoch stays the same here, because the standby has already applied the new epoch's first record.

@@ -126,7 +126,7 @@ async def test_a_removed_voter_registers_support_for_every_feature_before_it_sto
 
 
 @pytest.mark.integration
-async def test_a_removed_voter_logs_that_its_last_registration_failed(
+async def test_a_removed_voter_logs_a_message_if_its_registration_at_shutdown_times_out(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def unreachable(self, request):

@@ -246,7 +246,9 @@ async def test_an_operation_that_times_out_in_the_queue_runs_only_its_timeout_ca
     assert await writer.read(configs) == {"a": "1"}
 
 
-async def test_pre_migration_allows_only_operations_marked_for_it(tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_in_pre_migration_a_write_gets_not_controller_unless_it_sets_runs_in_premigration(
+    tmp_path: Path, nursery: trio.Nursery
+) -> None:
     harness = Harness(tmp_path, zookeeper_connect="zk", zookeeper_metadata_migration_enable=True)
     writer = await harness.start(nursery)
     state = ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.PRE_MIGRATION)
@@ -268,7 +270,9 @@ async def test_a_transaction_is_published_once_at_its_end(harness: Harness, nurs
     assert [(offset, delta.configs) for offset, delta in harness.published] == [(3, {ConfigResource(TOPIC, "t"): {}})]
 
 
-async def test_a_ready_response_is_sent_before_long_work_starts(harness: Harness, nursery: trio.Nursery) -> None:
+async def test_a_committed_write_returns_before_a_low_priority_read_starts(
+    harness: Harness, nursery: trio.Nursery
+) -> None:
     seen: list[str] = []
     changed = trio.Event()
     harness.writer.subscribe(lambda image, delta: changed.set())

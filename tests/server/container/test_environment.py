@@ -97,7 +97,7 @@ def test_command_line_options_override_variables_which_override_the_properties_f
     assert (settings.host, settings.port) == ("0.0.0.0", 9093)
 
 
-def test_a_file_mounted_for_bitnami_replaces_the_variables(start, tmp_path, caplog):
+def test_a_mounted_bitnami_server_properties_makes_kafka_cfg_variables_have_no_effect(start, tmp_path, caplog):
     store = mount(tmp_path / "bitnami/kafka/config/certs/a.jks", "")
     text = "node.id=2\nssl.keystore.location=/opt/bitnami/kafka/config/certs/a.jks\n"
     mount(tmp_path / "bitnami/kafka/config/server.properties", text)
