@@ -157,7 +157,7 @@ def test_a_claim_record_with_a_newer_format_decodes_as_unreadable():
         (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
     ],
 )
-def test_a_log_may_lack_the_record_stored_at_the_zookeeper_takeover_only_if_it_starts_after_it(first, may_have_had):
+def test_a_log_without_the_record_noted_in_zookeeper_is_accepted_only_if_the_log_starts_later(first, may_have_had):
     assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
 
 
