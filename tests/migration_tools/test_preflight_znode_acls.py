@@ -110,7 +110,7 @@ async def test_sampled_acl_reads_detect_unwritable_partition_znodes_added_by_a_l
     assert await ids(zookeeper) == [TOPICS]
 
 
-def test_acl_sampling_groups_only_znodes_of_one_topic_whose_acls_have_not_changed(monkeypatch):
+def test_acl_sampling_groups_a_topics_consecutively_created_znodes_with_the_same_acl_version(monkeypatch):
     monkeypatch.setattr(preflight_znode_acls, "SINGLE_READS_MAX", 0)
     histories = {
         "a": (1, 0),
