@@ -70,7 +70,7 @@ def test_no_broker_is_restarted_if_the_controllers_have_a_different_cluster_id(k
     )
 
 
-def test_the_operator_is_offered_to_accept_an_outdated_log_only_for_a_rollback(
+def test_an_outdated_log_blocks_migration_and_rollback_but_only_the_rollback_offers_an_override(
     kafka_migration, command, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0)
@@ -133,7 +133,7 @@ def grow_until_a_snapshot(m, changes):
 
 
 @WITH_SNAPSHOTS
-def test_a_log_is_not_reported_as_outdated_after_retention_deletes_the_start_of_its_last_epoch(kafka_migration):
+def test_a_log_is_not_reported_as_outdated_after_retention_deletes_its_old_segments(kafka_migration):
     async def is_older():
         return has_older_log(await status_facts(log, m.zookeeper.connect()))
 
