@@ -15,7 +15,10 @@ from tests.conformance.broker_runs import TIMINGS, run_cases
 
 AT_ONCE: Final = 8
 PATIENT: Final = 30.0, 3.0
-"""`timeout_s` and `quiet_s` for an overloaded machine. The simulated broker's own timeouts grow with `quiet_s`."""
+"""The longest (response timeout, quiet period) to try, in seconds, for an overloaded machine.
+
+The simulated broker's own timeouts grow with the quiet period.
+"""
 
 
 async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float, float]) -> list[str]:
@@ -42,7 +45,10 @@ async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float,
 
 
 def assert_mutants_are_found(directory: Path, cases: Iterable[Case[Any]]) -> None:
-    """Assert that each case fails with its mutant. Retry misses with longer timeouts and less concurrency."""
+    """Assert that each conformance case fails against a broker with the case's mutant (an injected defect).
+
+    Cases that do not fail as expected are retried with longer timeouts and less concurrency.
+    """
     for timing, width in zip((*TIMINGS, PATIENT), (AT_ONCE, AT_ONCE // 2, 2, 1), strict=True):
         found = at_once(
             (partial(mutant_problems, directory / str(number), case, timing) for number, case in enumerate(cases)),

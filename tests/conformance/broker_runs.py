@@ -25,10 +25,10 @@ GROUPS: Final[list[Group[Any]]] = [*broker.groups(), *zk_broker.groups()]
 CASES: Final = [case for group in GROUPS for case in group]
 QUIET_PERIOD_S: Final = 0.3
 QUICK: Final = 0.5, 0.1
-"""`timeout_s` and `quiet_s` for runs in which many waits time out."""
+"""A short (response timeout, quiet period) in seconds, to speed up runs that are expected to time out often."""
 TIMINGS: Final = (QUICK, (2.0, 0.4), (RESPONSE_TIMEOUT_S, 1.0))
 STARTS: Final = 6
-"""The start timeout, as a multiple of the response timeout."""
+"""The timeout for starting a broker, as a multiple of the response timeout."""
 
 
 class Outcome(NamedTuple):

@@ -103,7 +103,7 @@ def shared_controllers() -> Iterator[Controllers]:
 
 
 class UnchangedError(AssertionError):
-    """The mutant changed nothing."""
+    """An injected defect (a mutant) never took effect during a conformance case."""
 
 
 def run_case(
@@ -204,7 +204,10 @@ def offering(versions: Versions, release: Release = RELEASE) -> Iterator[tuple[s
 
 
 def declared_versions(case: Case[Controller], release: Release, *, oldest: bool) -> dict[int, tuple[int, int]]:
-    """Return the smallest API version ranges that the case needs, at the release's oldest or newest versions."""
+    """Map each API that a conformance case declares to the narrowest version range that satisfies the case.
+
+    With `oldest`, use the oldest suitable versions of `release`, and otherwise the newest.
+    """
     found: dict[int, tuple[int, int]] = {}
     for need in case.apis:
         lowest, highest = release.apis[need.key]

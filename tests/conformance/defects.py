@@ -1,4 +1,7 @@
-"""Implements the broker defects that `pykraft.conformance.case.defect` names. Each is triggered by its own case."""
+"""Injects defects into a simulated broker, to check that the conformance cases detect them.
+
+A case selects a defect by name with `pykraft.conformance.case.defect`, and triggers it when it runs.
+"""
 
 from __future__ import annotations
 
@@ -113,7 +116,10 @@ class Defect:
         return await deliver(request.sent)
 
     async def _timed(self, request, deliver):
-        """Deliver a request. For a heartbeat without WantFence, update `_late_s` with the response time."""
+        """Deliver a request and return its response, tracking consecutive slow heartbeats in `_late_s`.
+
+        Heartbeats with WantFence are ignored.
+        """
         begun_s = trio.current_time()
         response = await deliver(request.sent)
         if request.api == "BrokerHeartbeat" and not request.message.want_fence:

@@ -136,7 +136,10 @@ def keeps_first_offset():
 
 @contextmanager
 def _after_an_election(defect):
-    """Apply a defect once a newly elected controller claims ZooKeeper after the metadata copy."""
+    """Within the block, activate `defect` at the first controller failover after the metadata has been migrated.
+
+    The defect takes effect when the new controller takes over the controller role in ZooKeeper.
+    """
 
     def follow(follow, migration_driver, trigger):
         if trigger is Trigger.CLAIMED_AGAIN and not applied:

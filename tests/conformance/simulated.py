@@ -72,7 +72,7 @@ class SimulatedProcess:
 
     @property
     def changes(self) -> int:
-        """How often the mutant has changed something."""
+        """The number of times that the injected defect has taken effect."""
         if isinstance(self._mutant, _GivesUp | _Assumes | Defect):
             return self._mutant.changes
         return sum(each.applied for each in self.rules)
@@ -176,9 +176,9 @@ class _GivesUp:
 
 
 class _Assumes:
-    """A request interceptor that imitates a broker which assumes an API's response instead of waiting for it.
+    """A request interceptor that imitates a broker which does not wait for the responses to one API.
 
-    Only the first request of that API reaches the controller.
+    It returns a made-up response to each request of that API, and forwards only the first request to the controller.
     """
 
     def __init__(self, mutant: Mutant, nursery: trio.Nursery) -> None:

@@ -1,4 +1,4 @@
-"""The APIs of a simulated broker in ZooKeeper mode that serves clients and obeys a controller."""
+"""Lets a simulated broker act as a ZooKeeper-mode broker, handling requests from clients and the controller."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nightly: the whole suite, once for each mutant. No case fails unless it checks what the mutant has changed."""
+"""Nightly tests that run the conformance suite with each mutant (injected defect). No unrelated case may fail."""
 
 from __future__ import annotations
 

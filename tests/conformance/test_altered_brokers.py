@@ -1,4 +1,7 @@
-"""Broker defects other than the cases' own mutants fail the relevant case, and no case of an unrelated group."""
+"""A wrong field in a broker's requests fails the conformance case that checks it, and no unrelated group of cases.
+
+These defects differ from the mutants that the cases themselves declare.
+"""
 
 from __future__ import annotations
 

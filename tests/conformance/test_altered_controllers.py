@@ -1,4 +1,7 @@
-"""A proxy alters a controller's responses in ways that no case was written for. Only the matching cases fail."""
+"""Tests that the relevant conformance cases fail when a proxy falsifies a controller's responses.
+
+These defects differ from the mutants that the cases themselves declare.
+"""
 
 from __future__ import annotations
 
@@ -146,7 +149,7 @@ ALTERATIONS: Final[Mapping[str, tuple[str, dict[str, Any], set[str]]]] = {
     "an earlier broker epoch": ("BrokerRegistration", {"change": earlier_broker_epoch}, {"C-REG-17"}),
     "another topic id": ("CreateTopics", {"change": other_topic_id}, {"C-TOP-01"}),
 }
-"""For each alteration: its API, the options of its fault rule, and the cases that must fail."""
+"""Faulty controller responses by name, as (API, fault rule options, ids of the cases that must fail)."""
 UNRELATED: Final = "C-AV"
 
 

@@ -91,7 +91,7 @@ def test_each_broker_case_fails_with_its_mutant(tmp_path: Path, group: Group[Any
 @pytest.mark.expiry
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_each_broker_case_fails_with_its_mutant_under_the_default_timeouts(tmp_path, group):
-    """Any failure symptom is accepted, since it depends on whether the suite or the broker times out first."""
+    """The failure message is not checked, since it depends on whether the suite or the broker times out first."""
     defaults = RESPONSE_TIMEOUT_S, QUIET_PERIOD_S
     problems = at_once((partial(mutant_problems, tmp_path, case, defaults) for case in group), width=2)
     lines = [f"{case.id}: {problem}" for case, found in zip(group, problems, strict=True) for problem in found]

@@ -1,4 +1,7 @@
-"""Scenarios that wait for session expiry run in the background of earlier cases, without changing any verdict."""
+"""Tests that the conformance suite can start its slow session expiry checks early without changing any verdict.
+
+The checks run in the background, during earlier cases.
+"""
 
 from functools import partial
 

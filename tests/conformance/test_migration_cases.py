@@ -43,7 +43,7 @@ PATIENT: Final = 20.0, 5.0
 """The timeout for an expected event, and the time to watch for a forbidden one, both in seconds."""
 DEFAULT_WAIT_S: Final = target.RESPONSE_TIMEOUT_S * migration_run.STEP_TIMEOUT_FACTOR
 WITH_KRAFT_BROKER: Final = {"C-MIG-27", "C-MIG-28", "C-MIG-31", "C-MIG-33", "C-MIG-35", "C-MIG-37"}
-"""The cases whose wait could end wrongly because a KRaft broker's session expires."""
+"""The migration cases in which a KRaft broker's session expiry could be mistaken for the awaited event."""
 TAKEOVER: Final = ("C-MIG-02", "C-MIG-01", "C-MIG-06", "C-MIG-07")
 
 pytestmark = pytest.mark.integration
@@ -217,7 +217,7 @@ def test_the_takeover_case_passes_if_the_zookeeper_controller_epoch_rises_by_mor
 
 
 def test_the_reclaim_case_forces_failovers_until_a_voter_becomes_leader_a_second_time(monkeypatch):
-    """The election results are scripted, because in real elections it is random when a voter wins again."""
+    """The election winners are scripted, because the winners of real elections are random."""
     quorum, winners = SimpleNamespace(leader_id=1, leader_epoch=1), [2, 3, 2, 1]
 
     async def fail_over(_):

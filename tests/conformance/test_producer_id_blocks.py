@@ -1,4 +1,4 @@
-"""Which producer ids B-PID-03 accepts from a broker that has got overlapping blocks."""
+"""Tests which producer ids conformance case B-PID-03 lets a broker use after it receives overlapping id blocks."""
 
 from types import SimpleNamespace
 
@@ -13,7 +13,7 @@ VALID, LATER, EARLIER = range(1020, 1040), range(1030, 1050), range(1010, 1030)
 
 @pytest.fixture
 def producers():
-    """Return a `Producers` that has seen the controller send the id blocks VALID, LATER and EARLIER."""
+    """Return a producer id checker that has seen three overlapping id blocks allocated: VALID, LATER and EARLIER."""
     broker = SimpleNamespace(MODE="kraft", on=lambda *_, **__: None, requests=SimpleNamespace(sent=lambda _: []))
     producers = Producers(broker, [None, 10, -10])
     for expected, start in zip((VALID, LATER, EARLIER), (1000, 2000, 3000), strict=True):

@@ -1,4 +1,4 @@
-"""The published reports fit the current cases, and their page is up to date."""
+"""The published conformance reports match the current case definitions, and their README is up to date."""
 
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.catalog import all_groups

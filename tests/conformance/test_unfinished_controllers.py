@@ -201,7 +201,10 @@ def test_the_suite_finds_the_quorum_leader_through_fetch_if_describe_quorum_is_m
 
 
 async def through_a_broker(c, broker):
-    """Run some cases against a proxy that hides the admin APIs. The controller's own listener plays the broker."""
+    """Run four conformance cases through a proxy that hides the controller's topic and leader election APIs.
+
+    `broker` has extra command-line arguments, which may name a bootstrap server for those APIs.
+    """
     hidden = "CreateTopics", "DeleteTopics", "ElectLeaders"
     rules, (host, _, port) = Rules(), c.address.rpartition(":")
     for api, options in offering(without(*hidden)):

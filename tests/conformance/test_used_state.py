@@ -19,7 +19,7 @@ from tests.conformance.migration_runs import migrating, run_cases
 RESTARTS = 6
 TIMEOUT_S = 15.0
 TIMED = "C-TIM-04"
-"""The case that is skipped because it times an election, which a loaded machine delays."""
+"""The id of a conformance case that is skipped here: it measures election time, which grows on a loaded machine."""
 
 pytestmark = [pytest.mark.nightly, pytest.mark.expiry, pytest.mark.parametrize("voters", [1, 3])]
 

@@ -32,14 +32,17 @@ from tests.conformance.endpoint.runs import stopped_clients
 AT_ONCE = 6
 STEP_TIMEOUT_S = 30
 PATIENT_STEP_TIMEOUT_S = 240
-"""The step timeout for a client's second attempt, which rules out a busy host before the suite is blamed."""
+"""The longer per-step timeout for rerunning a failed client, to rule out a failure caused by machine load."""
 NEEDED = {
     "list": {"describe topics"},
     "produce": {"store records"},
     "consume": {"store records", "serve records", "look up offsets", "run classic groups", "keep committed offsets"},
     "commit": {"run classic groups", "keep committed offsets"},
 }
-"""The broker capabilities that each client step needs. If a step fails, they must not all be reported as working."""
+"""Maps each step of a real client, such as `produce`, to the broker capabilities that it needs.
+
+If the step fails, the suite must not report all of those capabilities as working.
+"""
 NAMES = {"java": "Java's client"}
 
 

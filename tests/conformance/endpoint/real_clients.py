@@ -39,7 +39,10 @@ OF_THE_STATE = frozenset(
         "session_epoch",
     }
 )
-"""Request fields whose value depends on cluster state, so all their positive values count as the same."""
+"""Request fields, such as offsets, whose values depend on cluster state.
+
+Recordings of client requests do not distinguish between their positive values.
+"""
 
 
 class Use(NamedTuple):
@@ -130,7 +133,7 @@ def command_of(client, directory):
 
 
 def failed_step(command, address, topic, step_timeout_s):
-    """Return the first of the STEPS that a client cannot do, or None."""
+    """Run the client program `command`, and return the first of the STEPS that it fails to finish in time, or None."""
     with subprocess.Popen([*command, address, topic], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         try:
             for step in STEPS:

@@ -8,9 +8,9 @@ from tests.conformance.endpoint.mutants import MUTANTS, mutated
 from tests.conformance.endpoint.runs import run
 
 CAUSES_MAX = {"ignores sequence numbers": 4}
-"""The most causes that the report may list for a mutant, where the default limit of two is too low.
+"""Overrides, by injected defect, the default limit of two failure causes in a report.
 
-Ignoring sequence numbers affects duplicates, gaps, epochs and DescribeProducers.
+Ignoring sequence numbers gives four: duplicates, gaps, epochs and DescribeProducers.
 """
 
 

@@ -93,7 +93,11 @@ FAULTS = {
     "a message": (writes(K.DESCRIBE_CONFIGS, "error_message", lambda text: text or "NONE"), "E-TOP-3DB32", None),
     "default replicas": (closes(K.CREATE_TOPICS, lambda call: -1 in sent(call, "replication_factor")), "E-TOP", None),
 }
-"""Maps a name to (proxy fault, case or group that detects it, capability to be reported as broken or None)."""
+"""The proxy faults to test, by name.
+
+Each value has the fault, the id of the case or case group that must detect it, and the broker capability that the
+report must show as broken, or None.
+"""
 
 
 @pytest.fixture(scope="module")

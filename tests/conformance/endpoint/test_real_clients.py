@@ -17,7 +17,10 @@ from tests.conformance.endpoint.runs import SHORT, run
 from tests.support.profile import seeds
 
 LEFT_OUT = {"GetTelemetrySubscriptions", "PushTelemetry"}
-"""APIs that the suite does not send, as the manual says. Clients use them only if the broker has a metrics plug-in."""
+"""APIs that real clients send but that the endpoint suite, as documented, does not cover.
+
+Clients use them only if the broker has a metrics plug-in.
+"""
 needs_go = pytest.mark.skipif(not shutil.which("go"), reason="needs go")
 
 

@@ -1,4 +1,4 @@
-"""Targets that lack an API, deny a request, damage a response or stop responding."""
+"""Runs the endpoint suite against brokers that lack an API, deny requests, corrupt responses or stop responding."""
 
 from contextlib import closing
 from copy import copy

@@ -1,4 +1,7 @@
-"""The endpoint suite detects defects that involve several features, or values that a broker may choose freely."""
+"""Tests that the endpoint suite's multi-request workflows and predefined cases detect injected broker defects.
+
+The defects involve several features at once, or values that a broker may choose freely.
+"""
 
 import pytest
 
