@@ -116,7 +116,10 @@ class Replay:
         """Maps each random id that Kafka has chosen, such as a topic id, to pykraft's corresponding id."""
 
     def __iter__(self):
-        """Yield each step and its differences. It ends early once the two clusters may be in different states."""
+        """Send each recorded request to pykraft, and yield its step with the differences from Kafka's response.
+
+        Stop early after a difference that may have left the two clusters in different states.
+        """
         deleted = set()
         try:
             for step in self.episode.steps:
@@ -173,7 +176,7 @@ class Replay:
 
 
 def _new_members(value, known):
-    """Return the member ids in a message that are not known yet, in their order."""
+    """Return the distinct group member ids in the message `value` that are not in `known`, in order of appearance."""
     if isinstance(value, list):
         return [*dict.fromkeys(each for entry in value for each in _new_members(entry, known))]
     if isinstance(value, AnyStruct):
@@ -226,9 +229,9 @@ class Normal:
         return bytes(value) if field.kind == "bytes" else value
 
     def _is_compared(self, entry):
-        """Return whether to compare a list entry.
+        """Return whether an entry of a list in the response should be compared between Kafka and pykraft.
 
-        Leftovers of other request sequences and of the harness are ignored.
+        Resources from other request sequences are ignored, as are the configs and the quota set by the test harness.
         """
         if self._key == K.LIST_GROUPS:
             return entry.group_id.startswith(self._episode.prefix)

@@ -102,7 +102,9 @@ class AnyRequests(RequestBuilder):
     # -- fields of many APIs; `...` leaves a field to the general rules ------------------------------------------
 
     def value_in_api(self, cls, name):
-        """Return a value for a field, from the method `API__FIELD` if there is one, or else from the base class."""
+        """Generate a value for the field `name` with the method `<api>__<name>` if it exists, or else with the base
+        class.
+        """
         own = getattr(self, f"{self.key.name.lower()}__{name}", None)
         return own(cls) if own else super().value_in_api(cls, name)
 
@@ -215,9 +217,9 @@ class AnyRequests(RequestBuilder):
         return self.pick([None, cursor(self.current.get("name", "a"), self.pick([0, 1, 2], -1, 7))])
 
     def alter_partition_reassignments__replicas(self, _):
-        """Return no replicas or invalid ones.
+        """Return None or an invalid replica list, so that no reassignment starts.
 
-        A real move would not finish, as broker 2 on Kafka's side is simulated.
+        A reassignment would never finish, because broker 2 of the Kafka cluster is only simulated.
         """
         return self.pick([None, [9], [], [1, 1]])
 

@@ -93,10 +93,13 @@ class Connection:
 
 
 class Side:
-    """A client of broker 1 of either cluster. A JoinGroup that waits for another member gets its own connection."""
+    """A test client for broker 1 of one of the two compared clusters, Kafka or pykraft.
+
+    A JoinGroup that waits for another member gets its own connection.
+    """
 
     state = None
-    """What keeps the partitions from committing, if anything."""
+    """The injected failure that keeps partitions from committing writes, or None while the cluster is healthy."""
 
     def __init__(self, address, *, is_kafka):
         self.address, self.is_kafka = address, is_kafka
@@ -190,8 +193,9 @@ class Side:
         self.exchange(message(ApiKey.DELETE_GROUPS, groups_names=list(UNUSED_GROUPS)), 2)
 
     def prepare(self):
-        """Create `__consumer_offsets`, of which broker 2 leads a quarter, and wait for coordinators
-        and producer ids.
+        """Create `__consumer_offsets`, and wait until broker 1 can assign producer ids and coordinate groups.
+
+        Broker 1 leads three of the topic's partitions, and broker 2 the fourth.
         """
         self.create_topic("__consumer_offsets", [1, 1, 1, 2], {"cleanup.policy": "compact"})
         first_id = message(ApiKey.INIT_PRODUCER_ID, transactional_id=None)

@@ -41,7 +41,10 @@ class OverloadError(Exception):
 
 
 class Phases:
-    """A recorder mixin that sends requests to a healthy cluster, then in the state `failure`, then after healing."""
+    """A recorder mixin that sends requests before, during and after a period in which partitions cannot commit.
+
+    `failure` selects the cause: a paused follower (FROZEN) or too few in-sync replicas (TOO_FEW).
+    """
 
     failure = None
 
@@ -173,9 +176,9 @@ KINDS = (
     (General, Replay),
     (ConsumerGroups, consumer_groups.ConsumerGroupReplay),
 )
-"""The (recorder, replay) class pairs, of which the seed selects one.
+"""The (recorder class, replay class) pairs. Each request sequence selects one pair by its seed.
 
-Before Kafka 4, the general pair is used instead of the consumer group pair.
+Before Kafka 4, `General` is used instead of `ConsumerGroups`.
 """
 
 

@@ -1,4 +1,4 @@
-"""Counts what was compared, and collects the differences that are not allowed."""
+"""Summarizes a comparison of pykraft with Kafka: request counts, and unexpected differences in the responses."""
 
 from pykraft.faults.kafkas_errors import kafkas_errors
 from pykraft.journal.request import error_names
