@@ -15,7 +15,10 @@ STRAY = f".{'5a' * 16}-stray"
 
 
 def write_replica(data, name, topic_id, batches, epochs):
-    """Write the directory `name` of a partition. `epochs` has (leader epoch, start offset) pairs."""
+    """Create the partition directory `data / name` with one segment of `batches`, and return its path.
+
+    `epochs` has (leader epoch, start offset) pairs.
+    """
     directory = data / name
     directory.mkdir(parents=True)
     (directory / "partition.metadata").write_text(f"version: 0\ntopic_id: {uuid_to_text(topic_id)}")

@@ -61,7 +61,10 @@ class Incident:
         self.wait(lambda image: sum(not each.fenced for each in image.brokers.values()) == 4)
 
     def wait(self, condition):
-        """Poll the leader's log until its image meets `condition`. An admin client could block on a dead node."""
+        """Poll the quorum leader's log files until their metadata image meets `condition`.
+
+        The files are read directly because an admin client could block on a dead node.
+        """
         data = self.quorum.nodes[self.quorum.wait_leader()].folder / "data"
         assert poll(lambda: condition(pykraft.open_log(data).image()), 180, interval_s=0.5)
 

@@ -84,7 +84,7 @@ class ModelCluster:
         self.publish()
 
     def publish(self):
-        """Apply the metadata image to the running brokers, which create, remove and become leaders of replicas."""
+        """Apply the metadata image to the running brokers: create and remove replicas, and start new leader epochs."""
         for node, broker in self.brokers.items():
             if not broker.runs:
                 continue
@@ -141,7 +141,10 @@ class ModelCluster:
         self.run(alter_partition, AlterPartitionRequestData(state.leader, epoch, topics), 2)
 
     def fetch(self, key, node, most=10**6):
-        """Let a follower truncate to what it shares with the leader, fetch, and join the ISR if it has caught up."""
+        """Simulate a fetch of up to `most` messages of the partition `key` by the follower on broker `node`.
+
+        The follower first truncates any divergent messages, and joins the ISR if it has caught up.
+        """
         leader, follower = self.leader(key), self.brokers[node].replicas.get(key)
         if leader is None or follower is None or follower is leader or not self.brokers[node].runs:
             return

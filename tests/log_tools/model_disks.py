@@ -39,7 +39,7 @@ def messages_in(files):
 
 
 def damage(draw, directory):
-    """Remove, empty or cut any file of a replica, or remove all files of its first segments."""
+    """Damage a replica at random: delete, empty or truncate one of its files, or delete its first segments."""
     if not (files := sorted(directory.iterdir())):
         return
     file = draw.choice(files + sorted(directory.glob("*.log")))
@@ -61,7 +61,10 @@ def _remove_segments_before(file):
 
 
 def remove_old_segments(directory, acknowledged, *, is_by_hand):
-    """Remove the closed segments that have only old, acknowledged messages, and return whether there were any."""
+    """Remove a replica's first closed segments if their messages are all old and acknowledged.
+
+    Return whether any were removed. With `is_by_hand`, the leader epoch checkpoint is not updated.
+    """
     segments = sorted(directory.glob("*.log"))
     messages = load(directory).messages
     removable = {None, *filter(is_old, acknowledged)}
@@ -142,7 +145,10 @@ def _take_some(draw, steps, *, may_crash):
 
 
 def compact_in_groups(draw, directory, before, is_superseded, *, may_crash):
-    """Merge the segments that end before an offset, step by step as the cleaner does. A crash may stop it anywhere."""
+    """Compact and merge the segments that end before the offset `before`, with the file operations of Kafka's cleaner.
+
+    With `may_crash`, the operations may stop at a random point.
+    """
     first_dirty = int(_segment_with(directory, before).stem)
     files = [file for file in sorted(directory.glob("*.log")) if int(file.stem) < first_dirty]
     steps = []
@@ -162,7 +168,10 @@ def compact_in_groups(draw, directory, before, is_superseded, *, may_crash):
 
 
 def expire_in_steps(draw, directory, before, *, may_crash):
-    """Remove the segments that end before an offset, step by step as retention does. A crash may stop it anywhere."""
+    """Remove the segments that end before the offset `before`, with the file operations of Kafka's retention.
+
+    With `may_crash`, the operations may stop at a random point.
+    """
     start = int(_segment_with(directory, before).stem)
     bases = [int(file.stem) for file in sorted(directory.glob("*.log")) if int(file.stem) < start]
     steps = [step for base in bases for step in _renames(directory, base, "", ".deleted")]
@@ -201,7 +210,7 @@ def damage_visibly(draw, directory):
 
 
 def _recovery_point(directory):
-    """Return a replica's recovery point, raised to the first segment's base offset as Kafka does."""
+    """Return a replica's checkpointed recovery point or, as in Kafka, its first segment's base offset if higher."""
     return max(_checkpoint(directory, "recovery-point"), int(min(directory.glob("*.log")).stem))
 
 
@@ -234,7 +243,7 @@ def hides_who_removed_its_beginning(directory):
 
 
 def key_of(directory):
-    """Return the topic id and the number of a partition's directory, or None if it has no topic id."""
+    """Return (topic id, partition number) for a partition directory, or None if it records no topic id."""
     file = directory / "partition.metadata"
     found = file.exists() and re.search(r"topic_id: (\S{22})", file.read_text())
     return (uuid_from_text(found[1]), int(directory.name[2])) if found else None

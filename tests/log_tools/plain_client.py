@@ -82,7 +82,7 @@ class PlainClient:
         eventually(lambda: self.try_write(via, topic, value), f"{topic} acknowledges {value}")
 
     def read(self, via, topic):
-        """Return the committed values."""
+        """Fetch `topic` from its leader, looked up through the broker `via`, and return the set of committed values."""
 
         def fetched():
             state = self.state(via, topic)

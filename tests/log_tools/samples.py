@@ -33,7 +33,7 @@ def kafka_logs() -> list[Path]:
 
 
 def recorded(release: str) -> list[Path]:
-    """A segment and a checkpoint that a controller of that release wrote."""
+    """Return the paths of the sample segment and checkpoint that a controller of Kafka `release` wrote."""
     directory = DATA / "replay" / release
     return [directory / SEGMENT, *sorted(directory.glob("*.checkpoint"))]
 

@@ -126,7 +126,10 @@ def directory_of(release: str, folder: Path, tail: int = 0) -> Path:
 
 
 def edited_checkpoint(source: StoredLog, target: Path, edits: Edits) -> tuple[StoredLog, StoredLog]:
-    """Write and verify an edited copy. Return it as a log, and its only checkpoint as a separate log."""
+    """Copy the log `source` to `target` with `edits` applied, and assert that the copy is valid.
+
+    Return the copy, and its only checkpoint opened on its own.
+    """
     edit(source, target, edits)
     log = StoredLog.at(target)
     assert list(Verifier(log).findings()) == []

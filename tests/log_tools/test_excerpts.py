@@ -129,11 +129,17 @@ def check_statements(whole, found):
 
 
 NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
-"""Findings that a text dump may miss: they need NoOpRecords, or the voters, which Kafka prints only from 4.1 on."""
+"""The kinds of finding that `log diagnose` may miss in a text dump.
+
+They depend on NoOpRecords, or on the voter set, which kafka-dump-log prints only from 4.1 on.
+"""
 
 
 def check_outages(whole, found, offsets):
-    """Assert that the excerpt reports every outage whose records are among `offsets`, and return their number."""
+    """Assert that diagnosing the log excerpt `found` reports each outage whose records are among `offsets`.
+
+    The expected outages come from the complete log, `whole`. Return how many were expected.
+    """
     reported = {(each.kind, each.offset) for each in found.findings(with_risks=True)}
     needed = {"offline-partition": [0], "past-quorum-outage": [-1, 0, 1]}
     held = {

@@ -1,4 +1,7 @@
-"""The fast paths for NoOp runs, single records and partition changes give the results of the plain ones."""
+"""Reading a metadata log gives the same results with and without its fast paths.
+
+The fast paths handle consecutive NoOpRecords, single-record batches and partition changes.
+"""
 
 import random
 from datetime import UTC, datetime, timedelta

@@ -26,7 +26,10 @@ def setting(value):
 
 
 def followed(log, *actions):
-    """Follow the log from its end, running the next action whenever it waits. Return the changes seen."""
+    """Follow the log from its end, and call the next of `actions` whenever there is nothing new to read.
+
+    Return (offset, new value or else kind) for each change seen.
+    """
     found, left = [], iter(actions)
 
     def wait(place):
@@ -53,7 +56,7 @@ def segment(log):
 
 
 def appended_elsewhere(log, segment, *records):
-    """Return the bytes of the next batch without leaving them in the segment."""
+    """Append `records` to the log as one batch, then cut that batch off the segment file and return its bytes."""
     size = segment.stat().st_size
     log.add(*records)
     data = segment.read_bytes()[size:]

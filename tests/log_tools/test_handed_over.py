@@ -254,7 +254,7 @@ def test_a_log_without_its_first_records_can_be_read_only_with_the_salvage_flag(
 
 
 def test_records_that_a_snapshot_covers_are_not_applied_again(log, run):
-    """After retention, a segment overlaps the snapshot. The deletion at offset 7 must not be applied twice."""
+    """The segment overlaps the snapshot, as it may after retention. Both include a deletion at offset 7."""
     (log / SEGMENT).unlink()
     (log / segment_name(7)).write_bytes(b"".join(encoded()[5:]))
     assert "no findings" in run("verify", log)[1]

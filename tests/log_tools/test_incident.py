@@ -15,7 +15,7 @@ LOG = INCIDENT / "follower"
 
 
 def during(found):
-    """Return the name of the incident's action, such as `kill 14`, that was running at the timestamp of `found`."""
+    """Return the step of the recorded incident, such as `kill 14`, that was running at `found["timestamp_ms"]`."""
     return next(name for name, (begin, end) in STORY["actions"].items() if begin <= found["timestamp_ms"] <= end)
 
 

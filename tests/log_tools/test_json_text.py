@@ -1,4 +1,4 @@
-"""JSON as Jackson prints it."""
+"""Tests that `json_text` writes valid JSON, and escapes strings as Java's Jackson library does."""
 
 from __future__ import annotations
 

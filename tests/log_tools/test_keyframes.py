@@ -1,4 +1,4 @@
-"""`History` can rebuild the image at any step of a log, in any order."""
+"""Tests that `History` can rebuild the metadata image after any change in a log, with random access."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.log_tools.samples import CONTROLLER_DATA, DATA, recorded
 
 
 def whole(found: History, log: StoredLog) -> Iterator[Step]:
-    """Return an iterator over the steps up to the log's current end."""
+    """Return an iterator that reads `log` into the history `found` step by step, and stops at the log's current end."""
     return itertools.takewhile(lambda step: step is not None, found.read(log))  # type: ignore[arg-type]
 
 

@@ -88,7 +88,7 @@ def test_a_broker_agrees_with_the_image_after_each_step(lab: Lab) -> None:
 
 
 def _start(lab: Lab, r: Replay, broker_id: int) -> int:
-    """Start a broker with the replay's properties, and return its port."""
+    """Start a Kafka broker that uses the log replay `r` as its controller, and return the broker's port."""
     properties = r.broker_properties(broker_id)
     shutil.copytree(properties.pop("log.dirs"), lab.folder / f"broker-{broker_id}/data")
     extra = properties | {"advertised.listeners": properties["listeners"]}

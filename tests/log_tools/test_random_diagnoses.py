@@ -105,9 +105,10 @@ def named(findings, *kinds):
 
 
 def check_traces(faults, records, diagnoses):
-    """Assert that the diagnosis names the broker of each fencing, failed directory and paused follower's ISR shrink.
+    """Assert that `log diagnose` names the right broker for each fault that shows in the metadata log.
 
-    A broker that was killed, frozen or cut off must not be diagnosed as having had a controlled shutdown.
+    This covers fenced brokers, failed directories, and paused followers that leave an ISR. A broker that was killed,
+    frozen or cut off must not be diagnosed as having had a controlled shutdown.
     """
     for record in records:
         change, findings = record.message, diagnoses[record.offset]
@@ -139,7 +140,10 @@ def check_traces(faults, records, diagnoses):
 
 
 def check_outages(writes, records, diagnoses):
-    """Assert that no broker acknowledged a write during a reported outage that it already knew about."""
+    """Assert that no write was acknowledged while `log diagnose` reports an outage of its topic.
+
+    A write is exempt if its broker had not yet applied the metadata record that began the outage.
+    """
     for write in writes:
         then = [each for each in records if each.timestamp_ms <= write.ended_ms + 1]
         for finding in diagnoses[then[-1].offset] if then else ():

@@ -125,7 +125,10 @@ def formatted_again(directory, cluster_id, above_epoch):
 
 
 def lose_the_majority(run, tmp_path):
-    """Run random actions, then kill the cluster. Return the surviving directories and controller id."""
+    """Run random actions under load, then kill all nodes and keep the data of only one controller.
+
+    Return the data directories to recover from, including the brokers', and that controller's node id.
+    """
     c, draw = run.c, run.draw
     cluster_id, steps = c.cluster_id, draw.randrange(3, 7)
     survivor = next(each for each in c.controllers.values() if each is not c.leader)

@@ -32,7 +32,10 @@ from tests.support.command import PYKRAFT
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 NODE_IDS = {"behind": 3000, "leader": 3001, "successor": 11}
-"""The node id for each copy of the log. The most advanced copy gets a broker's id."""
+"""Maps the directory of each copy of the metadata log to a node id.
+
+The most advanced copy, `successor`, is given a broker's id.
+"""
 
 
 @pytest.fixture(autouse=True)

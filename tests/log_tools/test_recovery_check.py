@@ -17,7 +17,10 @@ from tests.support.profile import seeds
 
 BROKERS = 1, 2, 3
 END = 12
-"""The highest offset, and also the time at which the disks are inspected. A message's timestamp equals its offset."""
+"""The highest end offset of a generated replica.
+
+It also serves as the current time, since each message's timestamp equals its offset.
+"""
 
 
 def random_replica(draw, broker, suffix):

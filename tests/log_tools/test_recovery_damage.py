@@ -1,6 +1,7 @@
-"""`log recover` elects the newest replica if a crash explains its offset gap, but not if the gap is damage.
+"""Tests which leader `log recover` elects if the replica with the newest message has an offset gap.
 
-Broker 2 has all 30 acknowledged messages. Broker 1 has one more, and the gap.
+That replica is elected if a crash explains the gap, but not if the gap is due to damage. In these tests it is on broker
+1 and ends at offset 31, while broker 2 has exactly the 30 acknowledged messages.
 """
 
 import json

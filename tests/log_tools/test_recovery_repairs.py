@@ -224,7 +224,7 @@ def test_the_log_start_offset_of_a_discarded_replica_is_still_reported_as_a_dele
 
 
 def test_a_future_replica_is_ranked_by_the_leader_epoch_of_the_torn_replica_it_replaces(log, tmp_path, capsys):
-    """Broker 1 was leader in epoch 2, so broker 2 would have had to truncate its messages of epoch 1."""
+    """Broker 1 must win despite its shorter log: it led epoch 2, which supersedes broker 2's messages of epoch 1."""
     write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(3, 0), [(0, 0), (2, 5)])
     future_replica(tmp_path, 5)
     stale = messages(2, 0) + messages(6, 1)[2:]
@@ -241,7 +241,7 @@ def test_a_future_replica_that_missed_a_truncation_loses_to_an_up_to_date_replic
 
 
 def test_an_empty_future_replica_is_discarded_if_the_current_replica_is_not_among_the_inputs(log, tmp_path, capsys):
-    """Kafka would load the empty future replica, because the metadata log assigns the partition to its directory."""
+    """If the future replica were kept, Kafka would load it, since the partition is assigned to its log directory."""
     future = future_replica(tmp_path, 0)
     write_meta_properties(future.parent, MetaProperties(CLUSTER_ID, 1, DIRECTORIES[0]))
     found, _, _ = recovered(capsys, "c", "b1-second")
@@ -256,7 +256,7 @@ def test_a_future_replica_of_a_deleted_topic_is_listed_as_surplus_and_not_promot
 
 
 def test_the_recovered_log_assigns_a_replica_to_the_directory_where_it_was_found(log, tmp_path, capsys):
-    """Otherwise Kafka could load an unchecked future replica from the previously assigned directory."""
+    """If the old directory assignment were kept, Kafka could load an unchecked future replica from that directory."""
     write_meta_properties(replica(tmp_path, 1, 0, 5).parent, MetaProperties(CLUSTER_ID, 1, b"3" * 16))
     replica(tmp_path, 2, 0, 5)
     state = recovered(capsys, "c", "b1", "b2")[2]
@@ -348,7 +348,7 @@ def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, t
 @pytest.mark.parametrize("new_epoch", [1, 2])
 @pytest.mark.parametrize(("idle", "has_snapshot"), [(0, False), (30, False), (30, True)])
 def test_recovery_refuses_a_reformatted_metadata_directory(new_epoch, idle, has_snapshot, log, tmp_path, capsys):
-    """Covers a reformatted log that ends before the old log's snapshot, ends after it, or is only a later snapshot."""
+    """The reformatted log ends before or after the old log's snapshot, or consists of just a later snapshot."""
     log.idle(5)
     log.compact()
     empty = new_log(tmp_path / "empty", brokers=())

@@ -151,7 +151,10 @@ class Story:
         self.copies[node] = range(start, end)
 
     def save_replica(self, data, key, replica, may_tear, suffix=""):
-        """Write a replica and return its recovery point."""
+        """Write a model replica into the data directory `data` as segment files, and return its recovery point.
+
+        With `may_tear`, a batch at or after the recovery point is sometimes written incompletely.
+        """
         draw, size = self.draw, len(replica.messages)
         starts = {epoch: offset for offset, (epoch, _) in reversed([*enumerate(replica.messages)])}
         epochs = sorted((starts | dict([replica.led] if replica.led else [])).items())
@@ -485,9 +488,10 @@ class RetentionStory(Story):
 
 
 class RemovalStory(RetentionStory):
-    """A recovery scenario in which only Kafka removes messages, up to a different offset on each broker.
+    """A recovery scenario in which retention, compaction, DeleteRecords or tiered storage has removed messages.
 
-    The topic configs that caused the removal may have changed before the recovery.
+    The removal ends at a different offset on each broker. The topic configs that caused it may have changed before the
+    recovery.
     """
 
     KEEPS_ALL = (("retention.ms", "-1"), ("cleanup.policy", "delete"))
@@ -542,7 +546,11 @@ class RemovalStory(RetentionStory):
         return found
 
     def shown(self, key, image):
-        """Return the messages that must survive the recovery, omitting those whose removal a setting explains."""
+        """Return the messages of the partition `key` that must survive the recovery.
+
+        Messages that a broker has compacted away are exempt. So are all other removed messages, unless the topic is
+        configured to keep everything.
+        """
         keeps_all = self.configs[self.c.image.topics_by_id[key[0]].name][-2:] == self.KEEPS_ALL
         return Story.shown(self, key, image) - (self.superseded if keeps_all else self.removed)
 
@@ -686,7 +694,10 @@ def test_a_damaged_replica_loses_leadership_and_a_merely_crashed_one_does_not(tm
 
 
 def spoil(draw, placement):
-    """Corrupt one random decision about which replicas a recovery keeps, backs up or treats as complete."""
+    """Inject a random mistake into a partition's recovery plan, `placement`, and return the plan.
+
+    One replica is marked as complete, left out of the backup, or kept on its broker.
+    """
     copy = draw.choice([*placement.beyond_leader])
     match draw.randrange(3):
         case 0:

@@ -199,7 +199,10 @@ def test_a_surveys_retention_setting_applies_despite_different_segment_boundarie
 
 TRIMMED = {10: [0] * 10, 20: [0] * 5}
 FIRST_SEGMENT_EXPIRED = 168 + 9.5
-"""An age in hours for offset 0 such that only offsets 0 to 9 are past Kafka's default retention."""
+"""The age of a replica's first message, in hours, at which just its first segment (offsets 0 to 9) has expired.
+
+Messages are one hour apart, and Kafka's default retention is 168 hours.
+"""
 OWN = "node.id=2\nlog.dirs=b2\n"
 WEEK = "log.retention.hours=168\n"
 
@@ -576,7 +579,10 @@ def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, 
 
 
 def test_recovery_refuses_identical_replicas_in_two_log_directories_of_one_broker(log):
-    """If two equal replicas counted as one, only one would be moved, and the other would rejoin incomplete."""
+    """If recovery treated both copies as one, it would move only one away, and the broker would load the other.
+
+    That copy would then rejoin the partition with records missing.
+    """
     log.add(register(2, epoch=20, log_dirs=[b"%16d" % 2, b"s" * 16]))
     replica(1, WHOLE)
     replica(2, TAIL)

@@ -117,7 +117,7 @@ def test_brokers_agree_with_the_log_after_each_step_and_contact_no_recorded_addr
 @pytest.mark.nightly
 @pytest.mark.parametrize("shape", SHAPES)
 def test_brokers_started_midway_through_a_replay_agree_with_the_log(shape, tmp_path):
-    """A recorded broker and an observer both join after the topics exist.
+    """Starts two brokers after the topics exist: one with a broker id from the log, and one with a new id.
 
     The first is started with `broker_properties`, and the second with `kafka_cluster`.
     """
