@@ -37,7 +37,7 @@ def failure(read, *arguments, kind=CorruptBatchError):
 
 
 def framed(body, count=1, attributes=0):
-    """Return a batch at offset 8 with a correct header around any bytes."""
+    """Return a record batch at offset 8 that has a valid header and the raw bytes `body` as its records."""
     data = bytearray(batch_of(body, count, 0, attributes=attributes, base_offset=8))
     struct.pack_into(">i", data, 12, 1)
     return bytes(data)

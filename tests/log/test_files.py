@@ -105,7 +105,7 @@ def test_a_file_is_replaced_whole_or_not_at_all(tmp_path: Path, monkeypatch: pyt
 
 
 def test_only_the_owner_can_read_a_data_directory(tmp_path: Path) -> None:
-    """SCRAM credentials and the secrets of delegation tokens are in the log and its snapshots."""
+    """The files must be private, because the log and its snapshots hold SCRAM credentials and delegation tokens."""
     with MetadataLog.open(tmp_path) as log:
         log.append([batch(0)])
         write_checkpoint(log.directory, 1, 1)

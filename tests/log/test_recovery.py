@@ -85,7 +85,7 @@ def test_a_torn_first_batch_is_truncated_to_an_empty_log(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("at", range(len(LAST)))
 def test_a_flipped_bit_in_the_last_batch_is_damage(tmp_path: Path, at: int) -> None:
-    """The batch was acknowledged: a crash does not leave a whole batch with a wrong CRC."""
+    """A crash cannot leave a complete batch with a wrong CRC, so this is acknowledged data and not a torn tail."""
     if 12 <= at < 16:
         return  # The leader epoch, which the CRC does not cover: leader-epoch-checkpoint has it.
     content = bytearray(KEPT + LAST)
