@@ -63,7 +63,11 @@ class Wire:
     def send(
         self, value, error=None, *, stores=None, at=None, to=0, sequence=None, epoch=0, age_s=0, acks=-1, client="p"
     ):
-        """Record a Produce request with a new timestamp. With `at`, acknowledge it as a retry of that offset."""
+        """Record a Produce request for `value` to partition `to`, with a new timestamp, and any response to it.
+
+        With `at`, the response reports that offset, as for a deduplicated retry. By default, the record is stored only
+        if neither `error` nor `at` is given.
+        """
         request, log = produce_request_of([b""], partition=to, acks=acks), self.leaders[to]
         batch = encode_batch([(None, str(value).encode())], int((self.now_s - age_s) * 1000))
         if sequence is not None:

@@ -1,6 +1,6 @@
-"""Runs the Kafka Streams application in `streams/` through a schedule, and reads back what it has counted.
+"""Runs the Kafka Streams application in `streams/` under a fault schedule, and reads the counts that it writes.
 
-`python -m tests.chaos.counting 3.9.1 1 2 3` does so with a release of Streams and of the cluster, for several seeds.
+`python -m tests.chaos.counting 3.9.1 1 2 3` runs seeds 1, 2 and 3, with release 3.9.1 of Streams and the cluster.
 """
 
 import os

@@ -1,6 +1,7 @@
-"""Public bugs of Kafka clients show with the affected release, and not with the fixed one. No response is edited.
+"""Chaos runs detect known Kafka client bugs in the affected client release, and not in the fixed release.
 
-The releases are installed from their registries into a temporary directory.
+No broker response is edited to provoke a bug. The clients are installed from their package registries into a temporary
+directory.
 """
 
 import shutil
@@ -25,7 +26,7 @@ def releases(affected, fixed, *found):
 
 
 def installed(directory, *requirements):
-    """Install `requirements` with pip below `directory`, and return the path to use as PYTHONPATH."""
+    """Install `requirements` with pip into a subdirectory of `directory`, and return it for use as PYTHONPATH."""
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary", ":all:"]
     subprocess.run([*command, "--target", directory / "client", *requirements], check=True)
     return str(directory / "client")

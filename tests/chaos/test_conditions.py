@@ -1,4 +1,7 @@
-"""Clients notice each lasting broker fault, such as a freeze. A fault that affects no traffic is not counted."""
+"""Tests that clients notice each broker fault that lasts for a while, such as a freeze.
+
+A chaos run whose only fault affects no traffic has no verdict.
+"""
 
 import pytest
 

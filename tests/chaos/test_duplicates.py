@@ -1,4 +1,7 @@
-"""A finding about an idempotent producer's duplicates gives the epochs, and blames client, application or broker."""
+"""Tests how a chaos run reports duplicates from an idempotent producer.
+
+The finding gives the producer epochs, and blames the client library, the application or the broker.
+"""
 
 import re
 

@@ -43,7 +43,7 @@ def test_exactly_once_streams_and_spring_applications_survive_three_restarts_wit
 
 
 def connect_worker(directory, servers, port):
-    """Return a distributed worker that has Kafka's connectors for files."""
+    """Return the process of a distributed Kafka Connect worker with the file connectors and exactly-once support."""
     version, converter = jars.DEFAULT_VERSION, "org.apache.kafka.connect.storage.StringConverter"
     files = ensure_more(version, "connect-file", [("org.apache.kafka", "connect-file", version)])
     settings = {

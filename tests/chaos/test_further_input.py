@@ -1,4 +1,7 @@
-"""Extra input after the faults tells a stalled service from one that only lags. The tests use a fake clock."""
+"""Tests how a chaos run sends extra input after its faults to distinguish a stalled service from a lagging one.
+
+The tests use a fake clock.
+"""
 
 from dataclasses import replace
 from functools import partial
@@ -98,7 +101,7 @@ class Run(Wire):
         return lambda number: self.flush(commits=commits) if number in numbers else None
 
     def fault_at(self, number, name="move_leader"):
-        """Return a fault that lasts for two seconds around the arrival of an order."""
+        """Return a two-second fault that is active when the input record `number` arrives."""
         began_ms = int(self.now_s + number) * 1000
         return Cause(1, name, {}, (), name, began_ms, began_ms + 2000, None, None)
 
@@ -190,7 +193,7 @@ def test_the_stall_check_is_inconclusive_if_the_service_also_paused_without_a_fa
     ],
 )
 def test_a_service_that_flushes_only_at_sigterm_is_not_reported_as_stalled(run, signal, flushes_at, commits, expected):
-    """The service writes to a database, which Kafka requests do not show, and commits only at shutdown, if at all."""
+    """The service's output goes to a database instead of Kafka. It commits offsets only at shutdown, if at all."""
 
     def store_all():
         run.output.tally.copies.update(set(range(run.end)) - set(run.output.tally.copies))

@@ -64,7 +64,10 @@ class History:
         return [each for each in self.stored if offset < read_header(each).next_offset <= end_offset]
 
     def send(self, letters, error=None, *, stores=None, acks=-1, peer="a", at=None, idempotent=False, abandoned=False):
-        """Record a produce attempt. Without `error` it is acknowledged; with `at`, as a retry of that offset."""
+        """Record a produce attempt with one record per letter, which succeeds unless `error` is given.
+
+        With `at`, the response reports that offset, as for a deduplicated retry.
+        """
         batch = encode_batch([(None, each.encode()) for each in letters], ord(letters[0]))
         offset = self.end_offset if at is None else at
         self.now_s += 1

@@ -147,7 +147,10 @@ def test_invalid_options_are_refused(c, options, message):
 
 
 def report_of(c, application, schedule=CALM, **options):
-    """Run `application` under `c.chaos` and return the report. Assert that ChaosError is raised unless it passes."""
+    """Call `application` during a chaos run on the cluster `c`, and return the report.
+
+    Assert that the run raises ChaosError if and only if the report has findings or no verdict.
+    """
     try:
         with c.chaos(schedule=schedule, catch_up_s=0, **options) as run:
             application()

@@ -1,4 +1,4 @@
-"""The timing of an application's restart while a schedule's fault rules are active."""
+"""Tests when a chaos run kills the application relative to its writes and commits, also under other fault rules."""
 
 import signal
 import threading

@@ -31,7 +31,7 @@ RESTART = f.RestartApplication()
 
 
 class CaughtUp:
-    """A stub of the catch-up phase that reports no stalled client."""
+    """A stub for the wait at the end of a chaos run. It reports that all clients have caught up."""
 
     def conclude(self):
         return Conclusion(has_caught_up=True, evidence=[])

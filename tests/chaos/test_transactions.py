@@ -1,4 +1,4 @@
-"""The faults and the verdict for transactional applications, which here are a few calls of confluent-kafka."""
+"""Tests chaos faults and verdicts for transactions, with confluent-kafka calls standing in for the application."""
 
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event

@@ -42,7 +42,7 @@ def produce(address, *values, **options):
 
 
 def fetch(address, offset=0, topic="t", partition=0, client_id="test", **options):
-    """Return the values from an offset on, or the name of the error."""
+    """Send one Fetch from `offset`, and return the record values, or the error's name if the partition has an error."""
     wanted = fetch_request.FetchPartition(partition, fetch_offset=offset, partition_max_bytes=1 << 20)
     request = fetch_request.FetchRequestData(topics=[fetch_request.FetchTopic(topic, partitions=[wanted])], **options)
     result = send(address, request, 12, client_id).responses[0].partitions[0]
@@ -63,7 +63,7 @@ def directories(address):
 
 
 def coordinator(address, group="g"):
-    """Return the coordinator's id. On a busy machine, the first request may end before the offsets topic exists."""
+    """Return the broker id of the group's coordinator, retrying while `__consumer_offsets` is still being created."""
     request = FindCoordinatorRequestData(key=group)
     return poll(lambda: send(address, request, 3).node_id, TIMEOUT_S, until=lambda each: each >= 0)
 

@@ -62,7 +62,10 @@ def batches():
 
 
 def through_a_queue(polls):
-    """Yield polled records through a queue. A revocation drops the queued records, which still count as done."""
+    """Buffer the polled records in a queue, and yield them with a delay.
+
+    This simulates a bug: when partitions are revoked, the queued records are marked as dropped but still count as done.
+    """
     queue = []
     revocations = 0
     for records in polls:

@@ -73,7 +73,10 @@ Each is (kind of service, bug, unusual but correct behaviour).
 """
 OUTPUT_TOPICS = {"producer": None, "consumer": None, "filter": None, "dead-letter": ["invoices", "rejected"]}
 UNDECIDABLE = ("commits no offsets", "rarer than --catch-up", "behind a filter")
-"""The accepted reasons for an inconclusive stall check, which lets the chaos run of a hung service exit with 0."""
+"""Phrases with which a chaos report may explain why it could not check for stalls.
+
+A hung service may pass its chaos run only if the report gives one of these reasons.
+"""
 PAUSE_S = 60
 LONG_PAUSES = {
     "seed": None,
@@ -163,7 +166,7 @@ class Outcome(NamedTuple):
 
     @property
     def excuses_a_hang(self):
-        """Whether a hung service would pass because the stall check was skipped for a reason not in UNDECIDABLE."""
+        """Whether the service hung but passed the chaos run, without one of the accepted reasons in UNDECIDABLE."""
         if "stalled" not in self.harm or self.report.figures.inputs is None or self.found or self.report.no_verdict:
             return False
         [reason] = (check.reason or "" for check in self.report.checks if check.kind == "stalled")
@@ -243,7 +246,10 @@ def needed_remedies(case, directory):
 
 
 def harm_of(case, options, directory, orders, invoices, rejected):
-    """Return the kinds of finding that the application's own log, its database and the topics prove."""
+    """Return the kinds of problem, such as `lost` or `duplicated`, that really occurred in a chaos run.
+
+    The evidence is the application's own log, its database and the contents of the topics.
+    """
     account = defaultdict(Counter)
     is_dead = {}
     for event, value in events_in(directory):
@@ -267,9 +273,9 @@ def harm_of(case, options, directory, orders, invoices, rejected):
 
 
 def is_stuck_at_a_former_leader(directory, last_orders):
-    """Return whether aiokafka has logged that it found no offset for a partition whose last order never arrived.
+    """Return whether aiokafka got a not-leader error from ListOffsets for a partition that it did not read to the end.
 
-    In a partition without a commit, it repeats ListOffsets at a former leader until its metadata is five minutes old.
+    If a partition has no committed offset, aiokafka retries the former leader until its metadata is five minutes old.
     """
     errors = (directory / "errors.log").read_text()
     failing = re.findall(r"Failed fetch offsets .* NotLeaderForPartitionError: .*'orders', partition=(\d+)", errors)
@@ -303,14 +309,21 @@ def command_of(case, words):
 
 
 def abort_open_transactions(c, case):
-    """Abort each instance's open transaction, as its next start would, so that all committed invoices are readable."""
+    """Abort any transaction that an application instance has left open, so that all committed output is readable.
+
+    This initializes a producer with the instance's transactional id, as a restart would.
+    """
     for instance in range(1, case.instances + 1):
         settings = {"transactional.id": f"billing-{instance}", "log_level": 0}
         Producer(c.client_settings("librdkafka") | settings).init_transactions(120)
 
 
 def run(case, directory, words, settings=(), **changes):
-    """Take the case's application through a chaos run, with cluster `settings` and `changes` to the chaos options."""
+    """Run the test application that `case` describes under chaos faults, on a new cluster.
+
+    `words` are the arguments that select its client library. `settings` configure the cluster, and `changes` override
+    chaos options.
+    """
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
     options = ChaosOptions(
         **{

@@ -1,8 +1,9 @@
-"""Client libraries behind one interface. Apart from flaws and a short session, they keep their defaults.
+"""Wraps several Kafka client libraries in one interface for the test application.
 
-`producer` replaces the producer with a safe or a flawed one. `send` writes to `invoices`, and `poll` returns the
-partition, offset and value of some `orders`. `send` and `commit` return whether they have succeeded.
-The Python libraries also have the consumer's flaws, and count their `revocations`.
+The clients keep their default settings, except for deliberate flaws and a short session timeout. `producer` creates a
+new producer, either safe or flawed. `send` writes to the topic `invoices`, and `poll` returns (partition, offset,
+value) tuples from `orders`. `send` and `commit` return whether they succeeded. The Python wrappers also implement
+consumer flaws, and count partition `revocations`.
 """
 
 import os

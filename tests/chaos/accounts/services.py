@@ -35,13 +35,19 @@ CRASHED = Path("crashed")
 BATCH = 40
 PAUSE_S = float(os.environ.get("PAUSE_S", 0))
 HEALING = Path("healing")
-"""The test creates this file shortly before the input ends."""
+"""A marker file that makes a `hangs-late` service hang. The test creates it shortly before the input ends."""
 HANG_S = 30
-"""A transaction this long ends the process, as a liveness probe would: librdkafka may hang there (its bug 5511)."""
+"""The seconds after which an unfinished transaction kills the process, as a liveness probe would.
+
+librdkafka can hang in a transaction (librdkafka bug 5511).
+"""
 
 
 def polls(*topics):
-    """Yield batches of orders. After an assignment, first read the changelog to its end and pause it."""
+    """Subscribe to `topics`, and yield batches of records from the topic `orders`.
+
+    After a rebalance, any assigned `changelog` partitions are first read to their end and then paused.
+    """
     orders, restoring = [], set()
 
     def on_assign(_, partitions):
@@ -175,9 +181,9 @@ def flushing():
 
 
 def in_transactions():
-    """Bill orders in transactions, and exit on any error.
+    """Write an invoice for each order and commit its offset in the same transaction. Exit on any error.
 
-    Instance 1 crashes once, while others commit behind its open transaction.
+    Instance 1 crashes once with a transaction open, while other instances keep committing to the same partition.
     """
     producer.init_transactions()
     shared_polls = 0
