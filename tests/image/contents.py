@@ -11,7 +11,7 @@ INDEXES = ("leader_counts", "isr_counts", "leaderless", "not_preferred", "reassi
 
 
 def contents(image: MetadataImage) -> dict[str, Any]:
-    """Return the image's contents for comparison, without its offset and without counts of zero."""
+    """Return a metadata image as a dict for comparison, without its offset or index entries whose count is zero."""
     return {
         "features": dict(image.features),
         "zk_migration_state": image.zk_migration_state,

@@ -142,7 +142,7 @@ def changes() -> st.SearchStrategy[PartitionChangeRecord]:
 @settings(max_examples=300)
 @given(st.lists(changes(), max_size=8))
 def test_bulk_replay_equals_plain_replay_for_partition_changes(records: list[PartitionChangeRecord]) -> None:
-    """The examples include repeated changes of one partition, and changes that do not apply."""
+    """The generated records include repeated changes of one partition, and invalid changes that replay rejects."""
     other = msgspec.structs.replace(PLAIN, topic_id=bytes(15) + b"u", partition_id=0)
     before = [
         TopicRecord(name="u", topic_id=other.topic_id),

@@ -1,4 +1,4 @@
-"""Deltas are split into parts that merge into the same delta."""
+"""Tests splitting a `MetadataDelta` into smaller parts, and merging deltas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A value that a test has read from the image stays as it is when the image changes."""
+"""Tests `detached`, which copies a value from the metadata image so that later changes do not affect it."""
 
 from dataclasses import make_dataclass
 from operator import attrgetter, itemgetter

@@ -1,6 +1,6 @@
-"""Every record of the metadata log has its place in the image, in a snapshot, in the JSON and in an anonymised copy.
+"""Every metadata record type is supported by the image, snapshots, the image's JSON form and anonymisation.
 
-A record that is added without one of the steps in docs/internals/adding-a-record.md fails here.
+These tests fail if a record type is added without all the steps in docs/internals/adding-a-record.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The records of a snapshot reproduce the image, even if it changes while they are taken."""
+"""Replaying a snapshot reproduces the metadata image, even if the image changed while the snapshot was taken."""
 
 from __future__ import annotations
 
@@ -143,7 +143,10 @@ def anything() -> st.SearchStrategy[Any]:
 
 
 def topic_changes() -> st.SearchStrategy[Any]:
-    """Return a strategy for changes of the two initial topics, since `anything` yields too few valid ones."""
+    """Return a Hypothesis strategy for records that change, extend or delete topic 0 or 1.
+
+    The general strategy `anything()` yields too few valid records of this kind.
+    """
     return st.integers(0, 1).flatmap(
         lambda topic: st.sampled_from(
             [
