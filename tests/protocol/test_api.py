@@ -1,4 +1,4 @@
-"""The registry, header versions, uuids and record frames."""
+"""Tests the lookup of APIs and message classes, header versions, UUID text, and the framing of metadata records."""
 
 from __future__ import annotations
 

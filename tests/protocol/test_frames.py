@@ -138,7 +138,7 @@ def test_trailing_bytes_are_ignored_and_counted() -> None:
 
 
 def test_an_ambiguous_size_prefix_is_resolved_so_that_no_bytes_trail() -> None:
-    """The correlation id of this response equals the number of bytes after it."""
+    """This response's correlation id looks like a size prefix, because it equals the number of bytes after it."""
     body = ApiVersionsResponseData(api_keys=[ApiVersion(0, 0, 0)] * 2)
     raw = frame.encode_response(18, 0, 18, body)
     assert frame.decode_frame(raw[4:], response_to=RequestHeaderData(18, 0)).trailing_bytes

@@ -97,7 +97,7 @@ def alike(cls: type[AnyStruct], version: int, rng: random.Random, lengths: dict[
 
 
 def drawn(cls: type[AnyStruct], version: int, rng: random.Random, flexible: bool) -> list[AnyStruct]:
-    """Return at least 50 structs in equal-shaped runs of varying length, with random structs in between."""
+    """Return at least 50 random structs, mostly in consecutive groups whose members have equal field lengths."""
     found: list[AnyStruct] = []
     shapes: list[dict[str, Any]] = [{}, {}]
     while len(found) < 50:

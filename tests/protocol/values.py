@@ -33,7 +33,7 @@ def every_class() -> list[type[Message]]:
 
 
 def every_version() -> Iterator[tuple[type[Message], int]]:
-    """Every message and record with each of its versions."""
+    """Yield (class, version) for every version of every protocol message and metadata record."""
     for cls in every_class():
         for version in range(cls.MIN_VERSION, cls.MAX_VERSION + 1):
             yield cls, version
