@@ -1,4 +1,4 @@
-"""Controllers register themselves and each other."""
+"""Tests how the active controller handles ControllerRegistration requests and writes its own registration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Broker sessions and the table of broker states."""
+"""Tests broker sessions, and the broker state transitions caused by heartbeats and session expiry."""
 
 from __future__ import annotations
 

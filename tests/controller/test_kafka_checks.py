@@ -1,6 +1,6 @@
-"""A configuration that Kafka would reject gets a warning that names the setting.
+"""A controller configuration that Kafka would reject gets a warning that names the setting.
 
-`tests/with_kafka/oracle` compares with Kafka.
+The tests in `tests/with_kafka/oracle` compare these checks with Kafka's own.
 """
 
 import pytest

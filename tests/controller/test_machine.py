@@ -245,7 +245,9 @@ class Machine(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from("ab"), replicas=st.permutations([1, 2, 3]))
     def reassign_among_first_brokers(self, name: str, replicas: list[int]) -> None:
-        """Request a reassignment among brokers 1 to 3, since most of the random ones from `reassign` are invalid."""
+        """Reassign partition 0 to two of brokers 1 to 3. The fully random `reassign` rule rarely makes a valid
+        request.
+        """
         self.reassign(name, 0, replicas[1:])
 
     @rule(name=TOPICS, broker_id=BROKERS, directory=st.integers(0, 2))

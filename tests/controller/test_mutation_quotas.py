@@ -29,7 +29,7 @@ from tests.controller.cluster import Cluster
 NOW_MS = 1_700_000_000_000
 RATE = 5.0
 BURST = 50
-"""The tokens that `RATE` accumulates in ten windows of one second."""
+"""The capacity of the quota's token bucket: `RATE` mutations per second for ten one-second windows."""
 Entity = dict[str, str | None]
 THROTTLED = ErrorCode.THROTTLING_QUOTA_EXCEEDED
 

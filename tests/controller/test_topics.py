@@ -38,7 +38,7 @@ E = ErrorCode
 
 
 def ready(version: MetadataVersion = MetadataVersion.IBP_3_9_IV0, **config: Any) -> Cluster:
-    """Brokers 1 to 3 are up, 4 is fenced; topics `old` and `a.b` exist."""
+    """Return a cluster with unfenced brokers 1 to 3, fenced broker 4, and the topics `old` and `a.b`."""
     cluster = Cluster(version, **config)
     cluster.start(1, 2, 3)
     cluster.register(4)
