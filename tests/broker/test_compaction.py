@@ -81,7 +81,7 @@ def test_duplicate_detection_for_a_compacted_batch_survives_a_truncation():
 
 
 def compacted(log, now_ms, *batches, **configs):
-    """Append batches, compact the log, and return the first offset and the number of records of each batch."""
+    """Append `batches`, compact the log, and return (base offset, record count) for each remaining batch."""
     for each in batches:
         log.append(stamped(each, log.end_offset, 0))
     log.high_watermark = log.end_offset

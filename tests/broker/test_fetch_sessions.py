@@ -55,7 +55,7 @@ def sizes(results):
 
 @pytest.fixture
 def alone():
-    """A leader that commits each write at once."""
+    """A leader broker that is the only ISR member, so that each write commits at once."""
     return Broker(isr=[1])
 
 

@@ -1,4 +1,4 @@
-"""The fake broker forwards what the controller accepts in an Envelope."""
+"""The simulated broker forwards exactly the APIs that the controller accepts in Envelope requests."""
 
 import pytest
 

@@ -53,7 +53,7 @@ def said(frame: bytes) -> str:
 
 
 def recorded(path: Path) -> dict[tuple[str, str], str]:
-    """The first request of each (API, client id) that the real broker sent."""
+    """Read a real broker's recorded traffic, and map each (compared API, client id) to its first request as text."""
     found: dict[tuple[str, str], str] = {}
     for line in path.read_text().splitlines():
         each = json.loads(line)

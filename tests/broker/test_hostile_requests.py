@@ -105,7 +105,7 @@ def damaged(rng, data):
 
 
 def deliver(broker, data, wait_s):
-    """Send bytes, and wait a moment for the response or the end of the connection."""
+    """Send `data` to the broker on a new connection, and wait up to `wait_s` for a response or a disconnect."""
     with socket.create_connection((broker.host, broker.port), DEADLINE_S) as connection, suppress(OSError):
         connection.sendall(data)
         connection.shutdown(socket.SHUT_WR)
@@ -120,7 +120,7 @@ def offered(cluster):
 
 
 def open_to_rules(cluster):
-    """Yield the APIs and versions that a fault rule can reject.
+    """Yield the (API key, version) pairs for which a fault rule can inject an error.
 
     This leaves out the old versions that are always rejected, and the share coordinator's APIs, which get no response.
     """
@@ -187,7 +187,7 @@ def with_one_entry(kind):
 
 
 def drop_lists_until_encodable(header, request):
-    """Return the frame of a request without the lists that its version lacks."""
+    """Encode a sample request of the same type as `request`, emptying as few lists as the header's version requires."""
     lists = [name for name in request.__struct_fields__ if isinstance(getattr(request, name), list)]
     for dropped in sorted(range(1 << len(lists)), key=int.bit_count):
         candidate = with_one_entry(type(request))

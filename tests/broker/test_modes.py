@@ -1,4 +1,4 @@
-"""Both spellings of ZooKeeper mode work everywhere, and other values are rejected."""
+"""The broker mode option accepts both `zk` and `zookeeper` for ZooKeeper mode, and rejects unknown values."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Where a broker reaches another one, in which version, and when it authenticates again; without sockets."""
+"""Tests inter-broker connections without sockets: the choice of address and API version, and reauthentication."""
 
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock

@@ -20,7 +20,7 @@ SIZE = len(batch())
 
 
 def log_of(*timestamps_ms, epochs=(), segment_bytes=2 * SIZE, segment_ms=10**9):
-    """Return a committed log with one record for each timestamp, all appended at the time 500."""
+    """Return a log with one committed record for each of `timestamps_ms`. Its wall clock is fixed at 500 ms."""
     log = SimulatedLog(Storage(wall_time_ms=lambda: 500))
     log.segments.bytes_max, log.segments.span_ms = segment_bytes, segment_ms
     for offset, timestamp_ms in enumerate(timestamps_ms):

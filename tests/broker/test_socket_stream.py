@@ -1,4 +1,4 @@
-"""The brokers' stream over a socket: large frames, the end of a connection, and fairness."""
+"""Tests `LeanSocketStream`: large frames, closed connections, and yielding to other tasks between sends."""
 
 import pytest
 import trio

@@ -121,7 +121,8 @@ def test_repeated_failures_to_write_a_producer_fence_bump_the_epoch_only_once():
 def test_an_internal_topic_is_not_compacted_while_an_absent_replica_may_diverge(monkeypatch):
     """Compaction could remove the first record of a leader epoch, which is needed to detect divergence.
 
-    Broker 4 would then not learn where broker 2's epoch began, and as leader would let broker 1 keep a divergent write.
+    A replica that was offline (broker 4) would then miss the epoch's start offset. As the next leader, it would let the
+    original leader (broker 1) keep a divergent write.
     """
     monkeypatch.setattr("pykraft.broker.replication.partition.INTERNAL_SEGMENT_BYTES_MAX", 1000)
     offsets = "__consumer_offsets"
