@@ -69,7 +69,7 @@ def test_failover_is_reported_as_undecided_if_no_election_could_be_forced(contro
     assert "--restart-command" in ability["reason"]
 
 
-def test_replay_sends_the_requests_again(
+def test_conformance_replay_resends_a_cases_recorded_requests_and_reports_changed_responses(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = str(tmp_path / "report.json")
@@ -212,7 +212,9 @@ def test_a_run_that_skips_every_case_does_not_pass(controller, capsys, cases, co
 
 
 @pytest.mark.integration
-def test_a_controller_that_dies_in_the_last_case_fails_the_run_even_as_a_known_failure(tmp_path, monkeypatch, capsys):
+def test_a_controller_crash_in_the_last_case_fails_the_run_even_if_that_case_is_a_known_failure(
+    tmp_path, monkeypatch, capsys
+):
     (known := tmp_path / "known.txt").write_text("C-REG-01  # a wrong epoch\n")
     send = Controller.send
 

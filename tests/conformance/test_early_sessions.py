@@ -104,7 +104,9 @@ def test_the_result_says_if_session_expiry_could_not_be_checked(controller):
 
 
 @pytest.mark.parametrize(("omitted_by", "runs"), [(None, 1), ("set-up", 2), ("check", 2)])
-async def test_a_passed_background_scenario_is_rerun_only_if_it_skipped_a_part(controller, nursery, omitted_by, runs):
+async def test_a_scenario_that_passed_in_the_background_is_rerun_only_if_it_skipped_a_step(
+    controller, nursery, omitted_by, runs
+):
     clients = []
 
     async def scenario(client, omissions):
@@ -133,7 +135,7 @@ def test_no_background_scenario_runs_during_disruptive_cases(controller):
 
 
 @pytest.mark.parametrize("case_id", ["C-TIM-03", "C-TIM-04"])
-def test_no_background_scenario_runs_for_a_case_skipped_for_a_missing_flag(controller, case_id):
+def test_no_background_check_starts_for_a_case_whose_required_command_line_flag_is_missing(controller, case_id):
     assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id).verdict is Verdict.SKIP
 
 

@@ -96,7 +96,7 @@ async def test_bundled_known_failures_apply_only_to_kafka_and_may_pass_without_f
     assert (await run_cases(tmp_path, known_failures=nothing))[0] == 1, "a list of your own takes their place"
 
 
-def test_the_bundled_list_names_only_existing_cases() -> None:
+def test_the_bundled_known_failures_file_lists_only_existing_case_ids() -> None:
     Selection().require(controller.groups(), KnownFailures.of_file(known.KNOWN / "controller.txt").listed)
 
 
@@ -123,7 +123,9 @@ def test_a_known_failures_file_loads_with_or_without_a_version_header(tmp_path, 
         (b"C-MUP-02  # caf\xe9", UserFileError, "line 1, is not UTF-8"),
     ],
 )
-async def test_an_unreadable_file_is_refused_and_not_rewritten(tmp_path, content, error, message):
+async def test_an_unreadable_known_failures_file_raises_an_error_and_is_not_rewritten(
+    tmp_path, content, error, message
+):
     path = tmp_path / "known.txt"
     path.write_bytes(content)
     with pytest.raises(error, match=f"known.txt,? {message}"):

@@ -40,7 +40,7 @@ def run_acl_case(authorizer, **options):
         return run_case([controller], RELEASE, ACL_CASE, attempts=1, **options)
 
 
-def test_an_authorizer_that_catches_up_passes():
+def test_the_acl_case_passes_if_describe_acls_is_only_briefly_stale():
     authorizer = LaggingAuthorizer(creation_lag=2, deletion_lag=2)
     result = run_acl_case(authorizer)
     assert result.verdict is Verdict.PASS, outcome(result)
@@ -48,7 +48,7 @@ def test_an_authorizer_that_catches_up_passes():
 
 
 @pytest.mark.integration
-def test_an_authorizer_that_keeps_a_deleted_acl_fails():
+def test_the_acl_case_fails_if_describe_acls_keeps_returning_a_deleted_acl():
     result = run_acl_case(LaggingAuthorizer(deletion_lag=math.inf), timeout_s=2)
     assert result.verdict is Verdict.FAIL
     assert "no ACL" in outcome(result)

@@ -187,7 +187,7 @@ def test_each_migration_mutant_is_detected_with_the_default_timeouts(case_id, mu
     assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
 
 
-def test_a_case_does_not_pass_just_because_the_awaited_broker_was_fenced(monkeypatch):
+def test_a_controller_that_omits_a_kraft_broker_fails_the_case_even_if_that_broker_gets_fenced(monkeypatch):
     monkeypatch.setattr(renewals, "INTERVAL_S", 3600)
     zookeeper = FakeZooKeeper()
     with (
@@ -199,7 +199,7 @@ def test_a_case_does_not_pass_just_because_the_awaited_broker_was_fenced(monkeyp
     assert result.verdict is Verdict.FAIL
 
 
-def test_a_stale_offset_in_the_migration_znode_after_an_election_fails_its_case():
+def test_the_suite_detects_a_stale_offset_in_the_migration_znode_after_a_controller_election():
     ids, mutant = ["C-MIG-49", "C-MIG-52"], defect("keeps_first_offset_after_an_election")
     offset, _ = with_mutant(mutant, ids, *QUICK_WITH_SESSIONS)
     assert offset.verdict is Verdict.FAIL
@@ -292,7 +292,9 @@ def command_against(c, zookeeper, monkeypatch):
 
 
 @pytest.mark.kafka_migration(simulated=True)
-def test_the_command_refuses_a_cluster_in_dual_write_before_any_broker_registers(kafka_migration, monkeypatch, capsys):
+def test_the_suite_refuses_an_already_migrated_cluster_without_registering_any_broker(
+    kafka_migration, monkeypatch, capsys
+):
     kafka_migration.advance("dual-write")
     c = kafka_migration.controller
     brokers = c.read(lambda image: set(image.brokers))
@@ -301,7 +303,7 @@ def test_the_command_refuses_a_cluster_in_dual_write_before_any_broker_registers
     assert {each.message.broker_id for each in c.journal if each.api == "BrokerRegistration"} <= brokers
 
 
-def test_the_rerun_line_of_a_migration_case_asks_for_an_empty_zookeeper(monkeypatch, capsys):
+def test_the_rerun_hint_for_a_failed_migration_case_says_that_zookeeper_must_be_empty(monkeypatch, capsys):
     zookeeper = FakeZooKeeper()
     with patch.object(steps, "STEPS", steps.STEPS[:2]), migrating(zookeeper, RELEASE) as c:
         c.on("CreateTopics", change={"topics": {"error_code": "NONE"}}, times=None)

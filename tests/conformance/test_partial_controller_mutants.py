@@ -138,7 +138,7 @@ def test_a_case_removes_all_metadata_that_its_set_up_created(controller, case_id
 
 
 @pytest.mark.nightly
-def test_a_slow_controller_passes_a_case_that_outlasts_the_sessions_of_its_brokers():
+def test_a_slow_controller_passes_a_case_that_runs_longer_than_the_broker_session_timeout():
     with pykraft.testing.controller(release=str(RELEASE), broker_session_timeout_ms=5000) as controller:
         controller.on("AlterPartition", delay_s=0.15, times=None)
         result = run_case([controller], RELEASE, BY_ID["C-ISR-03"])

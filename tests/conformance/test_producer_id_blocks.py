@@ -24,7 +24,7 @@ def producers():
 
 
 @pytest.mark.parametrize("read_first", [VALID, LATER, EARLIER])
-def test_a_broker_may_use_the_first_producer_id_block_that_it_read(producers, read_first):
+def test_a_broker_may_use_whichever_overlapping_producer_id_block_it_read_first(producers, read_first):
     producers._add([*read_first])
     assert producers.ids == [*read_first]
 

@@ -63,13 +63,15 @@ def test_matrix_against_all_adds_one_column_for_each_kafka_release_with_results(
         ({"kafka-3.9.1": "brokers"}, "kafka-3.9.1", "rename the file"),
     ],
 )
-def test_a_comparison_that_cannot_be_made_is_refused(tmp_path, capsys, files, against, message):
+def test_matrix_against_exits_2_for_missing_kafka_results_mixed_target_kinds_or_a_name_clash(
+    tmp_path, capsys, files, against, message
+):
     paths = [report_file(tmp_path, kind, name)[0] for name, kind in files.items()]
     assert main.main(["conformance", "matrix", *paths, "--against", against]) == 2
     assert message in capsys.readouterr().err
 
 
-def test_the_differing_field_is_highlighted_for_a_stored_result_without_comparison_rows():
+def test_html_highlights_the_wrong_field_even_if_a_saved_result_has_no_table_of_differences():
     report = reference.load_reference("controllers", "kafka-3.4.1")
     (result,) = (replace(each, rows=[]) for each in report.cases if each.id == "C-SNP-06")
     assert (

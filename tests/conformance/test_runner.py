@@ -69,7 +69,7 @@ def test_an_unknown_case_id_is_an_error_with_a_suggestion(selection: Selection, 
         selection.require([GROUP])
 
 
-def test_a_selection_converts_back_to_command_line_arguments() -> None:
+def test_a_selection_of_cases_can_be_converted_back_to_command_line_arguments() -> None:
     selection = Selection(["C-MUP"], ["C-MUP-01"], LIKE_KAFKA, strict=True, allowed=[Option.HOSTILE])
     words = ["--case", "C-MUP", "--skip", "C-MUP-01", "--release", "3.9", "--strict", "--hostile"]
     assert list(selection.arguments()) == words
@@ -115,7 +115,7 @@ async def test_a_case_that_fails_during_a_leader_change_is_retried() -> None:
     assert (result.verdict, len(target.tested)) == (Verdict.PASS, 2)
 
 
-async def test_a_case_that_fails_after_outlasting_broker_sessions_is_retried(
+async def test_a_failed_case_is_retried_if_it_ran_longer_than_the_broker_session_timeout(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     group = Group[Nothing]("C-TMP", "of a test")
@@ -146,7 +146,7 @@ async def test_an_unexpected_exception_in_a_case_gives_the_verdict_error_and_not
         ([FailedError("this", "that"), KeyError()], Verdict.ERROR),
     ],
 )
-async def test_the_errors_of_concurrent_tasks_give_one_verdict(errors, verdict):
+async def test_a_case_that_raises_an_exception_group_gets_the_verdict_of_the_most_severe_error(errors, verdict):
     (result,) = await run_cases(ExceptionGroup("outer", [ExceptionGroup("inner", errors)]))
     assert result.verdict is verdict
 

@@ -122,7 +122,7 @@ def test_a_fetch_only_controller_is_reported_as_serving_the_log_and_lacking_the_
     assert all(api in summary for api in ("BrokerRegistration", "AlterPartition", "Envelope", "DescribeQuorum"))
 
 
-def test_the_summary_shows_a_log_defect_and_two_missing_apis_on_the_first_screen(capsys):
+def test_the_first_lines_of_the_report_name_a_malformed_log_and_both_missing_apis(capsys):
     with controller(without("Envelope", "AlterPartition")) as c:
         c.on("Fetch", change=without_offset_deltas, times=None)
         command = [
@@ -218,7 +218,7 @@ async def through_a_broker(c, broker):
         nursery.cancel_scope.cancel()
 
 
-def test_topics_are_created_through_the_bootstrap_server(capsys):
+def test_the_suite_creates_topics_via_the_bootstrap_server_if_the_controller_lacks_create_topics(capsys):
     def verdicts(*broker):
         trio.run(through_a_broker, c, broker)
         report = json.loads(capsys.readouterr().out)

@@ -83,7 +83,7 @@ def test_html_for_a_report_with_invalid_hex_fails_without_a_traceback(not_hex, t
     assert not (tmp_path / "pages").exists()
 
 
-def test_advice_and_the_list_of_missing_apis_do_not_depend_on_a_causes_title(monkeypatch):
+def test_rewording_the_title_for_a_missing_api_affects_neither_the_advice_nor_the_api_list(monkeypatch):
     monkeypatch.setattr("pykraft.conformance.causes._missing_title", "no {} here".format)
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["CreateTopics"])]
     [cause] = causes(results)
@@ -92,7 +92,7 @@ def test_advice_and_the_list_of_missing_apis_do_not_depend_on_a_causes_title(mon
     assert missing_apis(results) == ["CreateTopics"]
 
 
-def test_causes_with_the_same_cases_are_printed_together():
+def test_two_missing_apis_that_affect_the_same_cases_are_reported_on_one_line():
     results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["Envelope", "Vote"])]
     stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
     report = msgspec.structs.replace(stored, groups={"C-ENV": "Envelope"}, cases=results, causes=causes(results))
@@ -102,7 +102,7 @@ def test_causes_with_the_same_cases_are_printed_together():
     assert lines[-1].startswith("1 case: 1 skipped")
 
 
-def test_a_pass_with_incomplete_set_up_says_so_in_the_terminal_and_in_junit():
+def test_terminal_and_junit_reports_note_that_a_case_passed_with_an_incomplete_set_up():
     reason = "ran without further partitions"
     results = [result(CASES["C-ENV-01"], Verdict.PASS, reason=reason), result(CASES["C-ENV-02"], Verdict.PASS)]
     stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
@@ -113,7 +113,7 @@ def test_a_pass_with_incomplete_set_up_says_so_in_the_terminal_and_in_junit():
     assert re.findall("<system-out>(.*)</system-out>", junit_xml(report).decode()) == [reason]
 
 
-def test_failures_with_the_same_wrong_error_code_are_grouped_but_missing_validations_are_not():
+def test_failures_with_the_same_wrong_error_code_are_grouped_unless_that_code_is_none():
     results = [
         failed("C-ISR-06", expect, PartitionData(), error_code=42),
         failed("C-ISR-16", expect, PartitionData(), error_code=42),
@@ -161,7 +161,7 @@ def test_a_capability_is_reported_as_working_or_not_according_to_its_main_case(p
         ("shrink and expand an ISR", {"Z-STP-06": Verdict.PASS}, True),
     ],
 )
-def test_a_capability_that_was_split_after_0_2_0_is_reported_as_working_if_all_its_parts_work(name, verdicts, works):
+def test_a_combined_capability_from_pykraft_0_2_0_is_reported_as_working_if_all_its_parts_work(name, verdicts, works):
     found = abilities([result(CASES[id_], verdict) for id_, verdict in verdicts.items()])
     assert {each.name: each.works for each in found}[name] is works
 
@@ -185,7 +185,7 @@ def test_reported_capabilities_depend_only_on_must_level_cases():
     assert {CASES[id_].level for ids in ABILITIES.values() for id_ in " ".join(ids).split()} == {Level.MUST}
 
 
-def test_each_cases_rule_text_matches_its_level_and_cites_a_kafka_method_as_its_source():
+def test_each_case_words_its_rule_to_match_its_requirement_level_and_cites_a_kafka_method():
     for case in CASES.values():
         assert re.fullmatch(r"[A-Z].{40,}\.", case.rule), case.id
         word = {Level.MUST: r"\bmust\b", Level.SHOULD: r"\bshould\b", Level.KAFKA: "Kafka"}[case.level]

@@ -18,7 +18,7 @@ Ignoring sequence numbers gives four: duplicates, gaps, epochs and DescribeProdu
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", MUTANTS)
-def test_each_broker_mutant_fails_the_run_with_few_causes(tmp_path, monkeypatch, name):
+def test_the_suite_detects_each_injected_broker_defect_and_reports_only_a_few_causes(tmp_path, monkeypatch, name):
     group = APIS[MUTANTS[name].api].group  # The episodes of the other themes do not try the mutant's API.
     monkeypatch.setattr(suite, "THEMES", [each for each in suite.THEMES if group in each.groups])
     with mutated(MUTANTS[name]) as address:

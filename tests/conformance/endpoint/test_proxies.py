@@ -164,7 +164,7 @@ def test_a_fault_that_breaks_one_client_library_fails_the_run_and_the_report_nam
     assert (client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True)
 
 
-def test_no_ability_is_reported_as_working_if_no_client_can_connect(run_with, monkeypatch):
+def test_no_broker_capability_is_reported_as_working_if_no_client_can_connect(run_with, monkeypatch):
     def is_of_a_real_client(call):
         return any(client.consumer_client_id.encode() in call.frame for client in CLIENTS.values())
 
@@ -175,7 +175,9 @@ def test_no_ability_is_reported_as_working_if_no_client_can_connect(run_with, mo
     assert {(ability.works, bool(ability.works_for_some)) for ability in report.abilities} == {(False, False)}
 
 
-def test_librdkafkas_mock_is_reported_as_working_except_for_javas_client(tmp_path, monkeypatch, capsys):
+def test_librdkafkas_mock_broker_is_reported_as_storing_records_but_unusable_by_the_java_client(
+    tmp_path, monkeypatch, capsys
+):
     """The mock's response to a newer ApiVersions is malformed. Java's client gives up, and librdkafka falls back."""
     monkeypatch.setattr(search, "ROUNDS", (0,))
     mock = Producer({"test.mock.num.brokers": 1, "log_level": 0})
@@ -200,7 +202,9 @@ def test_the_report_omits_other_users_topic_names(run_with, monkeypatch, tmp_pat
     assert not any(form in written for form in ("another-team", b"another-team".hex()))
 
 
-def test_a_known_failure_id_covers_its_variants_but_hides_no_other_difference(run_with, monkeypatch, tmp_path):
+def test_a_known_failure_also_matches_more_specific_forms_of_that_failure_but_no_others(
+    run_with, monkeypatch, tmp_path
+):
     def after(call):
         if call.key == K.FETCH and not call.request.max_wait_ms:
             call.response.responses = []
@@ -227,7 +231,7 @@ def test_a_known_failure_id_covers_its_variants_but_hides_no_other_difference(ru
 
 
 @pytest.mark.parametrize("is_part_listed", [False, True])
-def test_rewrite_known_keeps_a_failure_if_its_parent_case_or_variant_is_skipped(
+def test_rewriting_known_failures_keeps_an_entry_if_a_broader_or_narrower_case_is_skipped(
     run_with, monkeypatch, tmp_path, is_part_listed
 ):
     whole = Symptom("E-REC-8C34F", Level.MUST, "ListOffsets has another value in offset")
@@ -240,7 +244,7 @@ def test_rewrite_known_keeps_a_failure_if_its_parent_case_or_variant_is_skipped(
     assert known.read_text().splitlines()[1:] == [listed.id]
 
 
-def test_a_run_that_compares_nothing_exits_2_despite_passed_connection_cases(run_with, capsys):
+def test_the_suite_exits_2_if_its_connection_cases_pass_but_no_response_can_be_compared(run_with, capsys):
     fault = writes(K.CONSUMER_GROUP_HEARTBEAT, "error_code", lambda _: E.UNSUPPORTED_VERSION)
     code, _ = run_with(fault, *SHORT, *(f"--skip=E-{group}" for group in ("TOP", "REC", "OFF", "GRP", "TXN")))
     assert (code, "nothing of E-CON could be compared" in capsys.readouterr().err) == (2, True)
@@ -263,14 +267,16 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
 
 
 @pytest.mark.parametrize("selection", [(), ("--case", "E-OFF", "--skip", "E-OFF-34D84")])
-def test_an_ability_is_reported_as_undecided_if_its_failing_case_was_not_selected(run_with, monkeypatch, selection):
+def test_a_broker_capability_is_reported_as_undecided_if_the_case_that_it_fails_is_not_selected(
+    run_with, monkeypatch, selection
+):
     monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(names_the_brokers_port(K.FIND_COORDINATOR), *SHORT, "--case", "E-GRP", *selection)
     [ability] = [ability for ability in report.abilities if ability.name == "run classic groups"]
     assert (code, ability.works) == (0, None)
 
 
-def test_the_leader_address_case_is_skipped_without_node_endpoints(run_with):
+def test_the_check_of_a_new_leaders_address_is_skipped_if_responses_have_no_node_endpoints(run_with):
     fault = Fault(after=lambda call: change(call.response, call.version, "node_endpoints", lambda _: []))
     code, report = run_with(fault, "--case", "E-NET-00001", "--case", "E-NET-00009")
     assert (code, [case.verdict for case in report.cases]) == (0, ["pass", "skip"])

@@ -25,7 +25,7 @@ needs_go = pytest.mark.skipif(not shutil.which("go"), reason="needs go")
 
 
 @pytest.mark.integration
-def test_every_run_sends_each_field_and_value_of_the_recorded_clients(tmp_path, monkeypatch):
+def test_a_short_suite_run_covers_the_request_fields_and_values_recorded_from_real_clients(tmp_path, monkeypatch):
     monkeypatch.setattr(search, "ROUNDS", (0,))
     sent = set()
     with real_clients.patient_cluster() as c:

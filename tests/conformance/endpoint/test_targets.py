@@ -33,7 +33,7 @@ def test_a_target_without_create_topics_passes(tmp_path):
     assert compared(report) & {"CreateTopics", "Produce", "Fetch"} == {"Produce", "Fetch"}
 
 
-def test_a_response_that_cannot_be_decoded_fails(tmp_path, monkeypatch):
+def test_the_suite_reports_an_undecodable_fetch_response_as_a_failure(tmp_path, monkeypatch):
     mark, encode = 123_456, response_class(K.FETCH).encode
 
     def cut(self, version):
@@ -75,7 +75,7 @@ def test_a_run_exits_2_if_a_broker_joins_the_target_cluster(capsys):
     assert "broker 2 has joined the target during the run" in capsys.readouterr().err
 
 
-def test_a_selected_case_group_denied_by_acls_exits_2_and_keeps_its_known_failures(tmp_path, capsys):
+def test_the_suite_exits_2_if_acls_block_the_selected_cases_and_keeps_their_known_failures(tmp_path, capsys):
     (known := tmp_path / "known.txt").write_text("E-GRP-12345\nE-TOP-12345\n")
     acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
     with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:

@@ -115,7 +115,7 @@ def test_each_workflow_detects_the_defect_injected_for_it(run_workflow, cause):
 
 
 @pytest.mark.integration
-def test_a_wrong_log_start_offset_does_not_hide_missing_records(run_workflow):
+def test_missing_records_in_a_fetch_response_are_reported_even_if_its_log_start_offset_is_wrong(run_workflow):
     def spoil(_request, response):
         for partition in response.responses[0].partitions:
             partition.log_start_offset, partition.records = -1, b""
@@ -125,7 +125,7 @@ def test_a_wrong_log_start_offset_does_not_hide_missing_records(run_workflow):
 
 
 @pytest.mark.integration
-def test_a_recreated_topic_that_keeps_the_old_producer_state_fails(run_workflow, monkeypatch):
+def test_the_suite_detects_a_broker_that_keeps_producer_state_after_a_topic_is_recreated(run_workflow, monkeypatch):
     append, states = produce._append, {}
 
     def remembering(context, topic, index, *rest):
@@ -162,7 +162,7 @@ OF_FIXED_CASES = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("id_", OF_FIXED_CASES)
-def test_each_fixed_case_detects_the_defect_injected_for_it(run_fixed, id_):
+def test_each_predefined_case_detects_the_broker_defect_injected_for_it(run_fixed, id_):
     mutant, verdict = OF_FIXED_CASES[id_]
     with mutated(mutant) as address:
         assert run_fixed(address, id_).verdict == verdict
