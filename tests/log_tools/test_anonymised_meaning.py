@@ -124,7 +124,7 @@ def test_pseudonyms_share_a_prefix_only_where_a_prefixed_acl_matches_the_names(t
 
 
 @pytest.mark.parametrize("table", ["again", "again/names", "copy.log", "none/names"])
-def test_the_pseudonym_file_must_be_new_and_outside_the_copy(tmp_path, table):
+def test_log_edit_requires_the_pseudonyms_file_to_be_new_and_outside_the_output_directory(tmp_path, table):
     original, _ = anonymised(tmp_path, [TopicRecord("orders", b"t" * 16)])
     words = [original, tmp_path / "again", "--anonymise", "--pseudonyms", tmp_path / table]
     assert main(["log", "edit", *map(str, words)]) == 2

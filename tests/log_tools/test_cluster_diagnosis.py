@@ -110,7 +110,7 @@ def test_a_replaced_disk_is_reported_as_data_loss_only_if_its_replica_could_be_e
     assert ("empty-leader" in diagnosed(log.path, int(is_lost))) == is_lost
 
 
-def test_kafka_caps_min_isr_at_the_number_of_replicas(diagnosed):
+def test_diagnose_reports_no_problem_if_min_isr_exceeds_the_replica_count_because_kafka_caps_it(diagnosed):
     assert diagnosed(KAFKAS / "one-replica", 0) == {}
 
 
@@ -180,7 +180,9 @@ def test_resolved_faults_are_reported_as_past_problems_with_exit_code_0(log, dia
 @pytest.mark.parametrize(
     ("leader", "epoch", "kinds"), [(-1, 5, ["no-quorum-leader"]), (7, 5, ["outdated-copy"]), (-1, 1, [])]
 )
-def test_quorum_state_reveals_a_missing_leader_or_an_outdated_copy(leader, epoch, kinds, log, diagnosed):
+def test_diagnose_detects_a_leaderless_quorum_or_an_outdated_log_from_the_quorum_state_file(
+    leader, epoch, kinds, log, diagnosed
+):
     write_quorum_state(log.path, QuorumStateData(leader_id=leader, leader_epoch=epoch))
     assert [*diagnosed(log.path, int(kinds == ["no-quorum-leader"]))] == kinds
     assert diagnosed(log.path, 0, "--until", 3) == {}
@@ -222,14 +224,18 @@ def test_a_registered_controller_that_is_not_a_voter_gets_the_advice_to_add_it(l
 @pytest.mark.parametrize(
     ("fenced", "kind", "code"), [(False, "zookeeper-mode-broker", 1), (True, "leftover-broker", 0)]
 )
-def test_a_zookeeper_mode_broker_after_finalizing_is_a_problem_unless_fenced(fenced, kind, code, log, diagnosed):
+def test_a_zookeeper_mode_broker_left_after_a_migration_is_reported_as_a_problem_unless_fenced(
+    fenced, kind, code, log, diagnosed
+):
     log.add(ZkMigrationStateRecord(1), register(3, fenced=fenced, is_migrating_zk_broker=True))
     log.add(ZkMigrationStateRecord(3))
     assert [(each["kind"], each["broker"]) for each in diagnosed(log.path, code).values()] == [(kind, 3)]
 
 
 @pytest.mark.parametrize("as_text", [False, True])
-def test_no_upgrade_is_advised_that_a_registered_controller_would_block(as_text, log, diagnosed, tmp_path):
+def test_diagnose_does_not_advise_a_metadata_version_that_a_registered_controller_cannot_support(
+    as_text, log, diagnosed, tmp_path
+):
     log.elect(100, voters=[100])
     log.add(FeatureLevelRecord("metadata.version", 20), register(1, **release(21)), controller(100), controller(5, 20))
     (tmp_path / "dump.txt").write_text(dump_text(next(log.path.rglob("*.log")), "3.9"))
@@ -286,7 +292,7 @@ RISKS = {
 
 
 @pytest.mark.parametrize("kind", RISKS)
-def test_a_risk_alone_gives_exit_code_0(kind, log, diagnosed, monkeypatch):
+def test_diagnose_exits_0_if_it_finds_only_a_risk_and_no_current_problem(kind, log, diagnosed, monkeypatch):
     monkeypatch.setitem(VERSIONS, BrokerRegistrationChangeRecord, 3)
     log.add(*RISKS[kind])
     log.add(NoOpRecord(), after_s=600)

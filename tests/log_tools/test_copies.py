@@ -16,7 +16,7 @@ def states(capsys, *logs, code):
     return [(each["state"], each["diverges_at"]) for each in objects(capsys, "compare", *logs, code=code)]
 
 
-def test_a_copy_that_lacks_only_no_ops_is_behind(tmp_path, capsys):
+def test_log_compare_reports_a_copy_as_behind_even_if_it_lacks_only_no_op_records(tmp_path, capsys):
     a, b = copies(tmp_path)
     assert states(capsys, a.path, b.path, code=0) == [("most-advanced", None)] * 2
     b.idle(5)
@@ -38,7 +38,7 @@ def test_copies_with_different_records_in_the_same_epoch_are_reported_as_diverge
     assert states(capsys, a.path, b.path, code=1) == [("most-advanced", None), ("diverged", 34)]
 
 
-def test_damage_in_the_longest_copy_is_an_error(tmp_path, capsys):
+def test_log_compare_exits_2_if_the_longest_copy_is_corrupt(tmp_path, capsys):
     a, b = copies(tmp_path)
     b.idle(30)
     [segment] = b.path.iterdir()

@@ -188,7 +188,7 @@ def test_a_checkpoint_that_is_inconsistent_with_the_edited_log_is_not_copied(tmp
     assert not StoredLog.at(tmp_path / "copy").checkpoints
 
 
-def test_voters_are_mapped_and_anonymised(tmp_path: Path) -> None:
+def test_log_edit_remaps_node_ids_and_remaps_or_anonymises_hosts_in_a_voters_record(tmp_path: Path) -> None:
     endpoint = voters_record.Endpoint(name="CONTROLLER", host="secret-host", port=9093)
     voters = VotersRecord(voters=[voters_record.Voter(voter_id=3000, endpoints=[endpoint])])
     source = tmp_path / SEGMENT
@@ -227,7 +227,7 @@ def test_state_files_get_the_new_node_id_and_keep_their_encoding(tmp_path: Path)
     assert written == {**json.loads(state), "leaderId": 8}
 
 
-def test_an_existing_target_and_unknown_record_types_are_refused(tmp_path: Path) -> None:
+def test_log_edit_rejects_an_existing_output_path_and_unknown_record_types_to_drop(tmp_path: Path) -> None:
     with pytest.raises(NotALogError, match="exists"):
         edit(StoredLog.at(CONTROLLER_LOG), tmp_path, Edits())
     for entry, meant in (

@@ -279,7 +279,7 @@ def test_the_dump_of_an_excerpt_has_no_placeholder_records(run):
         ('baseOffset|"fenced":-1', "TOPIC_RECORD"),
     ],
 )
-def test_an_excerpt_that_omits_a_metadata_change_gets_no_verdict(missing, last, run):
+def test_diagnose_exits_2_as_inconclusive_if_an_excerpt_omits_a_metadata_change(missing, last, run):
     lines = lines_of(DATA / "diagnosis/same-address")
     end = next(at for at, each in enumerate(lines) if last in each)
     code, [headline], _ = run([each for each in lines[: end + 1] if not re.search(missing, each)])

@@ -157,7 +157,7 @@ def test_image_lookups_reuse_earlier_images_and_give_the_same_results(tmp_path, 
     assert len(replays) < len(offsets) / 3
 
 
-def test_a_no_op_run_ends_at_the_hour_a_new_epoch_or_an_earlier_timestamp(tmp_path):
+def test_a_run_of_no_op_records_ends_at_a_full_hour_a_new_epoch_or_a_decreasing_timestamp(tmp_path):
     times = [*range(HOUR_MS - 5, HOUR_MS + 6), *range(HOUR_MS + 1, HOUR_MS + 5)]
     (tmp_path / SEGMENT).write_bytes(no_ops(times, 0) + no_ops([HOUR_MS + 9] * 4, 15, epoch=2))
     found = [(each.batch.header.base_offset, each.skipped) for each in open_log(tmp_path).batches(no_ops="last")]

@@ -46,7 +46,9 @@ def test_a_filtered_dump_never_reports_a_wrong_partition_count_for_a_new_topic(g
 
 
 @pytest.mark.parametrize(("recovery_state", "unclean"), [(0, []), (1, [12])])
-def test_after_a_gap_only_leader_recovery_state_marks_an_election_as_unclean(tmp_path, recovery_state, unclean):
+def test_an_election_after_omitted_records_counts_as_unclean_only_if_the_leader_is_recovering(
+    tmp_path, recovery_state, unclean
+):
     """Electing broker 2 may have been clean, because the missing record 11 may have added it to the ISR."""
     line = next(line for line in lines() if "PARTITION_CHANGE" in line)
     head, payload = line[line.index(" CreateTime") :].split("payload: ")

@@ -261,7 +261,7 @@ def test_records_that_a_snapshot_covers_are_not_applied_again(log, run):
     assert run("bisect", log, "--", "grep", "-qv", '"leader": -1')[0] == "11\n"
 
 
-def test_vendor_record_types_need_skip_unknown(log, tmp_path, run):
+def test_a_log_with_vendor_specific_record_types_can_be_read_only_with_the_skip_unknown_flag(log, tmp_path, run):
     image = open_log(log).image(8)
     (log / SEGMENT).write_bytes(b"".join(encoded([*BATCHES, [VENDOR, RemoveTopicRecord(A), VENDOR]])))
     assert "offset 13" in (err := run("image", log, code=2)[1])

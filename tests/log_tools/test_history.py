@@ -58,7 +58,7 @@ def test_a_topic_creation_is_listed_as_one_change_even_if_it_includes_a_clear_el
     ]
 
 
-def test_a_topics_history_includes_its_clear_elr_record_from_a_batch_that_creates_another_topic(tmp_path):
+def test_a_topics_history_shows_its_clear_elr_record_even_if_the_batch_creates_another_topic(tmp_path):
     log = Log(tmp_path)
     log.add(*topic("a", [1, 2]))
     log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2]))

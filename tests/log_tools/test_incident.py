@@ -59,7 +59,7 @@ def test_the_history_of_a_partition_ends_in_the_state_that_kafka_reported(capsys
     assert state == {key: kafkas[key] for key in ("leader", "isr", "replicas")}
 
 
-def test_history_finds_a_config_change_and_what_followed(capsys):
+def test_history_filters_find_a_config_change_and_the_topic_deletion_after_it(capsys):
     *_, lowered = objects(capsys, "history", LOG, "--config", "min.insync.replicas")
     assert (lowered["topic"], lowered["old"], lowered["new"]) == ("orders", "2", "1")
     assert during(lowered) == "lower min.insync.replicas"
@@ -83,7 +83,7 @@ def test_stats_names_the_largest_record_type_and_topic(capsys):
     assert (topics[0], {*topics}) == ("orders", {"orders", "payments", "audit.log", "legacy-exports"})
 
 
-def test_the_unclean_election_is_reported(findings):
+def test_diagnose_reports_the_unclean_election_in_the_recorded_incident(findings):
     [found] = findings("unclean-election")
     assert (found["topic"], found["partition"], during(found)) == ("audit.log", 0, "elect audit.log-0")
 

@@ -52,7 +52,7 @@ def test_a_transaction_is_a_single_history_step_and_no_op_records_are_skipped() 
 
 
 @pytest.mark.parametrize("release", ["3.9.1", "4.4.0"])
-def test_the_delta_between_two_steps_combines_the_steps_between_them(release: str) -> None:
+def test_the_delta_between_two_points_in_a_logs_history_has_only_the_net_changes(release: str) -> None:
     found = History()
     size = len([*whole(found, StoredLog.at(DATA / "replay" / release))])
     for first, last in itertools.combinations(range(0, size, 5), 2):
@@ -69,7 +69,7 @@ def test_the_delta_between_two_steps_combines_the_steps_between_them(release: st
             assert getattr(between.delta, name).keys() == wanted, name
 
 
-def test_a_log_that_begins_with_a_checkpoint_has_it_as_its_first_step(tmp_path: Path) -> None:
+def test_the_history_of_a_log_that_begins_with_a_checkpoint_starts_with_the_checkpoints_image(tmp_path: Path) -> None:
     segment, checkpoint = recorded("4.4.0")
     rest = next(each for each in StoredLog.at(segment).batches() if each.batch.header.base_offset >= 96)
     (tmp_path / segment_name(rest.batch.header.base_offset)).write_bytes(segment.read_bytes()[rest.position :])
@@ -82,7 +82,7 @@ def test_a_log_that_begins_with_a_checkpoint_has_it_as_its_first_step(tmp_path: 
     assert image_to_json(again.image) == expected
 
 
-def test_a_log_is_followed_into_its_next_segment(tmp_path: Path) -> None:
+def test_reading_a_growing_logs_history_continues_into_a_new_segment(tmp_path: Path) -> None:
     data = recorded("4.4.0")[0].read_bytes()
     places = [(each.position, each.batch.header.base_offset) for each in StoredLog.at(recorded("4.4.0")[0]).batches()]
     (cut, _), (position, offset) = places[10], places[30]
@@ -100,7 +100,7 @@ def test_a_log_is_followed_into_its_next_segment(tmp_path: Path) -> None:
     assert image_to_json(last.image) == image_to_json(StoredLog.at(recorded("4.4.0")[0]).image(last.offset))
 
 
-def test_reading_raises_if_the_log_is_truncated(tmp_path: Path) -> None:
+def test_reading_a_logs_history_raises_if_records_already_read_are_truncated(tmp_path: Path) -> None:
     path = tmp_path / segment_name(0)
     path.write_bytes(recorded("4.4.0")[0].read_bytes())
     steps = History().read(StoredLog.at(tmp_path))

@@ -77,7 +77,7 @@ def _metadata(port: int) -> MetadataResponseData:
 
 
 @pytest.mark.nightly
-def test_a_broker_agrees_with_the_image_after_each_step(lab: Lab) -> None:
+def test_a_real_brokers_metadata_matches_the_log_after_each_step_of_a_replay(lab: Lab) -> None:
     """Tests broker 99, which is not in the log, and broker 11, which has replicas but no reachable peers."""
     log = open_log(DATA / "incident/follower")
     with replay(log) as r:

@@ -74,7 +74,7 @@ def test_a_checkpoint_gives_the_same_image_as_the_log_at_its_offset(release: str
     assert {found.path for found in differences(by_log, by_checkpoint)} <= not_in_snapshot
 
 
-def test_eligible_leader_replicas_are_kept_and_cleared() -> None:
+def test_a_clear_elr_record_clears_the_eligible_leader_replicas_of_only_its_topic() -> None:
     """The Kafka 4.1.2 log gives two topics eligible leader replicas, and then has a ClearElrRecord for one."""
     segment, checkpoint = recorded("4.1.2")
     for image in (StoredLog.at(segment).image(), StoredLog.at(checkpoint).image()):
@@ -121,7 +121,7 @@ def test_applying_the_iterated_records_gives_the_logs_image(release: str) -> Non
         assert image_to_json(image) == {**replayed, "offset": image.offset, "epoch": image.epoch}
 
 
-def test_errors_name_the_offset_and_byte_position(tmp_path: Path) -> None:
+def test_errors_from_reading_a_bad_log_include_the_offset_and_byte_position(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(leader_change() + batches([(FenceBrokerRecord(id=4, epoch=9), 0)], 1))
     with pytest.raises(RecordError, match="offset 1, batch at byte 86: broker 4 is not registered"):
@@ -187,7 +187,7 @@ def test_a_time_before_the_first_record_is_refused() -> None:
         log().image("2000-01-01")
 
 
-def test_differences_lists_changed_added_and_removed_paths() -> None:
+def test_comparing_two_json_objects_lists_the_paths_of_changed_added_and_removed_values() -> None:
     left = {"a": {"10": 1, "9": 2, "gone": None}, "same": [1, {"x": 2}], "list": [1]}
     right = {"a": {"10": True, "9": 3}, "same": [1, {"x": 2}], "list": [1, 2], "new": {}}
     assert list(differences(left, right)) == [

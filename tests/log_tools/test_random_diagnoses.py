@@ -190,7 +190,7 @@ def test_the_diagnosis_matches_a_random_fault_schedule(seed, tmp_path):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_routine_work_gives_no_finding(seed, tmp_path):
+def test_rolling_restarts_reassignments_and_failovers_are_not_diagnosed_as_problems(seed, tmp_path):
     draw = random.Random(seed)
     with cluster(
         4,

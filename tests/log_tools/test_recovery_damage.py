@@ -134,7 +134,7 @@ def test_a_replica_is_not_elected_if_an_index_points_beyond_the_end_of_a_flushed
     assert recover(tmp_path)[0] == leader
 
 
-def test_the_newest_replica_leads_despite_a_crash_in_its_first_compaction(tmp_path):
+def test_recovery_elects_the_newest_replica_even_if_a_crash_interrupted_its_first_compaction(tmp_path):
     crash_in_a_swap(write_nodes(tmp_path, "delete", cleaner_offset=0))
     assert recover(tmp_path)[0] == NEWEST
 
@@ -156,7 +156,7 @@ def test_an_older_survey_without_damage_fields_still_elects_the_newest_replica(t
 
 
 @pytest.mark.integration
-def test_a_diverged_message_is_saved_although_the_leader_has_compacted_its_offset(tmp_path):
+def test_recovery_backs_up_a_divergent_message_even_if_the_leader_has_compacted_that_offset_away(tmp_path):
     directory = write_nodes(tmp_path, "compact", cleaner_offset=0)
     write_segment(directory, 20, batches(range(20, 29)) + batches([30, 31], epoch=1))
     write_epochs(directory, [(0, 0), (1, 29)])

@@ -61,7 +61,7 @@ def recovered(capsys, *inputs):
     return found, image, image.partition(topic_id("a"), 0)
 
 
-def test_recovery_raises_producer_ids_and_epochs_and_keeps_other_metadata(log, capsys):
+def test_recovery_increases_the_next_producer_id_and_leader_epochs_and_keeps_other_metadata(log, capsys):
     log.add(ProducerIdsRecord(1, 0, 3000))
     old = pykraft.open_log("c").image()
     found, image, state = recovered(capsys, "c")
@@ -73,7 +73,7 @@ def test_recovery_raises_producer_ids_and_epochs_and_keeps_other_metadata(log, c
     assert "brokers 1 and 2" in found["losses"][0]
 
 
-def test_an_open_transaction_is_aborted_before_the_repairs(log, capsys):
+def test_recovery_aborts_an_open_metadata_transaction_before_appending_its_own_records(log, capsys):
     log.add(BeginTransactionRecord(), *topic("b", [1]), ProducerIdsRecord(1, 0, 7000))
     _, image, state = recovered(capsys, "c")
     assert (image.in_transaction, [*image.topics_by_name], state.leader_epoch) == (False, ["a"], 100_000)
@@ -115,7 +115,7 @@ def refusal(capsys, *inputs):
 
 
 @pytest.mark.parametrize(("recovery_point", "is_clean", "leader"), [(9, False, 2), (10, False, 1), (0, True, 1)])
-def test_damage_shortens_a_replica_only_in_segments_that_kafka_would_validate_at_startup(
+def test_recovery_cuts_a_replica_at_a_corrupt_batch_only_if_kafka_would_check_it_at_startup(
     recovery_point, is_clean, leader, log, tmp_path, capsys
 ):
     torn, batches = replica(tmp_path, 1, 0, 0), messages(21, 0)
@@ -216,7 +216,7 @@ def test_recovering_from_a_future_replica_does_not_undo_a_record_deletion(log, t
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
-def test_the_log_start_offset_of_a_discarded_replica_is_still_reported_as_a_deletion(log, tmp_path, capsys):
+def test_recovery_reports_a_record_deletion_that_only_a_discarded_replica_has_seen(log, tmp_path, capsys):
     gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 9)
     write_segment(gapped, 6, messages(9, 0)[6:])
     write_offsets(gapped.parent / "log-start-offset-checkpoint", {("a", 0): 3})
@@ -339,7 +339,7 @@ def test_the_printed_steps_handle_combined_broker_and_controller_nodes(tmp_path,
 
 
 @pytest.mark.parametrize(("state", "step", "next_id"), [(1, "kraft_metadata_offset", 10**9), (2, "Do not start", -1)])
-def test_the_printed_steps_depend_on_the_migration_state(state, step, next_id, tmp_path, capsys):
+def test_the_recovery_instructions_depend_on_the_zookeeper_migration_state(state, step, next_id, tmp_path, capsys):
     new_log(tmp_path / "c").add(ZkMigrationStateRecord(state))
     found, image, _ = recovered(capsys, "c")
     assert (step in found["steps"][2], image.producer_ids.next_producer_id) == (True, next_id)
@@ -391,7 +391,7 @@ def test_recovery_lists_the_topics_that_exist_only_in_a_diverged_log_copy(log, t
     assert recovered(capsys, "c", "later")[0]["lacking_topics"] == ["uncommitted"]
 
 
-def test_copies_with_different_cluster_ids_diverge(log, tmp_path, capsys):
+def test_log_compare_reports_a_conflict_between_copies_with_different_cluster_ids(log, tmp_path, capsys):
     write_meta_properties(shutil.copytree(tmp_path / "c", tmp_path / "other"), MetaProperties("A" * 21 + "w", 9))
     assert [each["conflict"] for each in objects(capsys, "compare", "c", "other", code=1)] == [False, True]
 
@@ -405,7 +405,7 @@ def test_recovery_refuses_a_recreated_topic_until_the_old_directories_are_moved_
     assert (found["replaced_topics"], image.topics_by_name["a"].id) == (["a"], topic_id("again"))
 
 
-def test_a_record_deletion_that_the_best_replica_missed_is_detected_from_an_archived_replica(log, tmp_path, capsys):
+def test_recovery_reports_a_record_deletion_that_only_a_lagging_replica_in_an_archive_has_seen(log, tmp_path, capsys):
     data, _ = replica(tmp_path, 1, 0, 5).parent, replica(tmp_path, 2, 0, 6)
     shutil.copytree(log.path, data / METADATA_DIRECTORY)
     write_offsets(data / "log-start-offset-checkpoint", {("a", 0): 3})
@@ -448,7 +448,7 @@ def test_recovery_prefers_an_uncleanly_elected_replica_only_if_it_has_acted_as_l
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
 
 
-def test_a_restored_topics_checkpointed_log_start_offset_is_reported_as_a_deletion(log, tmp_path, capsys):
+def test_recovery_reports_the_deleted_records_of_a_topic_found_only_on_broker_disks(log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 5)
     replica(tmp_path, 1, 0, 6, "later"), replica(tmp_path, 2, 0, 7, "later")
     write_offsets(tmp_path / "b1/log-start-offset-checkpoint", {("later", 0): 3})

@@ -673,7 +673,7 @@ def test_random_recoveries_leave_every_surviving_message_readable_or_backed_up(t
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
-def test_the_newest_messages_are_readable_with_any_retention_and_properties_file(tmp_path):
+def test_recovery_keeps_the_newest_messages_readable_for_any_retention_and_server_properties(tmp_path):
     counts = run_all(seeds(40, nightly=500), tmp_path, partial(run, kind=RetentionStory))
     assert counts["readable"] > 400
 
@@ -687,7 +687,7 @@ def test_recovery_keeps_the_newest_messages_readable_after_kafka_has_removed_old
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
-def test_a_damaged_replica_loses_leadership_and_a_merely_crashed_one_does_not(tmp_path):
+def test_random_recoveries_distinguish_disk_damage_from_log_cleaning_interrupted_by_a_crash(tmp_path):
     counts = run_all(seeds(15, nightly=500), tmp_path, partial(run, kind=DamageStory))
     situations = "cut", "removed", "no epochs", ".cleaned", ".swap", ".deleted", "a whole copy beside a damaged one"
     assert all(counts[each] for each in situations)

@@ -131,7 +131,7 @@ def test_a_stray_replica_without_its_first_segments_is_elected_over_a_lagging_re
     assert (electable, saved(found)) == ({1}, [(2, "copied", [[0, 4]])])
 
 
-def test_a_stray_replica_ranks_by_its_own_epochs_and_needs_a_known_topic_id(log):
+def test_a_stray_replica_loses_to_a_later_leader_epoch_and_is_left_alone_if_its_topic_is_unknown(log):
     log.add(change("a", 0, leader=2), change("a", 0, isr=[1], leader=1))
     replica(1, WHOLE, STRAY)
     replica(2, {0: [0, 0, 1]}, epochs=[(0, 0), (1, 2)])
@@ -153,7 +153,7 @@ def test_a_future_replica_that_missed_a_truncation_is_elected_over_a_diverged_re
     assert (copy.read_bytes(), copy.samefile(diverged)) == (diverged.read_bytes(), False)
 
 
-def test_a_diverged_follower_is_moved_aside_if_the_leader_lacks_the_epochs_to_truncate_it():
+def test_recovery_moves_a_diverged_follower_aside_if_the_leaders_epoch_checkpoint_is_empty():
     replica(1, {0: [0, 2, 2]}, epochs=[])
     replica(2, {0: [0, 0]})
     assert saved(recover()[0]) == [(2, "moved", [[1, 1]])]
@@ -189,7 +189,7 @@ def test_missing_first_segments_do_not_count_as_damage_if_retention_explains_the
 
 
 @pytest.mark.parametrize(("hours", "electable"), [(9, {1, 2}), (12, {2})])
-def test_a_surveys_retention_setting_applies_despite_different_segment_boundaries(hours, electable):
+def test_recovery_applies_a_brokers_retention_even_if_replicas_have_different_segment_boundaries(hours, electable):
     replica(1, TAIL)
     replica(2, {0: [0] * 25})
     Path("server.properties").write_text(f"log.retention.hours={hours}\n")
@@ -296,7 +296,7 @@ def test_the_newest_replica_leads_unless_its_first_segments_were_removed_by_hand
 
 
 @pytest.mark.parametrize(("renamed_end", "leader"), [(10, 2), (5, 1)], ids=["by Kafka", "by Kafka and then by hand"])
-def test_segments_with_a_deleted_suffix_explain_missing_records_without_a_checkpoint(renamed_end, leader):
+def test_missing_records_do_not_count_as_damage_if_segments_renamed_to_deleted_cover_them(renamed_end, leader):
     replica(1, {0: [0] * 10, 10: [0] * 10})
     replica(2, {0: [0] * renamed_end, **TRIMMED}, epochs=[(0, 0)])
     for path in list((DISKS[2] / "a-0").glob(f"{0:020}.*")):
@@ -316,7 +316,9 @@ def test_among_replicas_with_the_newest_messages_the_most_complete_is_elected():
 
 
 @pytest.mark.parametrize("has_tiered_storage", [False, True])
-def test_tiered_storage_explains_the_missing_first_segments_of_a_restored_topic(has_tiered_storage, log):
+def test_a_restored_topics_missing_first_segments_are_not_damage_if_the_cluster_has_tiered_storage(
+    has_tiered_storage, log
+):
     if has_tiered_storage:
         log.add(*topic("__remote_log_metadata", [1]))
     replica(1, {0: [0] * 20}, name="later")
@@ -477,7 +479,7 @@ def test_recovery_removes_the_index_of_a_truncated_segment_after_a_clean_shutdow
 
 
 @pytest.mark.parametrize(("second", "leader"), [(WHOLE, 2), ({0: [0]}, 1)])
-def test_isr_members_win_ties_and_recovery_is_not_diagnosed_as_an_unclean_election(second, leader, log):
+def test_recovery_prefers_an_isr_member_among_equal_replicas_and_is_not_diagnosed_as_unclean(second, leader, log):
     log.add(register(3), change("a", 0, replicas=[1, 2, 3], isr=[1, 2, 3], directories=[bytes(16)] * 3))
     log.add(change("a", 0, isr=[2, 3], leader=3))
     replica(1, WHOLE, epochs=[(0, 0), (1, 25)])
@@ -563,7 +565,7 @@ def test_recovery_commands_stop_if_a_replicas_end_offset_has_changed(base_offset
 
 @pytest.mark.parametrize("host", [0, 1, 2])
 @pytest.mark.parametrize("is_cut", [True, False], ids=["cut", "missing"])
-def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, is_cut):
+def test_recovery_commands_stop_if_the_recovered_log_was_copied_incompletely_to_a_host(host, is_cut):
     """A truncated log lacks the new ISRs, so a broker whose replica was moved away would lead with no data."""
     replica(1, TAIL)
     replica(2, WHOLE)
@@ -640,7 +642,7 @@ def test_two_surveys_that_disagree_about_whether_a_replica_exists_are_refused(or
     assert (code, "different states" in error) == (2, True)
 
 
-def test_a_recovery_can_be_repeated_after_one_host_has_pasted_its_commands():
+def test_a_recovery_can_be_repeated_after_its_shell_commands_have_run_on_only_one_host():
     replica(1, TAIL)
     replica(1, WHOLE, STRAY)
     replica(2, {0: [0] * 5})

@@ -134,7 +134,7 @@ def test_brokers_started_midway_through_a_replay_agree_with_the_log(shape, tmp_p
 
 
 @pytest.mark.nightly
-def test_without_isolation_a_broker_contacts_the_recorded_addresses(trap, tmp_path):
+def test_a_replay_with_isolate_false_lets_a_broker_connect_to_the_addresses_in_the_log(trap, tmp_path):
     log = with_addresses_at(trap, "two-disks", tmp_path / "log")
     with replay(log, isolate=False) as r, kafka_cluster(tmp_path, controller=r, node_id=RECORDED_ID, **QUICK):
         r.advance(wait_for=RECORDED_ID, timeout_s=WAIT_S)

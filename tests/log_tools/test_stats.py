@@ -34,7 +34,7 @@ def test_stats_of_a_snapshot_cover_all_its_topics():
         ("--from -9s", {"13": 10}),
     ],
 )
-def test_only_the_no_op_records_inside_the_window_are_counted(words, hours, tmp_path, capsys):
+def test_stats_counts_only_the_no_op_records_within_the_from_and_until_options(words, hours, tmp_path, capsys):
     log = Log(tmp_path, [1])
     log.add(*topic("a", [1]), after_s=3594)
     log.idle(56)

@@ -178,7 +178,7 @@ def test_a_damaged_text_is_read_with_a_warning_or_refused(read, caplog):
         assert caplog.records
 
 
-def test_undecoded_conflicting_and_oversized_dumps_are_refused(read, monkeypatch):
+def test_a_dump_is_refused_if_it_has_no_payloads_conflicting_records_or_too_many_records(read, monkeypatch):
     text = text_of(INCIDENT)
     with pytest.raises(LogError, match="--cluster-metadata-decoder"):
         read(re.sub(" payload: .*", "", text))

@@ -112,7 +112,7 @@ def test_a_record_of_an_unknown_type_is_reported(tmp_path: Path) -> None:
     assert text.startswith("no readable record: there is no metadata record with key 99")
 
 
-def test_offset_gaps_falling_epochs_and_unfinished_ends_are_reported(tmp_path: Path) -> None:
+def test_verify_reports_offset_gaps_decreasing_epochs_torn_tails_and_open_transactions(tmp_path: Path) -> None:
     record: list[tuple[Message, int]] = [(NoOpRecord(), 0)]
     path = write(tmp_path / SEGMENT, record, tail=batches(record, 3))
     assert one(path)[2] == "base offset 3, 2 comes next"
@@ -140,7 +140,7 @@ def test_state_files_that_disagree_with_the_log_are_reported(tmp_path: Path) -> 
     ]
 
 
-def test_a_missing_log_start_without_a_checkpoint_is_reported(tmp_path: Path) -> None:
+def test_verify_reports_a_log_that_starts_after_offset_0_without_a_checkpoint(tmp_path: Path) -> None:
     path = tmp_path / f"{7:020d}.log"
     path.write_bytes(batches([(NoOpRecord(), 0), (FenceBrokerRecord(id=4, epoch=9), 0)], 7))
     assert "no checkpoint covers the earlier offsets" in one(path)[2]
