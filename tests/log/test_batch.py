@@ -190,7 +190,7 @@ def with_crc(data: bytearray) -> bytes:
 
 
 @pytest.mark.parametrize("wrong", [0, 1, 2, 64, 127, 128, 255])
-def test_bulk_decoding_of_equal_sized_records_detects_the_same_corruption(
+def test_bulk_and_record_by_record_decoding_give_the_same_result_for_a_corrupt_batch(
     wrong: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Corruption is injected both where the offset deltas take one byte and where they take two."""
@@ -496,7 +496,7 @@ def test_the_declarative_layout_parses_null_empty_and_non_empty_keys_and_values(
     assert (body.key, body.value) == (data, data)
 
 
-def test_the_layout_names_each_type_of_control_record():
+def test_the_declarative_batch_layout_parses_each_control_record_type_to_its_name():
     assert [layout.control_key.parse(each.to_bytes(4)).type for each in ControlRecordType] == [
         each.name for each in ControlRecordType
     ]

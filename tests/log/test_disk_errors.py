@@ -104,7 +104,9 @@ def lock_of(pid):
     ],
     ids=["macos", "query-fails", "other-namespace", "holder-has-exited"],
 )
-def test_a_locked_directory_is_refused_although_its_holder_is_unknown(tmp_path, platform, lock, holder):
+def test_locking_a_locked_directory_fails_even_if_the_holding_process_cannot_be_identified(
+    tmp_path, platform, lock, holder
+):
     with (
         patch.object(sys, "platform", platform),
         patch.object(fcntl, "lockf", side_effect=BlockingIOError),

@@ -55,7 +55,7 @@ def test_a_new_directory_has_the_files_kafka_expects(tmp_path: Path) -> None:
     assert (tmp_path / "made/here/.lock").exists()
 
 
-def test_a_real_controllers_directory_is_taken_over_and_not_changed(tmp_path: Path) -> None:
+def test_a_log_directory_written_by_kafka_is_opened_and_read_without_changing_its_files(tmp_path: Path) -> None:
     data = copy_of_controller_data(tmp_path)
     before = {entry: entry.read_bytes() for entry in (data / "__cluster_metadata-0").iterdir()}
     with MetadataLog.open(data) as log:
@@ -199,7 +199,7 @@ def test_every_new_epoch_of_one_append_is_in_the_checkpoint_file(log):
     assert (log.directory / "leader-epoch-checkpoint").read_text() == "0\n3\n2 0\n3 1\n5 2\n"
 
 
-def test_the_directory_of_another_topic_is_refused(tmp_path: Path) -> None:
+def test_opening_a_metadata_log_fails_if_partition_metadata_has_another_topic_id(tmp_path: Path) -> None:
     directory = tmp_path / "__cluster_metadata-0"
     directory.mkdir()
     (directory / "partition.metadata").write_text("version: 0\ntopic_id: Xb9PC9aZTaKjyjLnbX3gmA")

@@ -59,7 +59,7 @@ def test_joining_batches_stops_at_an_incompatible_batch_and_requires_at_least_th
 
 
 @pytest.mark.parametrize(("no_ops", "count"), [(23, 26), (24, 3)])
-def test_joining_stops_before_a_run_of_24_no_op_batches(no_ops, count):
+def test_batches_are_joined_only_up_to_the_start_of_24_consecutive_no_op_batches(no_ops, count):
     batches = series([change()] * 3 + [NO_OP] * no_ops, [5] * 27)
     assert joined.join(b"".join(batches), 0).record_count == count
     assert (joined.join(b"".join(batches[3:]), 0) is None) == (no_ops == 24)
@@ -78,7 +78,7 @@ def test_joining_stops_before_a_run_of_24_no_op_batches(no_ops, count):
         (range(600), 512),
     ],
 )
-def test_a_no_op_run_has_3_to_512_batches_with_ascending_timestamps_in_one_hour(times_ms, count):
+def test_run_length_groups_3_to_512_no_op_batches_with_ordered_timestamps_within_one_hour(times_ms, count):
     before, run = batch(6, [bytes(5000)]), b"".join(series([NO_OP] * len(times_ms), times_ms))
     assert run_length(before + run, len(before)) == count
     assert [(offset, time_ms) for offset, _, time_ms in run_rows(run)] == list(enumerate(times_ms, 7))
@@ -122,7 +122,7 @@ def test_at_most_1024_batches_are_joined():
     assert joined.join(data, 0).record_count == 1024
 
 
-def test_joining_stops_before_a_batch_with_any_changed_framing_byte():
+def test_a_batch_is_not_joined_to_the_preceding_batches_if_any_of_its_framing_bytes_is_changed():
     batches = series([change()] * 4, [10**12] * 4)
     for at in set(range(len(batches[3]))) - {69, 70, 71}:  # The fields of the change may have any value.
         for value in {(batches[3][at] + each) % 256 for each in (-1, 1)}:
