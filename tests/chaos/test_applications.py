@@ -53,7 +53,7 @@ def test_each_application_flaw_is_detected_by_at_least_one_of_five_seeds(tmp_pat
 @pytest.mark.parametrize(
     "client", ["confluent", "transactional", "kafka-python", pytest.param("java", marks=pytest.mark.oracle)]
 )
-def test_a_correct_application_has_no_finding_in_ten_seeds(tmp_path, client):
+def test_ten_seeded_chaos_runs_find_no_problem_in_a_correct_application(tmp_path, client):
     application = java_application(tmp_path) if client == "java" else python_application(client)
     with ThreadPoolExecutor(AT_ONCE) as threads:
         runs = threads.map(lambda seed: findings(tmp_path, application, "--seed", seed), range(1, 11))

@@ -89,7 +89,7 @@ def test_a_client_notices_each_lasting_broker_fault(c, name):
 
 
 @pytest.mark.parametrize("name", ["freeze", "hold_fetches", "stale_metadata", "empty_metadata", "pause_replication"])
-def test_the_probes_notice_nothing_when_a_faults_effect_is_disabled(c, name, monkeypatch):
+def test_a_client_notices_nothing_if_an_injected_fault_is_patched_to_have_no_effect(c, name, monkeypatch):
     monkeypatch.setattr(f.FAULTS[name], "impairment", lambda _: Impairment())
     with c.inject(name, broker=2):
         assert not PROBES[name](c, TIMEOUT_S)

@@ -164,14 +164,14 @@ def test_pausing_one_instance_and_restarting_both_in_turn_gives_no_finding_for_a
 
 
 @pytest.mark.nightly
-def test_a_fault_after_a_kill_waits_until_the_service_works_again(tmp_path):
+def test_a_fault_scheduled_after_the_service_is_killed_is_delayed_until_the_service_has_resumed(tmp_path):
     isolation = Step(5, f.Isolate(broker="leader", topic="invoices", for_s=6))
     report = service(tmp_path, "acks-1", 11, isolation, restarts=2, settings={})
     assert ("lost", remedies.ACKS_ALL) in {(finding.kind, finding.advice) for finding in report.findings}
 
 
 @pytest.mark.nightly
-def test_the_shipped_schedule_finds_records_that_are_dropped_at_a_revocation(tmp_path):
+def test_the_built_in_rebalances_schedule_detects_records_dropped_when_partitions_are_revoked(tmp_path):
     options = ("--topic", "invoices:3", "--input", "orders", "--output-topic", "invoices", "--schedule", "rebalances")
     command = [sys.executable, HERE / "application.py", "transform", "drops-on-revoke", "none", "confluent"]
     code, report = chaos(tmp_path, *options, "--", *command)

@@ -18,7 +18,7 @@ from tests.lab.helpers import ensure_more
 pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
 
 
-def test_streams_counts_exactly_while_brokers_and_coordinators_are_killed(tmp_path):
+def test_kafka_streams_counts_each_record_once_while_brokers_and_coordinators_are_killed(tmp_path):
     counted, right, report = counts_after(tmp_path, seed=1)
     assert counted == right
     assert {"kill", "kill_in_commit"} <= {each.name for each in report.faults}
@@ -63,7 +63,7 @@ def connect_worker(directory, servers, port):
     return Process("connect", jvm_command(version, directory, main, [str(path)], class_path=class_path), directory)
 
 
-def test_connect_runs_an_exactly_once_source(tmp_path):
+def test_a_kafka_connect_exactly_once_source_connector_writes_each_line_of_a_file_once(tmp_path):
     lines, port = [b"line %d" % each for each in range(100)], free_port()
     (source := tmp_path / "lines.txt").write_bytes(b"".join(each + b"\n" for each in lines))
     connector = {

@@ -65,7 +65,7 @@ def test_log_schedule_prints_a_loadable_schedule_and_rejects_invalid_ranges(tmp_
 
 @pytest.mark.integration
 @pytest.mark.parametrize("first", [228, 424])
-def test_injecting_the_incidents_last_steps_reproduces_the_recorded_state(first):
+def test_injecting_the_faults_derived_from_the_end_of_a_log_reproduces_its_final_partition_state(first):
     steps = steps_of(INCIDENT, first)
     assert steps[0].fault.name == "release_replicas"
     with cluster(from_log=INCIDENT, until=first, **PATIENT) as c:
@@ -75,7 +75,7 @@ def test_injecting_the_incidents_last_steps_reproduces_the_recorded_state(first)
 
 
 @pytest.mark.integration
-def test_an_isr_shrink_in_one_idle_partition_becomes_hold_and_release_steps():
+def test_a_schedule_from_a_log_reproduces_a_single_isr_shrink_with_hold_and_release_replicas():
     def isrs(image):
         return [set(each.isr) for each in image.topics_by_name["t"].partitions.values()]
 

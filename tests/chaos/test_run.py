@@ -36,7 +36,7 @@ def c():
         yield c
 
 
-def test_findings_name_the_client_the_offsets_the_fault_and_the_setting(c, monkeypatch, tmp_path):
+def test_findings_include_the_client_id_the_offsets_the_causing_fault_and_config_advice(c, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     schedule = endless(f.Isolate(broker=1))
 
@@ -83,7 +83,7 @@ def test_a_consumer_that_never_catches_up_is_reported_as_stalled(c, monkeypatch,
 
 
 @pytest.mark.filterwarnings("ignore:the block ended")
-def test_compacted_and_expired_records_are_neither_lost_nor_skipped(c):
+def test_compacted_and_expired_records_are_not_reported_as_lost_or_skipped(c):
     c.create_topic("prices", assignments=[[1, 2, 3]], configs={"cleanup.policy": "compact"})
     group = c.broker(coordinator(c.broker(1)))
     with c.chaos(schedule=endless(), allow=["skipped"]) as run:
@@ -240,7 +240,7 @@ def test_input_record_ids_are_found_in_output_keys_values_and_headers(c, serve):
     assert report.figures.inputs_found == report.figures.inputs >= 3
 
 
-def test_an_input_may_reach_any_output_topic_and_counts_as_repeated_only_within_one_topic(c, serve):
+def test_a_record_counts_as_repeated_only_if_it_appears_twice_in_the_same_output_topic(c, serve):
     def process(values):
         for value in values[1:]:
             c.produce("out", value)
@@ -279,7 +279,7 @@ def test_an_output_without_any_input_record_ids_gives_no_verdict(serve, monkeypa
 
 
 @pytest.mark.parametrize(("again", "result"), [(0, "passed"), (1, "not_checked")])
-def test_the_repeat_check_is_inconclusive_if_a_record_appears_twice_on_one_output_line(serve, again, result):
+def test_the_exactly_once_check_is_inconclusive_if_a_record_appears_twice_on_one_output_line(serve, again, result):
     stored = []
     report = serve(lambda values: stored.extend(values + values[:again]), output=stored.__repr__, exactly_once=True)
     assert {each.kind: each.result for each in report.checks}["repeated"] == result
@@ -333,7 +333,7 @@ def test_a_run_has_no_verdict_if_the_service_never_fetches_the_input_topic(c, se
     assert "never fetched" in report_of(c, lambda: fetch(c.broker(1), topic="other"), input="t").no_verdict
 
 
-async def test_a_run_is_awaitable():
+async def test_a_chaos_run_can_be_used_as_an_async_context_manager():
     async with async_cluster(brokers=1, **PATIENT) as c:
         with pytest.raises(ChaosError):
             async with c.chaos(seed=1):
@@ -368,7 +368,7 @@ def test_an_application_crash_appears_in_the_json_junit_and_html_reports(tmp_pat
     assert "&lt;b&gt;order" in page
 
 
-def test_a_service_that_gives_up_with_exit_code_0_has_no_verdict(tmp_path):
+def test_a_chaos_run_has_no_verdict_if_the_service_exits_early_with_code_0(tmp_path):
     result = chaos(tmp_path, "until(lambda: fetch(a))", "--input", "t")
     assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
 
@@ -385,7 +385,7 @@ def test_an_application_that_exits_at_its_restart_has_no_verdict(tmp_path):
     assert (result.returncode, "no work after its restart" in result.stdout) == (2, True), result.stdout
 
 
-def test_the_command_gives_its_application_the_credentials(tmp_path):
+def test_pykraft_chaos_passes_sasl_credentials_to_the_application_in_a_properties_file(tmp_path):
     code = """if True:
         import confluent_kafka, pathlib
         lines = pathlib.Path(os.environ["KAFKA_LIBRDKAFKA_PROPERTIES"]).read_text().splitlines()
@@ -412,7 +412,7 @@ def test_an_application_that_exits_mid_transaction_gets_a_left_open_finding(tmp_
     assert [each["kind"] for each in json.loads(result.stdout)["findings"]] == ["left_open"], result.stderr
 
 
-def test_the_command_terminates_its_application_and_exits_2_if_it_sent_nothing(tmp_path):
+def test_pykraft_chaos_stops_the_application_with_sigterm_and_exits_2_if_no_request_was_sent(tmp_path):
     code = (
         "import signal; signal.signal(signal.SIGTERM, lambda *_: sys.exit(print('terminated') or 5)); produce(a, b'a')"
     )

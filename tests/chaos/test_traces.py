@@ -93,7 +93,7 @@ def all_but(*numbers):
     return [number for number in range(COUNT) if number not in numbers]
 
 
-def test_a_lost_output_record_gives_lost_and_missing_findings_that_merge_into_one(s):
+def test_the_findings_for_a_lost_write_and_for_the_resulting_missing_output_are_merged(s):
     s.write(*all_but(7))
     s.meet(f.Isolate(broker=1))
     s.write(7, acks=1, stores=False)
@@ -127,7 +127,7 @@ def test_a_failed_write_is_not_reported_as_abandoned_if_reprocessing_its_input_s
     assert s.report(is_strict=True).findings == []
 
 
-def test_a_failed_heartbeat_record_is_reported_as_abandoned_even_if_input_is_redelivered_later(s):
+def test_a_failed_write_unrelated_to_any_input_is_reported_as_abandoned_despite_input_redelivery(s):
     retry_with_the_same_timestamp(s, 0)
     s.deliver(7)
     s.send("alive")
@@ -139,7 +139,7 @@ def test_a_failed_heartbeat_record_is_reported_as_abandoned_even_if_input_is_red
 
 
 @pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
-def test_a_failed_write_before_a_restart_may_be_abandoned_unless_it_carries_an_input_record_id(s, value, passes):
+def test_an_unanswered_write_before_a_restart_is_tolerated_only_if_it_carries_an_input_record_id(s, value, passes):
     s.send("alive")
     s.now_s += 0.5
     s.send(value, SILENCE)
@@ -150,7 +150,7 @@ def test_a_failed_write_before_a_restart_may_be_abandoned_unless_it_carries_an_i
 
 
 @pytest.mark.parametrize("has_heartbeats", [False, True])
-def test_complete_output_rules_out_abandoned_writes_unless_the_service_also_sends_heartbeat_records(s, has_heartbeats):
+def test_complete_output_passes_the_abandoned_write_check_unless_the_service_writes_other_records(s, has_heartbeats):
     if has_heartbeats:
         s.send("alive")
     s.write(*all_but(7))
@@ -240,7 +240,7 @@ def test_a_crash_during_several_faults_lists_them_as_context_and_blames_none(s):
 
 
 @pytest.mark.parametrize("committed", [0, 10])
-def test_missing_output_for_uncommitted_input_gets_the_advice_to_search_the_log(s, committed):
+def test_the_report_advises_a_log_search_if_input_was_fetched_but_has_no_output_and_no_commit(s, committed):
     s.write(*range(12))
     s.meet(f.Rebalance())
     s.hand_over(Occasion.REBALANCE, committed=committed, fetched=15)
@@ -265,7 +265,7 @@ def test_a_service_that_omits_every_other_record_gets_advice_about_intentional_f
     assert "drops records on purpose" in s.report().findings[0].advice
 
 
-def test_lost_output_records_do_not_trigger_the_advice_for_a_stopped_service(s):
+def test_the_report_advises_acks_all_and_a_log_search_if_the_last_output_records_were_lost(s):
     s.write(*range(17))
     s.write(18, 19, acks=1, stores=False)
     assert {found.advice for found in s.report(committed=10).findings} == {remedies.ACKS_ALL, remedies.SEARCH_LOG}
@@ -279,7 +279,7 @@ def test_the_advice_to_commit_after_processing_requires_that_the_missing_record_
     assert [found.advice for found in s.report(committed=committed).findings] == [remedy]
 
 
-def test_records_skipped_by_a_start_at_the_end_get_the_advice_to_reset_to_earliest(s):
+def test_the_report_advises_offset_reset_earliest_if_starting_at_the_log_end_skipped_records(s):
     s.write(*all_but(1, 3, 5))
     s.ledger.consumers.on_start_at_end(("orders", 0), BOUNDS, "c", "g", 6, s.now_s)
     assert {found.advice for found in s.report().findings} == {remedies.EARLIEST}
@@ -298,7 +298,7 @@ def test_starting_at_the_log_end_counts_as_skipping_records_only_if_the_group_co
     assert [(found.start, found.records) for found in wire.ledger.skipped()] == skipped
 
 
-def test_a_merged_finding_lists_the_first_missing_records_and_each_nearby_restart(s):
+def test_records_missing_after_two_restarts_are_merged_into_one_finding_that_lists_both_restarts(s):
     s.write(*all_but(2, 12, 13, 14))
     for committed in (3, 15):
         s.now_s += 1

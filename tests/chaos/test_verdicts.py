@@ -58,7 +58,7 @@ def test_a_retry_with_a_new_timestamp_is_detected_as_a_duplicate_by_its_content(
 @pytest.mark.parametrize(
     ("others", "found"), [(range(9), ["duplicated"]), ("aaaaaaaaa", []), ("bbccddefg", ["duplicated?"])]
 )
-def test_a_resend_after_an_application_timeout_is_a_duplicate_if_other_values_are_unique(w, others, found):
+def test_a_value_resent_after_a_timeout_is_reported_as_duplicated_if_all_other_values_are_unique(w, others, found):
     for each in others:
         w.send(each)
     w.now_s += 5
@@ -111,7 +111,7 @@ def test_a_record_whose_retries_all_fail_is_reported_as_abandoned(w):
     assert [(each.kind, each.records) for each in w.writes()] == [("abandoned", 1)]
 
 
-def test_a_producer_pause_is_reported_as_possibly_dropping_records_unless_a_record_was_queued(w):
+def test_a_gap_in_a_producers_writes_counts_as_possible_loss_unless_a_record_from_it_arrives_later(w):
     w.fill(20)
     w.now_s += 5
     w.send("late")
@@ -123,7 +123,7 @@ def test_a_producer_pause_is_reported_as_possibly_dropping_records_unless_a_reco
 @pytest.mark.parametrize(
     ("is_idempotent", "has_retried", "found"), [(False, False, ["abandoned?"]), (False, True, []), (True, False, [])]
 )
-def test_a_reconnect_is_flagged_as_a_possible_drop_unless_the_producer_is_known_to_retry(
+def test_a_producer_reconnect_is_reported_as_possible_loss_unless_the_producer_is_known_to_retry(
     w, is_idempotent, has_retried, found
 ):
     if has_retried:
@@ -175,7 +175,7 @@ def test_a_producer_counts_as_stalled_while_any_of_its_requests_has_no_response(
     assert w.stalls() == []
 
 
-def test_a_stall_right_after_add_offsets_to_txn_gets_advice_that_names_the_known_client_bug(w):
+def test_a_stall_right_after_add_offsets_to_txn_gets_advice_that_cites_librdkafka_bug_5511(w):
     w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
     assert "5511" not in w.stalls()[0].advice
     w.exchange(sent := AddOffsetsToTxnRequestData("x"), response_class(sent.API_KEY)())
@@ -192,7 +192,7 @@ def test_a_failed_producer_counts_as_stalled_until_a_new_producer_replaces_it(w)
     assert w.stalls() == []
 
 
-def test_a_replacement_producer_without_writes_is_not_stalled_if_the_output_is_complete(w):
+def test_a_fenced_producer_is_not_reported_as_stalled_if_it_was_replaced_and_the_output_is_complete(w):
     w.send("a", "INVALID_PRODUCER_EPOCH", sequence=(7, 0))
     assert kinds(w.stalls()) == ["stalled"]
     w.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
@@ -228,7 +228,7 @@ def test_starting_at_the_end_of_a_changelog_is_not_reported_as_skipping_records(
     assert w.writes() + w.ledger.skipped() == []
 
 
-def test_the_stall_and_abandoned_checks_are_inconclusive_for_a_producer_that_sends_nothing_more(w):
+def test_the_checks_for_stalls_and_abandoned_writes_are_inconclusive_if_a_producer_goes_silent(w):
     w.fill(1)
     assert [each.kinds for each in w.stalls(input_topic=None)] == [("stalled", "abandoned")]
     assert w.stalls(lambda: w.fill(1), input_topic=None) == []
@@ -238,7 +238,7 @@ def test_the_stall_and_abandoned_checks_are_inconclusive_for_a_producer_that_sen
     ("commits", "found"),
     [((1, 2, 3), ["stalled"]), ((), ["stalled?"]), ((15, 30), ["stalled?"]), ((39,), ["stalled?"]), ((1, 40), [])],
 )
-def test_commits_decide_whether_a_group_that_fetched_everything_has_stalled(w, commits, found):
+def test_a_group_that_fetched_all_records_is_checked_for_a_stall_by_its_offset_commits(w, commits, found):
     w.fill(40)
     w.fetch(0, 40)
     w.commit(*commits)
@@ -298,7 +298,7 @@ def test_a_consumer_without_a_group_counts_as_stalled_only_if_it_was_tailing_the
     assert ("stalled" in kinds(w.stalls())) == has_stalled
 
 
-def test_a_second_handshake_on_a_connection_is_a_reauthentication(w):
+def test_a_second_sasl_handshake_on_a_connection_is_recorded_as_a_reauthentication(w):
     for client in "aab":
         w.exchange(SaslHandshakeRequestData("PLAIN"), None, client)
     assert w.ledger.reauthenticated == {"a"}
