@@ -185,7 +185,7 @@ def test_an_anonymised_record_contains_no_user_supplied_names(record: Message) -
 
 
 @pytest.mark.parametrize("part", KEYED)
-def test_an_image_with_anything_in_it_is_not_blank(part: str) -> None:
+def test_is_blank_is_false_if_any_table_of_the_image_has_an_entry(part: str) -> None:
     image = MetadataImage()
     assert image.is_blank
     getattr(image, "topics_by_id" if part == "topics" else part)["key"] = "value"

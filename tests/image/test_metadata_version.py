@@ -69,7 +69,7 @@ def test_leader_epochs_are_bumped_on_isr_shrink_before_3_6() -> None:
     assert [v.value for v in V if v.is_leader_epoch_bump_required_on_isr_shrink] == list(range(1, 12))
 
 
-def test_the_levels_that_change_metadata_are_flagged() -> None:
+def test_did_metadata_change_is_true_for_exactly_the_expected_metadata_versions() -> None:
     changed = [version.value for version in V if version.did_metadata_change and version <= LATEST_PRODUCTION]
     assert changed == [1, 3, 5, 6, 7, 8, 11, 13, 14, 15, 17]
 

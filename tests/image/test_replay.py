@@ -197,7 +197,7 @@ def delta_of(image: MetadataImage, *records: Any) -> MetadataDelta:
     return delta
 
 
-def test_a_delta_holds_the_previous_values() -> None:
+def test_a_delta_stores_the_original_value_of_each_changed_entry() -> None:
     image = with_topic(ConfigRecord(2, "a", "k", "1"))
     was = image.topics_by_name["a"].partitions[0]
     delta = delta_of(
@@ -258,7 +258,7 @@ def test_recreating_a_topic_with_the_same_id_appears_in_the_delta_as_a_partition
         apply(image, RemoveTopicRecord(topic_id=T1), TopicRecord(name="b", topic_id=T1))
 
 
-def test_merged_deltas_hold_the_oldest_values() -> None:
+def test_reverting_merged_deltas_restores_the_image_from_before_the_first_delta() -> None:
     image = with_topic()
     before = contents(image)
     first = delta_of(image, PartitionChangeRecord(0, T1, isr=[1]), TopicRecord(name="b", topic_id=T2), broker())
@@ -295,7 +295,7 @@ def test_a_transactions_changes_appear_in_the_delta_only_when_it_ends() -> None:
     assert set(delta.brokers) == {2, 3}
 
 
-def test_a_delta_includes_changes_before_the_transaction() -> None:
+def test_a_delta_includes_changes_made_before_during_and_after_a_metadata_transaction() -> None:
     image = with_topic()
     delta = delta_of(image, broker(1), BeginTransactionRecord(), broker(2), EndTransactionRecord(), broker(3))
     assert set(delta.brokers) == {1, 2, 3}
