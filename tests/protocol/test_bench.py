@@ -71,7 +71,7 @@ def test_mixed_benchmark_cases_vary_their_isr_sizes_and_are_exempt_from_the_spee
     assert codec.goal_met([one], "kio", "decode")
 
 
-def test_java_is_measured_in_only_one_round() -> None:
+def test_the_benchmark_measures_the_java_codec_only_in_its_first_round() -> None:
     makes = ["pykraft", "kio", "java"]
     assert codec.turns(makes, 2) == ["pykraft", "kio", "java", "pykraft", "kio"]
     assert all(not one.bound for one in codec.asked("java", codec.cases()))

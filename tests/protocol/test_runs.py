@@ -308,7 +308,7 @@ def test_the_table_that_counts_struct_shapes_has_a_bounded_size() -> None:
 
 
 @pytest.mark.integration
-def test_run_detection_backs_off_if_no_shapes_repeat() -> None:
+def test_the_codec_looks_for_repeated_struct_layouts_less_often_when_it_finds_none() -> None:
     lengths = itertools.product(range(22), repeat=3)
     partitions = [MetadataResponsePartition(0, 0, 0, 0, [1] * a, [2] * b, [3] * c) for a, b, c in lengths]
     raw, parts = content(partitions), list[bytes]()
