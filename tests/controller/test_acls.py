@@ -210,7 +210,7 @@ def test_a_filter_describes_and_deletes_exactly_the_matching_acls(
         {"permission_type": 4},
     ],
 )
-def test_a_filter_with_an_unknown_code_is_invalid_for_delete_and_describes_nothing(
+def test_a_filter_with_an_unknown_enum_code_fails_delete_acls_and_matches_nothing_in_describe_acls(
     stocked: Cluster, fields: dict[str, Any]
 ) -> None:
     assert delete(stocked, one_filter(**fields), one_filter("t")) == [(BAD_REQUEST, []), (NONE, ["t"])]
@@ -428,7 +428,9 @@ def test_delete_acls_fails_if_one_filter_matches_too_many_acls(
     assert len(stocked.image.acls) == count
 
 
-def test_a_time_sliced_deletion_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_delete_acls_returns_every_deleted_acl_when_it_runs_over_many_time_slices(
+    stocked: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     count = len(stocked.image.acls)
     monkeypatch.setattr(time_slices, "TIME_SLICE_US", 1)
     (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results

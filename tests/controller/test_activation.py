@@ -241,7 +241,7 @@ def test_repairing_migrated_quotas_leaves_default_and_client_id_names_unchanged(
     assert set(cluster.image.client_quotas) == {(("user", None),), (("client-id", "c%40d"), ("user", "a@b"))}
 
 
-def test_the_repair_of_a_quota_does_not_decode_a_name_that_was_not_escaped() -> None:
+def test_repairing_a_migrated_quota_keeps_a_user_name_that_is_not_url_encoded() -> None:
     cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), state(Z.MIGRATION), quota(1.0, ("users", "a+b%")))
     activate(cluster)
     assert set(cluster.image.client_quotas) == {(("user", "a+b%"),)}

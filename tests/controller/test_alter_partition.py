@@ -219,7 +219,7 @@ def test_a_leader_removed_by_the_completed_reassignment_gets_a_leadership_error(
     assert (after.leader, after.replicas, after.isr, after.is_reassigning) == (2, (2, 3), (2, 3), False)
 
 
-def test_completing_a_reassignment_under_the_same_leader_is_a_plain_success() -> None:
+def test_alter_partition_that_completes_a_reassignment_returns_no_error_if_the_leader_stays() -> None:
     cluster = ready()
     reassign(cluster, [1, 3])
     before = cluster.partition("a")

@@ -324,7 +324,7 @@ def test_create_topics_needs_create_permission_on_the_topic_or_cluster(
     assert new.topic_id != ZERO_UUID
 
 
-def test_create_topics_returns_configs_with_describe_configs_permission(cluster: Cluster) -> None:
+def test_create_topics_returns_the_configs_if_the_client_has_describe_configs_permission(cluster: Cluster) -> None:
     rights = Rights((Op.CREATE, TOPIC, "new"), (Op.DESCRIBE_CONFIGS, TOPIC, "new"))
     topic = CreatableTopic(name="new", num_partitions=2, replication_factor=1)
     request = CreateTopicsRequestData(topics=[topic])

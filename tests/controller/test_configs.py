@@ -354,7 +354,7 @@ def test_unknown_configs_are_dropped_from_topics_but_not_from_brokers() -> None:
     assert list(cluster.image.configs.values()) == [{"custom": "1"}, {"retention.ms": "1"}]
 
 
-def test_an_unknown_config_is_secret_but_a_log_level_is_not() -> None:
+def test_an_unknown_topic_config_is_treated_as_sensitive_but_a_logger_level_is_not() -> None:
     assert is_secret_config(ResourceType.TOPIC, "custom")
     assert not is_secret_config(ResourceType.TOPIC, "retention.ms")
     assert not is_secret_config(ResourceType.BROKER_LOGGER, "custom")

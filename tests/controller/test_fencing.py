@@ -233,7 +233,7 @@ def test_a_broker_that_leads_nothing_shuts_down_at_once() -> None:
     assert cluster.heartbeat(4, shut_down=True).should_shut_down
 
 
-def test_before_3_3_iv3_a_controlled_shutdown_is_not_written() -> None:
+def test_before_3_3_iv3_a_controlled_shutdown_writes_only_partition_change_records() -> None:
     cluster = three_brokers(V.IBP_3_3_IV2)
     cluster.heartbeat(1, shut_down=True)
     assert {type(m) for m in cluster.messages} == {PartitionChangeRecord}
@@ -481,7 +481,7 @@ def test_fencing_terminates_even_if_corrupt_isrs_list_the_broker_twice(
     assert (len(cluster.parts), shape(cluster)) == (1, [(2, (2,))])
 
 
-def test_ending_a_live_session_fences_a_broker_with_more_partitions_than_one_time_slice_changes(monkeypatch):
+def test_end_session_fences_a_broker_even_if_moving_its_leaderships_takes_several_time_slices(monkeypatch):
     monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
     cluster = three_brokers()
     cluster.create("many", *[[1, 2]] * 10)

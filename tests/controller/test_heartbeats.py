@@ -121,7 +121,9 @@ def test_every_broker_state_has_a_transition_for_every_heartbeat() -> None:
     assert set(EXPIRY_TRANSITIONS) == {UNFENCED, CONTROLLED_SHUTDOWN}
 
 
-def test_a_transition_missing_from_the_table_raises_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_heartbeat_without_a_defined_state_transition_raises_and_leaves_the_session_unchanged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("pykraft.controller.heartbeats.HEARTBEAT_TRANSITIONS", HEARTBEAT_TRANSITIONS[:2])
     heartbeats = manager(1)
 

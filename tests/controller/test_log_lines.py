@@ -17,5 +17,5 @@ from pykraft.controller.log_lines import kafka_logger
         ("pykraft.ui", logging.INFO, None),
     ],
 )
-def test_the_longest_prefix_selects_the_kafka_logger_unless_the_line_is_fatal(name, level, expected):
+def test_logger_names_map_to_kafka_loggers_by_longest_prefix_except_at_critical_level(name, level, expected):
     assert kafka_logger(name, level) == expected

@@ -107,7 +107,7 @@ def test_a_permissive_quota_accepts_every_request_and_returns_a_throttle_time(ha
     assert harness.draw(1) == 2_000
 
 
-def test_the_throttle_time_counts_down_from_the_rejection(harness: Harness) -> None:
+def test_the_remaining_throttle_time_of_a_rejected_request_decreases_as_time_passes(harness: Harness) -> None:
     harness.draw(60)
     quota = harness.quotas.quota_for("User:alice", "c", strict=True)
     with pytest.raises(ApiError, match="controller_mutation_rate allows nothing for another 2000 ms"):

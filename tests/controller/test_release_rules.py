@@ -187,7 +187,9 @@ def test_the_message_for_an_out_of_range_group_config_depends_on_the_release(
 
 
 @pytest.mark.parametrize(("release", "code"), [("4.3", E.INVALID_CONFIG), ("4.4", E.NONE)])
-def test_an_out_of_range_group_default_blocks_other_changes_before_4_4(release: str, code: ErrorCode) -> None:
+def test_before_4_4_altering_a_group_config_fails_if_another_configs_default_is_out_of_range(
+    release: str, code: ErrorCode
+) -> None:
     cluster = Cluster(group_consumer_min_session_timeout_ms=50_000)
     cluster.stand_for(release)
     assert alter(cluster, ResourceType.GROUP, "g", "share.auto.offset.reset", "earliest")[0] is code

@@ -75,7 +75,7 @@ def test_all_records_are_written_in_the_last_time_slice(cluster: Cluster) -> Non
 
 
 @pytest.mark.parametrize("change", ["topic deletion", "controlled shutdown", "leader change"])
-def test_configs_are_validated_again_if_more_than_a_leader_changes_between_time_slices(cluster, change):
+def test_configs_are_revalidated_if_metadata_other_than_leaders_changes_between_time_slices(cluster, change):
     is_deleted = change == "topic deletion"
     authorized: list[str] = []
 

@@ -206,7 +206,9 @@ def test_expiring_a_token_sets_its_expiry_time_or_removes_it(cluster: Cluster) -
     assert renew(cluster, token.hmac)[0] is NOT_FOUND
 
 
-def test_renew_checks_expiry_first_and_expire_checks_the_owner_first(cluster: Cluster) -> None:
+def test_renewing_a_token_checks_expiry_before_ownership_and_expiring_it_checks_ownership_first(
+    cluster: Cluster,
+) -> None:
     token = create(cluster)
     assert renew(cluster, token.hmac, CAROL, after_ms=2000)[0] is EXPIRED
     assert renew(cluster, token.hmac, CAROL)[0] is MISMATCH
@@ -257,7 +259,7 @@ def test_expired_tokens_are_swept(cluster: Cluster) -> None:
     assert sweep_expired_tokens(off).records == []
 
 
-def test_one_sweep_removes_at_most_10_000_tokens(cluster: Cluster) -> None:
+def test_at_most_10_000_expired_tokens_are_removed_in_one_operation(cluster: Cluster) -> None:
     create(cluster)
     token = only_token(cluster)
     cluster.image.delegation_tokens |= {f"{number}": token for number in range(20_000)}

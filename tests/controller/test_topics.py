@@ -184,7 +184,7 @@ def test_before_3_7_iv2_partitions_have_no_directories() -> None:
     assert cluster.partition("x").directories == ()
 
 
-def test_the_response_describes_the_topic_from_version_5_on() -> None:
+def test_create_topics_returns_partition_count_replication_factor_and_configs_from_version_5_on() -> None:
     cluster = ready(num_partitions=4, default_replication_factor=2)
     result = cluster.create("x", configs={"retention.ms": "5"})
     assert (result.num_partitions, result.replication_factor, result.topic_config_error_code) == (4, 2, 0)
