@@ -112,7 +112,7 @@ def test_a_transactional_record_replaces_an_older_one_in_compaction_only_if_comm
     assert compacted(log, 100, encode_marker(Marker(4, 0, commits, 0), 1)) == compacted(log, 999) == kept
 
 
-def test_compaction_removes_expired_markers_but_keeps_a_producers_last_as_an_empty_batch():
+def test_compaction_removes_expired_markers_but_leaves_an_empty_batch_for_a_producers_last_marker():
     log, markers = log_of(""), [encode_marker(Marker(4, epoch, False, 0), 1) for epoch in (0, 1)]
     assert compacted(log, 100, keyed(b"a", producer=(4, 0)), *markers, keyed(b"b")) == [(1, 1), (2, 1), (3, 1)]
     assert compacted(log, 200) == compacted(log, 209) == [(1, 1), (2, 0), (3, 1)]

@@ -251,7 +251,7 @@ def test_a_pattern_prone_to_backtracking_is_matched_in_small_steps():
     assert len(list(matching("(a?){900}(a?){900}(a?){900}", names[:1]))) > 50, "even one name is matched in parts"
 
 
-def test_a_pattern_may_list_hundreds_of_topics():
+def test_a_subscription_regex_may_have_hundreds_of_topic_names_as_alternatives():
     """librdkafka joins all patterns of a subscription into one regex with `|`."""
     tables = [f"dbserver1.inventory.customers_{number:04}" for number in range(800)]
     pattern = "|".join(f"(^{table})" for table in tables)

@@ -382,7 +382,7 @@ def test_a_partition_error_that_arises_while_a_fetch_waits_is_also_in_the_next_r
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 2), (2, 0), (0, -1), (0, 0)])
-def test_a_follower_is_detached_from_its_session_only_when_another_fetcher_uses_it(first, second):
+def test_a_follower_stops_counting_as_fetching_when_another_fetcher_takes_over_its_session(first, second):
     broker = Broker()
     client = Client(broker, Fetcher(12, first))
     client.fetch({0: 0})

@@ -65,7 +65,7 @@ def test_a_corrupt_metadata_batch_is_fetched_again():
             assert broker.live_brokers == {broker.broker_id}
 
 
-def test_a_restart_does_not_erase_an_unreported_failure(caplog):
+def test_a_simulated_brokers_registration_error_is_still_raised_after_a_successful_restart(caplog):
     def fail_and_restart(broker):
         with running([broker]):
             until(
@@ -90,7 +90,7 @@ def test_starting_a_broker_twice_or_on_a_busy_port_raises_an_error_with_the_reas
             broker.start()
 
 
-def test_a_new_fetch_connection_sends_no_invalid_request():
+def test_metadata_fetches_after_a_reconnect_do_not_get_invalid_request():
     with controller() as c, simulated_brokers(c) as [broker]:
         broker.cut_off()
         broker.reconnect()
@@ -110,7 +110,7 @@ def test_create_topic_reaches_the_new_controller_after_a_failover():
         assert broker.read(lambda image: image.topic_configs("t")) == {"retention.ms": "5"}
 
 
-def test_a_misspelled_api_name_and_a_key_error_in_a_wait_condition_are_reported():
+def test_a_simulated_broker_raises_for_a_misspelled_api_name_or_a_key_error_in_a_wait_condition():
     with controller() as c, simulated_brokers(c) as [broker]:
         with pytest.raises(FaultError, match="did you mean 'LeaderAndIsr'"):
             broker.answers["LeaderAndIsrr"] = print

@@ -147,7 +147,7 @@ def test_an_error_injected_for_one_topic_lets_create_topics_create_the_others(cl
 @pytest.mark.parametrize(
     ("error", "state"), [("UNKNOWN_MEMBER_ID", "Empty"), ("REBALANCE_IN_PROGRESS", "PreparingRebalance")]
 )
-def test_an_injected_heartbeat_error_puts_the_group_into_the_matching_state(client, error, state):
+def test_an_injected_heartbeat_error_really_removes_the_member_or_starts_a_rebalance(client, error, state):
     timeouts = {"session_timeout_ms": 60_000, "rebalance_timeout_ms": 60_000}
     joined = client.request(
         ApiKey.JOIN_GROUP, 3, group_id=error, protocol_type="t", protocols=[{"name": "p"}], **timeouts

@@ -62,7 +62,7 @@ async def test_not_controller_in_response_to_alter_partition_ends_the_connection
 
 
 @pytest.mark.parametrize("version", [2, 3, 4])
-def test_expand_isrs_covers_only_the_leaders_partitions_and_has_broker_epochs_from_version_3(version):
+def test_expand_isrs_requests_only_the_leaders_partitions_and_sends_broker_epochs_from_version_3(version):
     broker = Broker()
     broker.change(1, leader=0)
     image = broker.state.metadata_log.image

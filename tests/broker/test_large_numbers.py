@@ -106,7 +106,7 @@ def test_batches_with_the_same_large_leader_epoch_belong_to_one_epoch():
     assert (log.epoch_at(START), log.end_of_epoch(large(0))) == (1000, (1000, START + 2))
 
 
-def test_a_read_that_fits_a_batch_exactly_returns_it():
+def test_a_read_returns_a_batch_whose_size_equals_the_byte_limit():
     log = log_of(batch(count=100), batch())
     assert len(log.read(START, START + 101, len(batch(count=100)), has_one_batch=False)) == len(batch(count=100))
 

@@ -182,7 +182,7 @@ def test_the_quota_of_a_user_throttles_only_that_user():
         assert user.produce("t").throttle_time_ms > 0
 
 
-def test_a_consumer_whose_quota_is_not_a_number_still_gets_a_batch():
+def test_a_consumer_whose_byte_rate_quota_is_nan_can_still_fetch_records():
     with cluster(1, **BOTH) as c, Client(c, "PLAINTEXT") as client:
         c.create_topic("t")
         client.produce("t")

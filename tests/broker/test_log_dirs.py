@@ -104,7 +104,7 @@ async def test_no_directory_assignment_is_sent_unless_the_metadata_names_a_diffe
     assert channel.send.await_count == 0
 
 
-async def test_a_removed_replica_loses_its_directory_and_a_new_replicas_directory_is_reported(autojump_clock):
+async def test_a_broker_forgets_a_removed_replicas_directory_and_reports_that_of_a_new_replica(autojump_clock):
     broker, channel = Broker(), AsyncMock()
     broker.state.epoch, directories = 7, directories_of(broker, channel)
     directories.placement()

@@ -71,13 +71,13 @@ def test_a_deleted_offset_does_not_return_when_its_transaction_commits():
     assert committed(offsets) == {T1: 1}
 
 
-def test_retention_begins_at_the_commit_or_when_the_group_became_empty():
+def test_offset_retention_is_measured_from_the_commit_or_from_when_the_group_became_empty():
     offsets = following([commit(0, T0, commit_timestamp=100), commit(1, U0, commit_timestamp=200)])
     assert [offsets.expired("g", now_ms, 50, None, ()) for now_ms in (149, 150, 250)] == [set(), {T0}, {T0, U0}]
     assert [offsets.expired("g", now_ms, 50, 300, ()) for now_ms in (349, 350)] == [set(), {T0, U0}]
     assert offsets.expired("g", 250, 50, None, {"t"}) == {U0}
 
 
-def test_a_commits_own_expiry_time_and_an_open_transaction_override_the_retention():
+def test_an_offset_outlives_retention_if_it_has_a_later_expiry_time_or_a_pending_txn_commit():
     offsets = following([commit(0, T0, expire_timestamp=900), commit(1, T1), commit(2, T1, 7)])
     assert [offsets.expired("g", now_ms, 50, None, ()) for now_ms in (899, 900)] == [set(), {T0}]

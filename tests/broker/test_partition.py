@@ -230,7 +230,7 @@ def test_an_append_returns_its_offsets_and_a_timestamp_only_with_log_append_time
     assert leader.append(batch(count=2), needs_min_isr=True) == (1, 3, time_ms)
 
 
-def test_a_marker_has_kafkas_format_and_needs_the_minimum_isr(host):
+def test_a_transaction_marker_is_written_in_kafkas_format_and_is_rejected_below_min_isr(host):
     leader, marker = replica(host, min_isr=3), Marker(4, 0, True, 9)
     leader.append_marker(marker)
     assert [(each.key.hex(), each.value.hex()) for each in leader.log.records()] == [("00000001", "000000000009")]

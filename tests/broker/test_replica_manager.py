@@ -64,13 +64,13 @@ def test_a_follower_sends_incremental_fetches_until_its_session_is_reset(followe
     assert listed(session) == (0, [(0, 1)], [])
 
 
-def test_without_a_fetch_session_the_partition_that_got_records_is_listed_last(session):
+def test_a_follower_without_a_fetch_session_moves_a_partition_to_the_end_after_receiving_records(session):
     respond(session, session_id=0, records=batch())
     assert listed(session) == (0, [(1, 0), (0, 1)], [])
 
 
 @pytest.mark.parametrize("leader", [0, 1, 2, -1])
-def test_a_response_of_an_earlier_leader_epoch_is_dropped(follower, session, leader):
+def test_a_follower_ignores_a_fetch_response_from_an_earlier_leader_epoch(follower, session, leader):
     follower.change(0, leader=leader)
     respond(session, records=batch())
     session.on_start_offset(FIRST, 5, 10)
@@ -200,7 +200,7 @@ async def test_wait_for_commits_waits_until_all_partitions_commit_or_the_timeout
     assert (trio.current_time(), broker[0].watchers, broker[1].watchers) == (2, {}, {})
 
 
-def test_fetch_settings_have_kafkas_defaults_and_a_configured_wait_also_applies_when_idle():
+def test_replica_fetch_settings_default_as_in_kafka_and_a_configured_max_wait_covers_idle_fetches():
     assert FetchSettings.of(ControllerConfig.from_properties({})) == (500, 10_000, 1, 2**20, 10 * 2**20)
     given = {"replica.fetch.wait.max.ms": "70", "replica.fetch.backoff.ms": "250"}
     assert FetchSettings.of(ControllerConfig.from_properties(given))[:3] == (70, 70, 0.25)
@@ -243,7 +243,7 @@ def test_a_failed_replica_neither_leads_nor_fetches_until_the_next_start():
     assert (listed(broker.replicas.sessions[0])[1], broker.replicas.leader("t", 1)) == ([(0, 1)], broker[1])
 
 
-def test_a_snapshot_removes_the_replicas_of_the_topics_that_it_lacks():
+def test_loading_a_metadata_snapshot_removes_the_replicas_of_topics_that_are_not_in_it():
     broker = Broker()
     image = broker.state.metadata_log.image
     assert broker.replicas.topic_name(TOPIC_ID) == "t"
@@ -325,7 +325,7 @@ async def test_waiting_for_a_commit_with_no_timeout_left_returns_at_once(autojum
     assert trio.current_time() == 2 * max(0, timeout_s)
 
 
-def test_offset_out_of_range_is_recognized_as_a_plain_integer(session):
+def test_a_follower_recognizes_offset_out_of_range_when_the_error_code_is_a_plain_int(session):
     assert respond(session, error_code=1) == [FIRST]
 
 

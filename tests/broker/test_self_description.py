@@ -56,7 +56,7 @@ def test_release_3_9_advertises_every_api_from_version_0_and_no_unstable_api(c):
 
 
 @pytest.mark.parametrize("software", [("librdkafka", "2"), ("confluent-kafka-go", "2"), ("app", "1-librdkafka-2")])
-def test_librdkafka_is_also_offered_consumer_and_share_group_heartbeats(c, software):
+def test_api_versions_adds_consumer_and_share_group_heartbeat_if_the_client_is_librdkafka(c, software):
     assert listed(c, *software) == listed(c) | {K.CONSUMER_GROUP_HEARTBEAT: (0, 1), K.SHARE_GROUP_HEARTBEAT: (0, 1)}
 
 
@@ -157,7 +157,7 @@ def test_a_broker_with_a_fault_rule_for_admin_requests_reports_itself_as_the_con
         assert named_controllers(c) == {1}
 
 
-def test_a_broker_describes_its_directories_its_quorum_and_a_static_throttle(c):
+def test_describe_configs_returns_a_brokers_static_log_dirs_quorum_voters_and_throttle_rate(c):
     resource = {"resource_type": BROKER_RESOURCE, "resource_name": "1", "configuration_keys": None}
     configs = send(c, K.DESCRIBE_CONFIGS, 4, resources=[resource]).results[0].configs
     static = {own.name: own.value for own in configs if own.config_source == ConfigSource.STATIC_BROKER_CONFIG}

@@ -184,7 +184,7 @@ def _end_offset(producer, broker_id):
     )
 
 
-def test_a_new_coordinator_sends_no_marker_before_the_decision_is_replicated():
+def test_a_new_coordinator_sends_no_transaction_marker_until_prepare_commit_is_replicated():
     with coordinated([2, 3, 1]) as c, ThreadPoolExecutor(1) as pool:
         producer = Producer(c, coordinator=2)
         assert (producer.add(), producer.produce()) == ({producer.topic: E.NONE}, E.NONE)

@@ -104,7 +104,7 @@ def test_group_requests_get_kafkas_errors_while_the_offsets_partition_cannot_com
         assert [*found, client.offset(COMMITTING), client.offset(DELETED)] == expected
 
 
-def test_repeated_failures_to_write_a_producer_fence_bump_the_epoch_only_once():
+def test_repeated_failed_attempts_to_fence_a_producer_bump_its_epoch_only_once():
     with client_of("3.9.1") as client:
         new = {"transactional_id": "d", "transaction_timeout_ms": 600_000}
         client.send(K.INIT_PRODUCER_ID, 4, **new)
