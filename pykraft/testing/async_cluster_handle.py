@@ -65,7 +65,7 @@ class _Injection(Coroutine[Any, Any, AsyncFault]):
         raise ArgumentError("this cluster is asynchronous: write `async with c.inject(…)`")
 
     def __exit__(self, *_: object) -> None:
-        """Do nothing. `with` requires this method before it calls `__enter__`, which raises a helpful error."""
+        """Do nothing. This exists so that a mistaken plain `with` reaches `__enter__`, which raises a helpful error."""
 
 
 class AsyncBroker(Front):

@@ -78,7 +78,7 @@ class Calls:
         return coroutine
 
     def check(self) -> None:
-        """Raise ControllerError for a coroutine that was neither started nor cancelled."""
+        """Raise ControllerError if the test has called one of the handle's async methods without awaiting it."""
         made, self._unawaited = self._unawaited, {}
         forgotten = {each: name for each, name in made.items() if getcoroutinestate(each) == CORO_CREATED}
         for each in forgotten:

@@ -25,7 +25,10 @@ def take() -> dict[str, str]:
 
 
 def summary(tests: Iterable[tuple[str, Mapping[str, str]]]) -> list[str]:
-    """Return a line for pytest's summary on each avoided problem. `tests` pairs test ids with results of `take`."""
+    """Return a line for pytest's summary for each known Kafka problem that pykraft avoided during the tests.
+
+    `tests` pairs each test id with a map from problem name to description.
+    """
     by_problem: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for test, problems in tests:
         for problem, text in problems.items():

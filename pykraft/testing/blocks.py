@@ -10,7 +10,10 @@ from typing import Any, NoReturn, Self, cast
 from pykraft.faults.mistakes import ArgumentError, FunctionT, explain, explained
 
 unentered: dict[str, str] = {}
-"""Maps the name of each function that was last called without `with` to advice for pytest's summary."""
+"""Advice for pytest's summary about a forgotten `with`, keyed by function name, such as `cluster`.
+
+An entry is added when the function is called, and removed when its context manager is entered.
+"""
 
 
 class _NotEntered:
@@ -54,7 +57,10 @@ class _Block(_NotEntered, ContextDecorator):
         raise ArgumentError(f"{self._advice()}. For `async with` there are async_cluster() and its like")
 
     __aexit__ = None
-    """Must exist so that `async with` calls `__aenter__`. It is None so that `isinstance` treats it as missing."""
+    """Defined so that a mistaken `async with` reaches `__aenter__`, which raises a helpful error.
+
+    The value None keeps `isinstance(block, AbstractAsyncContextManager)` false.
+    """
 
 
 class _AsyncBlock(_NotEntered, AsyncContextDecorator):
@@ -72,7 +78,10 @@ class _AsyncBlock(_NotEntered, AsyncContextDecorator):
         raise ArgumentError(self._advice())
 
     __exit__ = None
-    """Must exist so that `with` calls `__enter__`. It is None so that `isinstance` treats it as missing."""
+    """Defined so that a mistaken plain `with` reaches `__enter__`, which raises a helpful error.
+
+    The value None keeps `isinstance(block, AbstractContextManager)` false.
+    """
 
 
 def explained_block(start: FunctionT) -> FunctionT:

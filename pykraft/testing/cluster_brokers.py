@@ -107,9 +107,9 @@ class ClusterBrokers:
         self.by_id = {key: each for key, each in self.by_id.items() if key != broker_id}
 
     def observe(self, observer: Observer | None) -> None:
-        """Pass each completed request to `observer`, in the brokers' thread.
+        """Register `observer` to be called in the brokers' thread with each completed request. None unregisters it.
 
-        Raises FaultError if one is set already.
+        Raises FaultError on an attempt to register a second observer.
         """
         if observer is not None and self._observer is not None:
             raise FaultError("the cluster is in a chaos run already: end that first")
@@ -120,7 +120,7 @@ class ClusterBrokers:
     # -- in the brokers' thread --------------------------------------------------------------------------------------
 
     def serving(self) -> list[BrokerListener]:
-        """Return the listeners of the brokers that a readiness probe would accept."""
+        """Return the listeners of the brokers that are running and unfenced."""
         return [clients_of(each).listener for each in self if each.running and not each.fenced]
 
     def image(self) -> MetadataImage:
@@ -167,7 +167,10 @@ class ClusterBrokers:
         return {key: leader.log.start_offset for key, leader in leaders.items()}
 
     def require_deleted(self, start_offsets: Mapping[TopicPartition, int]) -> None:
-        """Raise NotYetError while a replica still has records below `start_offsets`, which it could serve as leader."""
+        """Raise NotYetError if a replica still has records below its partition's offset in `start_offsets`.
+
+        Such a replica would serve the deleted records if it became the leader.
+        """
         for broker in self:
             for key, replica in _replicas(broker).items():
                 if replica.log.start_offset < start_offsets.get(key, 0):

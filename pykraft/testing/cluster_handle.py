@@ -83,9 +83,9 @@ METADATA_TIMEOUT_S: Final = 30.0
 CLIENTS_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
 PEER_CONNECTIONS: Final = 3
-"""The number of connections from one broker to another: for replication, markers and transaction verification.
+"""The number of connections from one broker to another, used to compute the file descriptor limit.
 
-Both ends are in this process.
+They carry replication, transaction markers and transaction verification. Both ends of each are in this process.
 """
 CLIENT_CONNECTIONS: Final = 2000
 ALWAYS: Final = Frequency(times=None)

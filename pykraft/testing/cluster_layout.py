@@ -195,7 +195,7 @@ def dotted_settings(overrides: Mapping[str, object], listener: str | None = None
 
 
 def is_of_listeners(key: str) -> bool:
-    """Return whether a setting concerns the brokers' listeners, and so is not for the controllers."""
+    """Return whether `key` is a listener or security setting, which a test cluster passes only to its brokers."""
     return key in SECURITY_SETTINGS or key.startswith(_OF_LISTENERS)
 
 
@@ -224,7 +224,7 @@ def check_needed_protocols(settings: Iterable[str], protocols: Collection[Securi
 
 
 def kafkas_timing(needed: Mapping[str, str]) -> dict[str, str]:
-    """Return Kafka's defaults for timeouts, delays and cleaning intervals, or the value in `needed` if it is higher."""
+    """Return Kafka's default settings for timeouts, delays and cleaning intervals. `needed` gives minimums by key."""
     return {key: str(max(int(BROKER_CONFIGS[key].default or 0), int(needed.get(key, 0)))) for key in _TIMING}
 
 

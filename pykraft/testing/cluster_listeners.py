@@ -76,7 +76,10 @@ class ClusterListeners:
         return settings
 
     def _addresses(self, place: BrokerSpec) -> tuple[dict[str, HostPort], dict[str, HostPort]]:
-        """Return a broker's bound and advertised addresses. Port 0 means the port in `place`, or else a free one."""
+        """Return a broker's bind addresses and advertised addresses, each by listener name.
+
+        Port 0 in a result stands for the port in `place`, or else for any free port.
+        """
         first, distance, advertised_distance = self._places[0], None, None
         if place in self._places:
             distance = place.port - first.port if place.port and first.port else self._places.index(place)

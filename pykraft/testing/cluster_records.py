@@ -22,7 +22,7 @@ from pykraft.testing.errors import RejectedError, WaitTimeoutError
 from pykraft.testing.records import Record, partition_of
 
 LEADERS_TIMEOUT_S: Final = 30.0
-"""How long a write or a read waits for an election, and for the followers."""
+"""The default timeout of `Cluster.produce` and `Cluster.records`, which wait for leader elections and replication."""
 SETTLING_S: Final = 3.0
 """How long a read waits for acknowledged records to become visible."""
 TOPICS_SHOWN_MAX: Final = 10

@@ -28,7 +28,11 @@ class StartTopic(NamedTuple):
     assignments: Sequence[Sequence[int]] | None = None
 
     def on(self, broker_ids: Collection[int]) -> StartTopic:
-        """Adapt the topic to these brokers: invalid assignments become a partition count and a replication factor."""
+        """Return a version of this topic that can be created on the given brokers.
+
+        If its replica assignments use other brokers or differ in size, a partition count and a replication factor
+        replace them.
+        """
         if self.assignments is None:
             return self
         sizes = {*map(len, self.assignments)}

@@ -18,7 +18,11 @@ from pykraft.faults.rule import Rules
 def draw_controller(
     own_id: int, alive: Collection[int], brokers: Iterable[SimulatedBroker], rules: Sequence[Rules], rng: Random
 ) -> int | None:
-    """Choose a random healthy broker for broker `own_id` to report as the controller; None means `own_id` itself."""
+    """Choose the controller id for broker `own_id` to report to clients: that of a random healthy broker.
+
+    Returns None if the broker should report itself: no broker is healthy and free of fault rules, or a rule expects an
+    admin request at this broker.
+    """
     matches = [rule.match for own in rules for rule in own if isinstance(rule, RequestRule) and _is_in_force(rule)]
     if any(match.broker == own_id and match.api in FORWARDABLE for match in matches):
         return None  # The test waits for an admin request at this broker.

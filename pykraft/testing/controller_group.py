@@ -68,15 +68,15 @@ class ControllerGroup:
                 raise ControllerError(f"the controller at {address} {self.state.why_not_running}")
 
     def available(self) -> ControllerThread | None:
-        """Return the serving controller, or None during a failover.
+        """Return the thread of the controller that handles reads and writes, or None during a failover.
 
-        Raises ControllerError if none runs or one failed.
+        Raises ControllerError if no controller is running, or if a controller has failed.
         """
         self._require_running()
         return self.serving()
 
     def wait_available(self, timeout_s: float = LEADER_TIMEOUT_S) -> ControllerThread:
-        """Wait for the serving controller, and return it. Raises ControllerError."""
+        """Wait until a controller can handle reads and writes, and return its thread. Raises ControllerError."""
         thread = self.state.history.changes.wait_for(self.available, timeout_s)
         if thread is None:
             advice = self.threads[0].slow_disk_advice or ": is a majority running?"
@@ -112,7 +112,10 @@ class ControllerGroup:
         return None
 
     def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
-        """Return whether the controller that failed a call in `epoch` is being replaced, so the call can be retried."""
+        """Return whether a failed call can be retried, because its controller is restarting or has lost leadership.
+
+        `epoch` is the leader epoch in which the call was made.
+        """
         if len(self.threads) == 1:
             return self.serving() is not thread and self.state.is_restarting
         # A controller that crashes fails its calls before it has ended.
@@ -121,9 +124,9 @@ class ControllerGroup:
         )
 
     def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
-        """Call `found` after each event and request until its result is true, and return that result.
+        """Call `found` after each event and request until it returns a truthy value, and return that value.
 
-        At the timeout, return its false result.
+        If `timeout_s` passes first, return the last (falsy) value.
         """
 
         def found_while_running() -> T:
@@ -138,7 +141,7 @@ class ControllerGroup:
         return self.state.history.changes.wait_for(found_while_running, timeout_s)
 
     def migration_state(self) -> str:
-        """Return the state of the controller's migration driver. In a quorum, use the serving controller."""
+        """Return the migration driver's state. For a quorum, use the active controller; `UNINITIALIZED` if none."""
         thread = self.threads[0] if len(self.threads) == 1 else self.serving()
         return "UNINITIALIZED" if thread is None else thread.migration_state
 

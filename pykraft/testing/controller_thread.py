@@ -32,7 +32,11 @@ from pykraft.testing.state import HandleState, QuorumState
 START_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 30.0
 VOTER_SLEEP_S_MAX: Final = 0.1
-"""The longest single sleep of a voter. Without this limit, a pause of the process could use up its fetch timeout."""
+"""The longest time that a quorum controller's event loop sleeps at once.
+
+The controller's clock skips pauses of the process, but notices them only on waking. A pause during a longer sleep could
+therefore count towards the Raft fetch timeout.
+"""
 
 T = TypeVar("T")
 
@@ -77,7 +81,10 @@ class ControllerThread:
         self.state = state
         self.quorum = quorum
         self.broker_stalls: Stalls | None = None
-        """The stalls of the thread that runs the cluster's brokers, during which they cannot send heartbeats."""
+        """Measures how long the simulated brokers' thread is stalled and cannot send heartbeats.
+
+        The controller's clock stops for that time.
+        """
         self.address = ""
         self.cluster_id = ""
         shared = None if quorum is None else quorum.rules

@@ -1,7 +1,7 @@
-"""The operations of a test on its cluster: fault injection, waits, set-up and lifecycle.
+"""Defines `Handle`, through which a test injects faults, waits for events, and starts and stops controllers.
 
-They are defined here once, for one controller and for a quorum. The asynchronous handles and the control interface call
-these methods in a thread.
+The same methods serve a single controller and a quorum. The asynchronous handles and the HTTP control interface call
+them in a worker thread.
 """
 
 from __future__ import annotations
@@ -350,10 +350,10 @@ class Handle(SetUpCalls):
         self._state.fenced.unfence(broker)
 
     def broker_gate(self, broker_id: int, apis: Iterable[int] = ()) -> Gate:
-        """Return a `Gate` that passes an in-memory broker's requests through this handle's journal and fault rules.
+        """Return the interceptor chain that applies this handle's journal and fault rules to an in-memory broker.
 
-        Afterwards, a quorum's rules and request searches for `apis` match at brokers instead of controllers. Not a
-        stable API.
+        `apis` are the APIs that the broker serves. From then on, a quorum's fault rules and request searches for these
+        APIs apply to the brokers instead of the controllers. Not a stable API.
         """
         if self.rules.scope is not None:
             self.rules.scope.broker_apis.update(apis)

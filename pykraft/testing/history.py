@@ -134,14 +134,18 @@ class QuorumFeed:
         self._brokers: dict[int, BrokerRegistration] | None = None
 
     def add(self, node_id: int, event: str, fields: dict[str, object]) -> None:
-        """Add a controller's event to the timeline, unless it stems from a log record, which `commit` reports."""
+        """Add a controller's event to the quorum's timeline.
+
+        Events caused by log records are skipped, because the method `commit` adds them once for the whole quorum.
+        """
         if event not in FROM_THE_LOG:
             self._timeline.add(event, **{"node_id": node_id, **fields})
 
     def commit(self, image: MetadataImage, changed: dict[int, BrokerRegistration | None], *, is_active: bool) -> None:
-        """Report the broker changes in a committed image, unless another controller has already reached its offset.
+        """Add events for the broker changes in a newly committed image to the quorum's timeline.
 
-        `changed` has the previous registration of each broker that this commit has changed.
+        Does nothing if a controller has already reported this offset, or for a standby until the active controller has
+        reported once. `changed` has the previous registration of each broker that this commit has changed.
         """
         with self._history.lock:
             if image.offset <= self._offset or (self._brokers is None and not is_active):

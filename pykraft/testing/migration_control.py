@@ -27,7 +27,10 @@ class MigrationControl(Explained):
         state: Callable[[], str],
         wait_for: Callable[[Callable[[], str | None], float], str | None],
     ) -> None:
-        """`state` returns the state of the active migration driver; `wait_for` polls a function until a timeout."""
+        """Control the migration drivers of the controllers in `threads`.
+
+        `state()` returns the active driver's state. `wait_for(function, timeout_s)` polls a function for a result.
+        """
         self._threads = threads
         self._state = state
         self._wait_for = wait_for
@@ -70,9 +73,9 @@ class MigrationControl(Explained):
             raise WaitTimeoutError(f"the migration is in {self.state} after {timeout_s} s, not in {wanted}")
 
     def step(self, timeout_s: float = 10.0) -> str:
-        """Run the state at which the migration is paused, pause before the next state, and return that state.
+        """Advance a paused migration by one state, pause it again, and return the name of the new state.
 
-        At `DUAL_WRITE`, the last state, the migration resumes. Raises WaitTimeoutError after `timeout_s`.
+        If it is paused at `DUAL_WRITE`, the last state, it simply resumes. Raises WaitTimeoutError after `timeout_s`.
         """
         done = self.wait_held(timeout_s)
         self._set(frozenset(STATES.values()) - {STATES[done]})

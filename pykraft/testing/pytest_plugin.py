@@ -384,7 +384,8 @@ def _named(request: pytest.FixtureRequest) -> list[str]:
 def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
     """Return the options from the pytest mark for the cluster fixture `name`.
 
-    Fails the test if it instead has the mark of another cluster fixture, which it does not use.
+    Fails a test that has the wrong mark instead, such as `kraft_quorum` although it only uses `kraft_cluster`.
+    Parametrized tests are exempt.
     """
     # A parametrized test can use the other fixture in another of its runs.
     is_exempt = hasattr(request.node, "callspec") or request.node.get_closest_marker(name) is not None
@@ -433,7 +434,7 @@ def _real_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
 
 
 def _loaded() -> ModuleType | None:
-    """Return the module `watching` if any test has started a controller."""
+    """Import and return `pykraft.testing.watching`; None if the module that starts controllers is not loaded."""
     if "pykraft.testing.start" not in sys.modules:
         return None
     from pykraft.testing import watching
@@ -449,7 +450,7 @@ def pytest_runtest_setup() -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None]:
-    """Note the handles that a fixture starts, and the rules that it adds for more than one test."""
+    """Record which controllers and clusters a fixture starts and, if tests share it, the existing fault rules."""
     before = set(watching.started) if (watching := _loaded()) else set()
     yield
     if watching := _loaded():
@@ -458,9 +459,10 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None
 
 @pytest.hookimpl(trylast=True, specname="pytest_runtest_setup")
 def pytest_runtest_setup_finished() -> None:
-    """Fail a test after its set-up if a fixture, such as that of pyfakefs, keeps the test's own cluster from running.
+    """Fail a test after set-up if it has its own cluster and a library such as pyfakefs prevents nodes from running.
 
-    A shared cluster gives the same error only when it is used or has failed, since the test may not need it.
+    A cluster shared between tests is not checked here, since this test may not need it. Such a cluster reports the same
+    error when it is used or has failed.
     """
     if (watching := _loaded()) and watching.has_own_cluster():
         _fail_unless(require_host)
@@ -468,7 +470,7 @@ def pytest_runtest_setup_finished() -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call() -> Iterator[None]:
-    """Note the rules that the test adds, before a fixture's `reset()` removes them."""
+    """Record the fault rules that the test function adds, so they can be checked even if teardown removes them."""
     if watching := _loaded():
         watching.begin_call()
     yield

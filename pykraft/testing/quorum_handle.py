@@ -124,9 +124,10 @@ class Quorum(Handle):
         return leader
 
     def partition(self, *sides: Collection[int]) -> None:
-        """Cut the network between the sides, each a collection of node ids. Brokers still reach all controllers.
+        """Partition the network between groups of controllers, as in `partition({1}, {2, 3})`.
 
-        A single side is cut off from all other controllers. Raises FaultError for sides that would cut nothing.
+        If only one group is given, it is cut off from all other controllers. Brokers still reach all controllers.
+        Raises FaultError if the groups overlap or would separate no controllers.
         """
         if not all(isinstance(side, Collection) for side in sides):
             raise FaultError("give each side as a collection of node ids, as in partition({1}, {2, 3})")

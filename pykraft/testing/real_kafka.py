@@ -169,7 +169,7 @@ def kafka_cluster(
 
 
 def _wait_for_clients(cluster: KafkaCluster, ids: list[int]) -> None:
-    """Wait until clients can use the brokers, now and after each later `start` of one."""
+    """Wait until clients can use the brokers, and wrap each broker so that its `start` waits for that too."""
     brokers: dict[int, Node] = {}
     for broker_id, node in zip(ids, cluster.brokers, strict=True):
         brokers[broker_id] = cluster.lab.nodes[node.name] = ClusterBroker(node, brokers)

@@ -29,7 +29,7 @@ class RecordedBrokerSpec(NamedTuple):
     directory_ids: Sequence[Uuid]
 
     def listener_settings(self) -> dict[str, str]:
-        """Return the settings of one listener, which has no TLS or SASL whatever its name."""
+        """Return the broker settings for a single loopback listener, which uses PLAINTEXT regardless of its name."""
         name = self.listener_name
         return {
             "listeners": f"{name}://{LOOPBACK}:{self.port}",
@@ -54,10 +54,10 @@ class RecordedBrokerSpec(NamedTuple):
 
 
 def listener_name(own: BrokerRegistration | None, brokers: Iterable[BrokerRegistration]) -> str:
-    """Choose a broker's listener name: of the names in its `own` registration, the most common among `brokers`.
+    """Choose the listener name for a broker in a replay, preferring the name that most recorded `brokers` use.
 
-    This matters because a Metadata response lists only the brokers and leaders that have the listener on which the
-    request arrived.
+    If the broker has its `own` registration, the name is chosen from there. A shared name matters because a Metadata
+    response lists only the brokers and leaders that have the listener on which the request arrived.
     """
     counts = Counter(listener.name for broker in brokers for listener in broker.listeners)
     names = [*counts] if own is None else [each.name for each in own.listeners]

@@ -254,9 +254,10 @@ class Replay(Controller):
 
 
 def broker_place(handle: Replay, node_id: int) -> RecordedBrokerSpec:
-    """Return the listener and directory ids for a real broker in a replay, and free its port.
+    """Return the listener and log directory ids for a real broker that joins a replay, and release its reserved port.
 
-    They come from the broker's current registration in the log, or else from its next one.
+    The values come from the broker's registration at the replay's current offset, or else from its next registration in
+    the log.
     """
     return handle._place_of(node_id)  # noqa: SLF001 - hidden from users, not from this module
 

@@ -132,7 +132,7 @@ class EventSearch:
         return found[:count] if len(found) >= count else []
 
     def timeout(self, count: int, timeout_s: float) -> WaitTimeoutError:
-        """Return the error for an expired wait, with the events that occurred and the reasons for refused brokers."""
+        """Build the timeout error for a wait, listing the events that did occur and why any broker was refused."""
         events = self._timeline.after(self._after)
         filters = [self._name or "", *(f"{name}={value!r}" for name, value in self._fields.items())]
         seen = (
@@ -208,7 +208,10 @@ def _timeout(
 
 
 class ImageCondition(Generic[T]):
-    """Evaluates a test's condition on committed images, in the controllers' threads, until it is true or fails."""
+    """Evaluates the predicate of `Handle.wait` on committed metadata images, in the controllers' threads.
+
+    Evaluation stops once the predicate is true, or raises an error other than KeyError.
+    """
 
     def __init__(self, condition: Callable[[MetadataImage], T]) -> None:
         check_function("condition", condition)

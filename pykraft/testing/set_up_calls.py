@@ -1,4 +1,4 @@
-"""The calls with which a test sets up topics and configs, under pykraft's controllers and under Apache Kafka's."""
+"""The methods with which a test sets up topics and configs. They work with pykraft's and Kafka's controllers."""
 
 from __future__ import annotations
 

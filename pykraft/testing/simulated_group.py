@@ -26,14 +26,14 @@ START_TIMEOUT_S: Final = 60.0
 START_TIMEOUT_S_EACH: Final = 0.5
 """The extra start timeout per broker. Starting hundreds of brokers takes seconds, or much longer under load."""
 HEARTBEAT_INTERVAL_S_EACH: Final = 0.02
-"""The seconds that each broker of a group adds to the heartbeat interval.
+"""Multiplied by the number of simulated brokers started together, this gives their heartbeat interval, up to a cap.
 
-Small tests then hardly wait, and large groups do not flood the controller.
+Tests with few brokers then run fast, and many brokers do not flood the controller.
 """
 HEARTBEATS_IN_SESSION_MIN: Final = 4
 
 _running: Final[Counter[tuple[str, int]]] = Counter()
-"""The number of running brokers by cluster id and broker id."""
+"""Counts the running simulated brokers per (cluster id, broker id). A test may start the same id twice."""
 
 
 class StartBrokers(Protocol):
@@ -124,7 +124,7 @@ def simulated_brokers(
 
 
 def free_broker_ids(controller: Handle, number: int) -> list[int]:
-    """Return the lowest ids above the controllers' that neither a simulated nor a real broker of the test has."""
+    """Return the lowest `number` unused broker ids that are above the highest controller id."""
     history = group_of(controller).state.history
     following = count(max(history.controller_ids) + 1)
     external, cluster = history.external_broker_ids, controller.cluster_id
@@ -141,7 +141,8 @@ def _check_settings(settings: Iterable[str]) -> None:
 def _checked_ids(ids: list[int], history: History, *, fetches: bool) -> list[int]:
     """Validate broker ids, and return them. Raises FaultError.
 
-    A broker that does not fetch may have a controller's id, as a combined node has in Kafka.
+    Brokers that do not fetch the metadata log (`fetches=False`) may share an id with a controller, like Kafka's
+    combined broker and controller nodes.
     """
     for each, times in Counter(ids).items():
         check_broker_id(each)

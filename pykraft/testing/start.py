@@ -176,9 +176,9 @@ def _config(
 
 @contextmanager
 def directory_or_temporary(given: Path | str | None) -> Iterator[Path | str]:
-    """Use the given directory, or else a temporary one that is removed at the end of the block or of the process.
+    """Yield the `given` directory, or else a temporary directory that is removed after the block or at exit.
 
-    Nothing in the temporary one is synced, so that a slow disk neither delays a test nor lets its elections time out.
+    fsync is skipped in the temporary directory, so that a slow disk neither delays a test nor makes elections time out.
     """
     if given is not None:
         yield given

@@ -32,7 +32,7 @@ _shared: Final[WeakSet[Handle]] = WeakSet()
 _last_request: Final[WeakKeyDictionary[Handle, int]] = WeakKeyDictionary()
 """The number of each handle's last request before the set-up of this test."""
 _shared_rules: Final[set[Rule[Any]]] = set()
-"""The rules from before this test, and those that fixtures have added for several tests."""
+"""The fault rules that the current test does not own: those that predate it, and those from shared fixtures."""
 _fixture_rules: Final[set[Rule[Any]]] = set()
 """The rules that existed when the test function began."""
 _test_rules: Final[dict[Handle, list[Rule[Any]]]] = {}
@@ -78,12 +78,12 @@ def clusters_of_test(fixture_values: Collection[object]) -> list[Handle]:
 
 
 def begin_call() -> None:
-    """Remember the rules that fixtures have added, which outlive the test."""
+    """Record the fault rules that exist before the test function runs, so that `end_test` does not remove them."""
     _fixture_rules.update(_all_rules())
 
 
 def end_call() -> None:
-    """Remember the rules that this test has added."""
+    """Record the fault rules that the test and its function-scoped fixtures have added, for `end_test` to check."""
     for handle in started:
         if own := [rule for rule in handle.rules if rule not in _shared_rules]:
             _test_rules[handle] = own
@@ -131,9 +131,9 @@ def has_own_cluster() -> bool:
 
 
 def host_advice() -> str | None:
-    """Return the message of an UnsupportedHostError that affects a started `Cluster`, if any.
+    """Return the error message if a library such as gevent or pyfakefs has broken a started `Cluster`, else None.
 
-    It says what to do about a library that keeps the nodes from running or has ended them.
+    The message comes from an UnsupportedHostError, and describes a workaround.
     """
     for cluster in clusters_with_clients(started):
         for error in (host_error(), *(thread.error for thread in group_of(cluster).threads)):
@@ -143,7 +143,10 @@ def host_advice() -> str | None:
 
 
 def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
-    """Yield a (title, text) section on the clients of each cluster of a failed test, from the test's set-up on."""
+    """Yield a (title, text) section for a failed test's report for each cluster that the test used.
+
+    The section describes the activity of the cluster's clients since the test's set-up began.
+    """
     used = _used(fixture_names, uses_shared=uses_shared)
     for cluster in clusters_with_clients(cluster for cluster in started if cluster.cluster_id in used):
         before, groups = _last_request.get(cluster, 0), sys.modules[_CLUSTER_MODULE].described_groups(cluster)
@@ -154,7 +157,10 @@ def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Ite
 
 
 def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
-    """Yield (title, text) sections on the nodes of a failed test; with `uses_shared`, on all running nodes."""
+    """Yield (title, text) sections for a failed test's report, about the controllers that it used or that stopped.
+
+    With `uses_shared`, the sections cover all controllers, and the logs of real Kafka nodes too.
+    """
     used = _used(fixture_names, uses_shared=uses_shared)
     with_clients = {each.cluster_id for each in clusters_with_clients(started)}
     for controller in sorted((each for each in started if isinstance(each, Controller)), key=lambda each: each.address):

@@ -1,1 +1,4 @@
-"""Injects faults by name into a cluster, and drives chaos runs. `pykraft.chaos` has their definitions and verdict."""
+"""Injects named faults into a test cluster, and drives chaos runs.
+
+The package `pykraft.chaos` defines the faults and evaluates the results of a run.
+"""

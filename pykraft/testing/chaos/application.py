@@ -116,7 +116,7 @@ class Application:
 
 
 def signal_group(leader_pid: int, number: int) -> bool:
-    """Send a signal to a process group, and return whether that still exists."""
+    """Send signal `number` to a process group. Return False if the group is gone or permission is denied."""
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(leader_pid, number)
         return True

@@ -38,7 +38,7 @@ class ClusterFaults:
         self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
     ) -> None:
         self.started_s = real_time.time()
-        """The start of the timeline on the web UI's clients page, if there was no chaos run."""
+        """The time from which the web UI shows client activity, as long as no chaos run has started."""
         self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
         self._wait_for_metadata = wait_for_metadata
         self._injector: FaultInjector | None = None

@@ -26,7 +26,7 @@ class CommitTrap:
             server_of(broker).state.before_markers.append(hook)
 
     def disarm(self) -> None:
-        """Remove the hook from all brokers. Runs in the brokers' thread."""
+        """Remove the hook that kills a transaction coordinator from all brokers. Runs in the brokers' thread."""
         for broker, hook in self._hooks:
             server_of(broker).state.before_markers.remove(hook)
 

@@ -1,4 +1,4 @@
-"""Combines the faults that overlap on running brokers, so that the end of one leaves the others in force."""
+"""Tracks simultaneous faults on running brokers, so that ending one fault leaves the others active."""
 
 from __future__ import annotations
 
@@ -64,9 +64,10 @@ class BrokerConditions:
 
 
 def _apply(broker: SimulatedBroker, old: Sequence[Impairment], new: Sequence[Impairment]) -> None:
-    """Replace a broker's `old` impairments with the `new` ones, in the brokers' thread.
+    """Replace a broker's active faults, `old`, with `new`. Runs in the brokers' thread.
 
-    A test's own `cut_off()` or `pause_replication()` outlasts unrelated faults.
+    If the test has itself called `cut_off()` or `pause_replication()`, ending a fault of another kind does not undo
+    that.
     """
     clients = clients_of(broker)
     conditions = reduce(or_, (impairment.listener for impairment in new), HEALTHY)

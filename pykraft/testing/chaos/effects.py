@@ -39,7 +39,7 @@ from pykraft.testing.handle import group_of
 from pykraft.testing.quorum_handle import Quorum
 
 WAIT_S: Final = 60.0
-"""The timeout for a broker to serve, replicas to catch up or a reassignment to end. The session timeout is added."""
+"""How long to wait, on top of the broker session timeout, for a broker's start, an ISR or a reassignment."""
 REBALANCE_S: Final = 15.0
 """The time that group members get to learn of a rebalance: three heartbeat intervals."""
 NO_APPLICATION: Final = "{} is a step for `pykraft chaos`, which starts the application itself"
@@ -168,10 +168,10 @@ class FaultEffects:
         return self._watched(fault, Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end))
 
     def _watched(self, fault: f.OfBroker, effect: Effect) -> Effect:
-        """Wrap `effect` to detect a fault that affects nothing, such as one at a broker that is not in use.
+        """Wrap `effect` so that it reports when the fault had no impact, for example because its broker was unused.
 
-        The brokers are checked now and when the fault ends. If neither check shows an effect, `end` returns the note
-        `fault.without_effect`.
+        The target brokers are checked now and when the fault ends. If neither check finds an impact, the wrapper's
+        `end` returns the explanation in `fault.without_effect`.
         """
         brokers = [self._brokers[broker_id] for broker_id in effect.brokers]
 

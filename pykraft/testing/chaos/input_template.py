@@ -43,7 +43,7 @@ DEFAULT_TEMPLATE: Final = InputTemplate()
 def input_template(
     key: Data, value: Data, file: str | os.PathLike[str] | None, headers: Headers | None, rate: float | None
 ) -> InputTemplate:
-    """Return the template that the options of a run describe. Raises FaultError."""
+    """Validate a chaos run's input options, and build the template for its input records. Raises FaultError."""
     if file is not None:
         if value is not None:
             raise FaultError("the input file is the value of the records: give either that or an input value")

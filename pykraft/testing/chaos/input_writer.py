@@ -28,16 +28,16 @@ FIRST_RECORD_S: Final = 0.1
 THREADS_MAX: Final = 150
 PENDING_S: Final = 0.3
 PENDING_MIN: Final = 3
-"""The lowest limit on a partition's unacknowledged input records. A partition at its limit gets no new records.
+"""The number of unacknowledged input records at which writing to a partition pauses.
 
-The limit is `PENDING_S` times the input rate if that is higher.
+If `PENDING_S` times the input rate is higher, that number is used instead.
 """
 WRITE_S: Final = 15.0
 """The timeout for writing an input record. A record that times out is not expected in the application's output."""
 POSITIONING_S: Final = 10.0
-"""For this long after the first Fetch, input is written only to partitions that a consumer has fetched.
+"""The time that consumers get after the first Fetch to look up their starting offsets.
 
-The consumer may still be looking up the end offsets of the other partitions.
+Until then, a chaos run writes input records only to partitions that a consumer has already fetched from.
 """
 
 
@@ -64,7 +64,11 @@ class InputWriter:
 
     @contextmanager
     def writing(self, *, is_further: bool = False) -> Iterator[None]:
-        """Write input records in the background while the block runs. A partition that hangs delays no other."""
+        """Write a chaos run's input records in a background thread during the `with` block.
+
+        A stalled partition does not delay writes to the others. With `is_further`, the records are tracked as extra
+        input that only probes whether the application still works.
+        """
         self._stopping.clear()
         with ThreadPoolExecutor(1, "pykraft input") as thread:
             result = thread.submit(self._run, self._written.further if is_further else self._written.acknowledged)

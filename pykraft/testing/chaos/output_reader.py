@@ -23,7 +23,7 @@ ERROR_BYTES_SHOWN: Final = 300
 
 
 class OutputError(PykraftError):
-    """The output command or function has failed."""
+    """The user's command or function for reading the application's output has failed."""
 
 
 class OutputReader:
@@ -54,7 +54,10 @@ class OutputReader:
             self.output.failure = f"the output could not be read: {error}"
 
     def read_last(self) -> None:
-        """Read the output a last time, and note which of the missing records are gone from the input topic too."""
+        """Read the application's output for the last time, and look for the missing records in the input topic.
+
+        The records that are not found there either are stored in `output.gone`.
+        """
         self.read()
         if absent := {record.number for record in self.output.absent}:
             with suppress(PykraftError):

@@ -71,7 +71,7 @@ class Rebalancer:
 
     def __init__(self, brokers: ClusterBrokers, group: AnyGroup, offsets_partition: TopicPartition) -> None:
         self.has_moved = False
-        """Whether a member has had to give up partitions."""
+        """Whether the forced rebalance has taken partitions away from one of the application's consumers."""
         self.done = threading.Event()
         self._brokers = brokers
         self._group_id = group.id
@@ -137,7 +137,10 @@ class Rebalancer:
             await trio.sleep(HEARTBEAT_INTERVAL_S)
 
     async def _leave(self) -> bool:
-        """Remove the member, and return whether it was in the group."""
+        """Make the extra member, or the member chosen for eviction, leave the consumer group.
+
+        Returns False if it was already gone, or if LEAVE_TIMEOUT_S passes without success.
+        """
         request: Message = LeaveGroupRequestData(self._group_id, self._member_id)
         if not self._is_classic:
             request = ConsumerGroupHeartbeatRequestData(self._group_id, self._member_id, LEAVE_EPOCH)

@@ -42,7 +42,7 @@ TAKEOVER_S: Final = 2.0
 class Restarter:
     """Carries out the steps `restart_application` and `pause_application` of a chaos run.
 
-    `turn` varies the point in the application's work at which it gets the signal.
+    `turn` is a number that varies when the application is signalled, relative to its writes and commits.
     """
 
     def __init__(
@@ -67,9 +67,9 @@ class Restarter:
         self._starting = threading.Lock()
         self._usual_members = 0
         self._counts_connections = len(application.instances) > 1
-        """Whether to wait for a busy connection from each instance, if the application has no consumer group.
+        """Whether a restart or pause first waits until each application instance is producing or fetching.
 
-        Becomes false once such a wait has timed out.
+        This applies to applications without a consumer group, and is turned off once such a wait has timed out.
         """
         self._left_s: float | None = None
         """When an instance was last restarted or paused; None once the application has recovered."""
@@ -108,9 +108,9 @@ class Restarter:
                 self._left_s = None
 
     def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault:
-        """Restart or pause an instance while it has work in progress.
+        """Restart or pause one instance of the application under test while it has work in progress.
 
-        Returns when the instance runs again or the step is skipped. Raises FaultError.
+        Blocks until the instance runs again. The fault is skipped if the application is idle. Raises FaultError.
         """
         self.wait_until_back(interrupted)
         if self._counts_connections and not self._recorder.session_s:
@@ -137,7 +137,7 @@ class Restarter:
         return injected
 
     def end_application(self) -> None:
-        """End the application for good, once the run is interrupted."""
+        """Stop all instances of the application, without restarting them, after the chaos run is interrupted."""
         with self._starting:
             was_killed = self._application.end(self._options.grace_period_s)
         killed_after_s = self._options.grace_period_s if was_killed else None
@@ -167,9 +167,10 @@ class Restarter:
                 interrupted.set()
 
     def _has_survived(self, since_s: float) -> bool:
-        """Return whether all group members from before the kill have sent a request after `since_s`.
+        """Return whether the application's clients have survived SIGKILL, judging by their requests after `since_s`.
 
-        Without a group, a request on any old connection counts.
+        Every consumer group member from before the kill must have sent a request. Without a group, one request on a
+        connection from before the kill is enough.
         """
         active = {sender for sender in self._members or self._peers if self._recorder.heard_s.get(sender, 0) > since_s}
         return active == self._members if self._members else bool(active)
@@ -193,13 +194,17 @@ class Restarter:
         return None if has_moved else NoEffect.NO_REBALANCE
 
     def _are_all_connected(self) -> bool:
-        """Return whether some broker has a busy connection per application instance. Runs in the brokers' thread."""
+        """Return whether some broker has at least as many active connections as the application has instances.
+
+        An active connection is one that is producing or fetching. Runs in the brokers' thread.
+        """
         return any(len(self._busy_peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
 
     def _busy_peers_of(self, broker: SimulatedBroker) -> set[str]:
-        """Return the peer addresses of the connections that are producing or fetching concurrently at a broker.
+        """Return the client addresses of the connections that are producing to or fetching from a broker.
 
-        This leaves out a client's bootstrap connection, and one that it has just replaced.
+        A connection counts only if it has been used since the newest of them began to produce or fetch. This excludes
+        bootstrap connections, and connections that a client has just replaced.
         """
         first_records_s = self._recorder.first_records_s
         peers = self._peers_of(broker) & first_records_s.keys()

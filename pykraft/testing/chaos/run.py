@@ -45,7 +45,7 @@ from pykraft.testing.errors import ChaosError, WaitTimeoutError
 
 TICK_S: Final = 0.25
 JOIN_S: Final = 10.0
-"""How long the schedule waits for the first Fetch of a client that has looked for a group's coordinator."""
+"""How long a chaos run delays its faults for a consumer that has sent FindCoordinator but has not fetched yet."""
 POLL_S_MAX: Final = 1.0
 """The longest expected time between a consumer's Fetch requests: twice the default of fetch.max.wait.ms."""
 OUTPUT_POLL_S: Final = 1.0
@@ -284,9 +284,9 @@ class ChaosDriver:
         return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
 
     def _first_fault_s(self) -> float:
-        """Return the time of the first scheduled fault, minus `POLL_S_MAX`.
+        """Return the time of the first scheduled fault minus `POLL_S_MAX`, or -inf if the schedule is empty.
 
-        With this margin, a consumer that was polling when the fault began has a Fetch response after the returned time.
+        The margin ensures that the last Fetch of a consumer that was polling before the fault is later than this time.
         """
         steps = self.runner.schedule.steps
         return self.history.begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf

@@ -23,7 +23,7 @@ _IN_ORDER = (
     f.AddBroker,
     f.On,
 )
-"""The faults that must take effect before the next step begins. Later steps depend on them, and they are quick."""
+"""The kinds of fault for which a schedule waits before its next step. They are quick, and later steps rely on them."""
 
 
 class ApplicationSteps(Protocol):

@@ -29,9 +29,9 @@ POLL_INTERVAL_S: Final = 0.05
 
 
 class Signaller:
-    """Watches the application's requests to choose the moment for a signal such as SIGKILL.
+    """Watches the requests of the application under test to choose when to send it a signal such as SIGKILL.
 
-    Except for `wait_fired` and its wait conditions, all methods run in the brokers' thread.
+    The methods run in the brokers' thread, except for `wait_fired` and the conditions that it polls.
     """
 
     def __init__(
@@ -51,9 +51,10 @@ class Signaller:
     def wait_fired(
         self, number: signal.Signals, fire: Callable[[], None], interrupted: threading.Event
     ) -> Moment | None:
-        """Wait for a suitable point in the application's work, call `fire` there, and return that point.
+        """Wait for a good moment to signal the application, such as during a commit, and then call `fire`.
 
-        `fire` runs in the brokers' thread. Returns None if the application does no work.
+        `fire` runs in the brokers' thread. Returns the `Moment`, or None if the application stays idle or the wait is
+        interrupted.
         """
         if self._is_idle:
             return None
@@ -79,17 +80,18 @@ class Signaller:
         return trap.fired_at
 
     def _may_commits_fail(self) -> bool:
-        """Return whether a fault with a duration is active, which could make the application's commits fail.
+        """Return whether a timed fault (one with `for_s`) is active, which could make the application's commits fail.
 
-        Faults of the kind `on` do not count, because the request rules of this class take precedence over them.
+        Request rules from the schedule (the fault named `on`) are ignored, because this class's own rules override
+        them.
         """
         lasting = (fault for fault in self._injector.faults if fault.ended_ms is None)
         return any(fault.name != On.name and fault.options.get("for_s") for fault in lasting)
 
     def _set_trap(self, trap: Trap) -> list[Rule[Any]]:
-        """Add and return the fault rules that intercept Produce and OffsetCommit requests for `trap`.
+        """Add and return fault rules that pass Produce and OffsetCommit requests to `trap`, which times the signal.
 
-        They take precedence over the schedule's rules. Those could otherwise deliver a write that must be held back, or
+        The rules override those of the chaos schedule, which could otherwise deliver a write that must be held back, or
         fail the commit that triggers the signal.
         """
         self._trap = trap
@@ -124,9 +126,9 @@ class Signaller:
         self._on_moment(moment)
 
     def _holds_results(self, topic: str) -> bool:
-        """Return whether a topic holds the application's output, or intermediate results (a repartition topic).
+        """Return whether a topic holds the application's output, or intermediate results that the application consumes.
 
-        If the run was given no output, every topic counts.
+        True for every topic if the chaos run has no output topic, command or function.
         """
         if not self._options.has_output or topic in self._options.output_topics:
             return True

@@ -1,4 +1,4 @@
-"""Checks whether a fault at a broker has anything to act on. Runs in the brokers' thread."""
+"""Detects whether a fault injected into a broker had any impact. The checks run in the brokers' thread."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _shares_a_partition(broker: SimulatedBroker, brokers: ClusterBrokers) -> boo
 
 
 def _lacks_metadata(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
-    """Return whether a broker's metadata lags another broker's. Also true if all brokers are stale or down."""
+    """Return whether this broker's metadata is behind another broker's, or no running broker is fetching metadata."""
     offset = server_of(broker).state.metadata_log.image.offset
     return offset < brokers.image().offset or all(other.is_metadata_stale or not other.running for other in brokers)
 
@@ -37,4 +37,7 @@ SIGNS: Final[Mapping[NoEffect, Callable[[SimulatedBroker, ClusterBrokers], bool]
     NoEffect.NO_CONSUMER: lambda broker, _: clients_of(broker).listener.faults.has_held_fetch,
     NoEffect.NO_METADATA_REQUEST: lambda broker, _: clients_of(broker).listener.faults.has_sent_empty_metadata,
 }
-"""For each `NoEffect` reason, a predicate that rules the reason out: true if the fault affected the running broker."""
+"""Maps each reason why a fault may have no effect to a check of the running broker.
+
+The check returns True if the fault did have an effect.
+"""

@@ -17,7 +17,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 
 
 class Found(NamedTuple):
-    """A partition and its state."""
+    """A partition that a fault can target: its topic name, its key, and its state in the metadata image."""
 
     topic: str
     key: TopicPartition

@@ -1,1 +1,1 @@
-"""A cluster from a log: reading the recorded state, choosing what is carried over, and loading it."""
+"""Implements `cluster(from_log=...)`: reads recorded metadata, selects what to copy, and loads it into a cluster."""

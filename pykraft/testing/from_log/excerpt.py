@@ -31,10 +31,10 @@ class RecordedState(NamedTuple):
 
 
 def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
-    """Fill the gaps in an image from a partial log dump: unfence brokers and add partitions whose records may be
-    missing.
+    """Fill the gaps in a metadata image built from a partial log dump, and return it with the assumptions made.
 
-    `coverage` is None for a complete log, whose image is returned unchanged.
+    Brokers are unfenced unless the dump shows that they are down, and missing partitions are added. `coverage` is None
+    for a complete log, whose image is not changed.
     """
     if coverage is None or not coverage.may_lack_changes(0, image.offset):
         return RecordedState(image)
@@ -57,9 +57,10 @@ def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
 
 
 def _shown_to_be_down(coverage: Coverage, last_offset: int) -> set[int]:
-    """Return the brokers that a partial log shows as fenced, with no later sign that they run.
+    """Return the brokers that a partial log shows as fenced, with no later evidence that they are running.
 
-    Every broker registers as fenced, so a registration counts only in a snapshot, or if no later record is missing.
+    Every broker registers as fenced, and the record that unfences it may be missing. So a RegisterBrokerRecord counts
+    as evidence only if it is in a snapshot, or if the log has no gap after it.
     """
     down = set[int]()
     for record in coverage.records:

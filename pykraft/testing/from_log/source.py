@@ -30,7 +30,7 @@ _GZIP_ONLY: Final = 16 + zlib.MAX_WBITS
 
 
 def recorded_image(source: LogSource | StoredLog | MetadataImage, until: Point | None = None) -> MetadataImage:
-    """Return only the image of `recorded_state`."""
+    """Return the metadata image of a recorded cluster at `until`. See `recorded_state` for the arguments."""
     return recorded_state(source, until).image
 
 

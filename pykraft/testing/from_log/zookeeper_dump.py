@@ -22,7 +22,7 @@ from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 
 async def image_of_dump(path: Path) -> MetadataImage:
-    """Return the cluster in a dump. A broker that has replicas and no registration is fenced.
+    """Convert a raw ZooKeeper dump to a metadata image. Unregistered brokers that have replicas appear as fenced.
 
     The image has no metadata.version, since ZooKeeper does not record the brokers' release. Raises ZnodeError,
     FormatVersionError, UserFileError.

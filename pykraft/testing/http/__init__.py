@@ -1,1 +1,1 @@
-"""The control interface: the handle of a test as JSON over HTTP, for tests in other processes and languages."""
+"""The HTTP control interface, which offers the test API (`Handle`) as JSON to other processes and languages."""

@@ -35,9 +35,9 @@ class Waiting(Arguments):
         return self.count or int(self.wait_s is not None)
 
     def require(self, found: Sequence[T], instead: Callable[[], object]) -> Sequence[T]:
-        """Return `found` if it has at least `needed` items.
+        """Return `found` if it has at least `self.needed` items, and otherwise raise HttpError 404.
 
-        Otherwise raise HttpError 404 with the result of `instead`.
+        The error includes the result of `instead()`, which shows the client what exists instead.
         """
         if len(found) >= self.needed:
             return found
@@ -48,7 +48,10 @@ class Waiting(Arguments):
 
 
 def filters(item: type) -> type[Waiting]:
-    """Build the argument class of a route that lists `item`s: a `Waiting` with one filter for each field of `item`."""
+    """Build the class of query parameters for an HTTP route that lists objects of the type `item`.
+
+    The class extends `Waiting` with an optional filter parameter for each field of `item`.
+    """
     fields = []
     for name, annotated in get_type_hints(item, include_extras=True).items():
         is_scalar = isinstance(msgspec.inspect.type_info(get_type_hints(item)[name]), _SCALARS)
@@ -68,7 +71,10 @@ def selector(arguments: Waiting, given: Given) -> Callable[[Iterable[Item]], lis
 
 
 async def until(probe: Callable[[], T], wait_s: float | None, accepts: Callable[[T], object] = bool) -> T:
-    """Poll a cheap function for at most `wait_s`, and return its last result."""
+    """Poll `probe` until `accepts(result)` is true or `wait_s` has passed, and return the last result.
+
+    `probe` must be cheap, since it runs on the event loop.
+    """
 
     async def look() -> T:
         return probe()

@@ -114,7 +114,7 @@ def _without_null(schema: Json) -> Json:
 
 
 def _example(schema: Json, components: Json) -> object:
-    """Put an example together from the examples of the fields."""
+    """Return an example value for a JSON schema: its own first example, or one built from its items or fields."""
     if "examples" in schema:
         return schema["examples"][0]
     schema = _resolved(schema, components)

@@ -55,7 +55,10 @@ class Arguments(msgspec.Struct):
 
 
 def about(description: str, *examples: object, words: Iterable[str] = ()) -> Meta:
-    """Return a field's OpenAPI description and examples. `words` are its allowed values, which the route validates."""
+    """Return a msgspec annotation with a field's OpenAPI description and examples.
+
+    `words` lists the allowed values for the OpenAPI document. The route itself has to validate them.
+    """
     extra = {"enum": choices} if (choices := list(words)) else None
     return Meta(description=description, examples=list(examples) or None, extra_json_schema=extra)
 
@@ -90,7 +93,7 @@ class Route:
 
     @cached_property
     def fields(self) -> dict[str, FieldInfo]:
-        """The fields of the arguments by name."""
+        """The fields of this route's `Arguments` class, by their names in an HTTP request."""
         return {field.encode_name: field for field in msgspec.structs.fields(self.arguments)}
 
     @property
@@ -110,7 +113,10 @@ class Route:
         return {name.strip("{}"): value for name, value in zip(pattern, parts, strict=True) if name.startswith("{")}
 
     def read(self, request: HttpRequest, in_path: Mapping[str, str]) -> tuple[Arguments, Given]:
-        """Return the checked arguments of a request, and its query or body. Raises FaultError."""
+        """Parse and validate an HTTP request's arguments. Return them together with the raw query or JSON body.
+
+        `in_path` has the path parameters. Raises FaultError.
+        """
         if self.method == "GET" and not self.fields and not self.is_open:
             return self.arguments(), {}  # Clients may send `wait_s` to such routes, where it has no effect.
         body = {} if request.body is None else request.body

@@ -59,9 +59,9 @@ def all_tables(*more: Routes) -> list[Routes]:
 
 
 class ControlInterface:
-    """The HTTP control interface with its bound sockets.
+    """Serves the HTTP control interface on sockets that are already bound.
 
-    `reported` has the fields that it adds to the `ready` event.
+    `reported` has the interface's address and any generated token, to include in the `ready` event.
     """
 
     def __init__(self, settings: ControlSettings, listeners: list[trio.SocketListener]) -> None:

@@ -1,1 +1,1 @@
-"""A migration on this machine, for the fixture `kafka_migration`, scenarios, rehearsals and `lab migrate`."""
+"""Runs ZooKeeper-to-KRaft migrations locally, for `kafka_migration`, scenarios, rehearsals and `lab migrate`."""

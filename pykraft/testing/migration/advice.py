@@ -49,7 +49,10 @@ _REMEDIES: Final = {
 
 
 def step_for_test(step: Step) -> Step:
-    """Return a migration step with its reasons rephrased for a test, and without advice about network links."""
+    """Return a copy of a migration step whose messages address a test's author instead of an operator.
+
+    Advice about network links is removed.
+    """
     advice = (reason for reason in step.advice if reason.kind is not Wait.LINK)
     return replace(step, reasons=tuple(map(reason_for_test, step.reasons)), advice=tuple(map(reason_for_test, advice)))
 

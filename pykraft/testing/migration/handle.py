@@ -156,8 +156,8 @@ def _checked_change(
 def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeout_s: float) -> None:
     """Start a broker with empty disks in `mode`.
 
-    A disk formatted for KRaft prevents a rollback, so until the migration is finalized, a KRaft broker first starts in
-    migration mode.
+    If `mode` is `kraft` and the migration is not finalized, the broker first starts in migration mode and is then
+    restarted. This avoids formatting its disk for KRaft, which would prevent a rollback.
     """
     nodes = stages.nodes
     if mode == "kraft" and any(nodes.mode(each) is Mode.MIGRATION for each in nodes.groups[Kind.CONTROLLER]):

@@ -23,7 +23,7 @@ from pykraft.testing.migration.nodes import NodeGroup
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 
 _QUORUM_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.VOTE)
-"""The APIs that the election of a leader and the reading of its log depend on."""
+"""The APIs needed to elect a quorum leader and to read the metadata log from it."""
 
 
 class InjectedFaults:
@@ -40,7 +40,7 @@ class InjectedFaults:
         return list(dict.fromkeys(rule for handle in handles for rule in handle.rules if rule.applied))
 
     def may_hide_log(self) -> bool:
-        """Whether a fault rule on a quorum API may make the metadata log unreadable although controllers run."""
+        """Return whether a fault rule may prevent reading the metadata log from running controllers."""
         return any(isinstance(rule, RequestRule) and rule.match.api in _QUORUM_APIS for rule in self._lasting_rules())
 
     def excuse_status(self, state: ClusterState) -> ClusterState:
@@ -55,10 +55,10 @@ class InjectedFaults:
         return replace(state, status=replace(state.status, allows_unready_voters=True, stands_still=stands_still))
 
     def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:
-        """Return a copy of `state` in which the migration does not wait for brokers that an injected fault has cut off.
+        """Return `state`, adjusted so that the migration does not wait for brokers that lag because of a fault rule.
 
-        A broker first gets the usual time to catch up, since the fault may be over. For a rollback (`forward` is
-        false), the brokers' lag entries are kept, because they show which messages the rollback would lose.
+        A broker first gets the usual time to catch up, since the fault may be over. In a rollback (`forward` is false),
+        its lag is marked as confirmed instead of being removed, because it shows which messages would be lost.
         """
         if state.status is None or (forward and not any(lag_problems(state))):
             return state
@@ -83,7 +83,10 @@ class InjectedFaults:
         return is_paused or any(isinstance(rule, ZooKeeperRule) for rule in self._lasting_rules())
 
     def _disturbed_links(self) -> set[tuple[int | None, Link]]:
-        """Return (broker id, direction) for the requests on which a fault rule has fired, including removed rules."""
+        """Return the broker id and the direction of each request that a fault rule has fired on.
+
+        Rules that have since been removed count too.
+        """
         rules = self._ever_fired.union(self.fired_rules())  # A test may have replaced `rules.on_change`.
         of_rules = (rule.requests for rule in rules if isinstance(rule, RequestRule))
         return {(request.broker, _link(request)) for request in chain(*of_rules)}

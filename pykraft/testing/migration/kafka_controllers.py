@@ -146,7 +146,7 @@ class KafkaControllers(SetUpCalls):
 
 
 class _DriverLog:
-    """Follows the migration driver of the active controller in its log file."""
+    """Waits for migration states by searching the log output of Apache Kafka's active controller."""
 
     def __init__(self, processes: Processes, leader_id: Callable[[], int]) -> None:
         self._processes, self._leader_id = processes, leader_id

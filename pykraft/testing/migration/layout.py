@@ -72,7 +72,7 @@ class Layout:
 
     @property
     def broker_settings(self) -> dict[str, str | None]:
-        """The `settings`, by default with the newest inter.broker.protocol.version that all nodes support."""
+        """The brokers' settings. inter.broker.protocol.version defaults to the newest that all nodes support."""
         versions = [*self.versions.values(), *filter(None, [self.controller_version])]
         return {IBP: releases.metadata_version(versions), **self.settings}
 

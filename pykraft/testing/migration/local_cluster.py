@@ -1,4 +1,4 @@
-"""Presents local nodes to the migration orchestrator, with variants that allow for a test's injected faults."""
+"""Adapters that let the migration orchestrator migrate a local cluster, optionally tolerating injected faults."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ _OWN_THREADS: Final = ("pykraft controller", "simulated-brokers", "zookeeper-con
 
 
 class LocalCluster(PlannedCluster):
-    """Local nodes as the orchestrator sees them. The preflight is skipped: it would only check the local settings."""
+    """Lets the migration orchestrator operate on `LocalNodes`.
+
+    Preflight checks are skipped, since they would only examine the settings generated for the local nodes.
+    """
 
     is_compared = False
 
@@ -76,7 +79,10 @@ class FixtureCluster(LocalCluster):
         return step_for_test(step)
 
     async def _compared_with_disks(self, state: ClusterState) -> ClusterState:
-        """Compare ZooKeeper with the log on the controllers' disks for a rollback, and return the updated state."""
+        """Check a rollback's safety by comparing ZooKeeper with the metadata log on the controllers' disks.
+
+        Returns `state` with the writes that ZooKeeper lacks, or with the reason against a rollback in `no_leader`.
+        """
         assert state.zookeeper is not None
         assert state.zookeeper.migration is not None
         configs = {node.node_id: self._local_nodes.config(node.node_id) for node in state.controllers}

@@ -81,7 +81,7 @@ _REMOVED: Final = {
     ),
     Reason.MEMORY: _CLEANER_BUFFER,
 }
-"""Patterns of the settings that are not copied into a rehearsal's files and znodes, by reason."""
+"""Glob patterns of the settings that are omitted from the local copy of a cluster, keyed by the reason."""
 _NOT_COPIED: Final = (f"{paths.CONTROLLER}/", f"{paths.BROKER_IDS}/")
 
 
@@ -184,10 +184,10 @@ class LocalCopy:
         return str(file)
 
     def _stand_ins(self, real: KafkaConfig, node_id: int, kind: Kind) -> dict[str, str]:
-        """Return the settings that replace values which a local node cannot use.
+        """Return replacements for the settings of a real node that its local copy cannot use.
 
-        They replace a node id or secrets whose values are unknown, replace a custom authorizer with Kafka's own, and
-        add User:ANONYMOUS to super.users.
+        They supply the node id and secrets where the real values are unknown, substitute Kafka's own authorizer for a
+        custom one, and add User:ANONYMOUS to super.users.
         """
         unknown = self._unknown.intersection(real)
         settings = {key: str(node_id) for key in unknown & {"broker.id", "node.id"}}

@@ -1,4 +1,7 @@
-"""The nodes of a migration on this machine. The commands of their migration plan run as functions, without a shell."""
+"""Starts, stops and configures the brokers and controllers of a local migration.
+
+The migration plan's commands, such as `restart 3`, are executed as Python calls instead of in a shell.
+"""
 
 from __future__ import annotations
 

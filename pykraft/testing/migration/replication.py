@@ -27,13 +27,13 @@ from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperCon
 from pykraft.zookeeper.fake.tree import Tree
 
 CATCH_UP_S_MAX: Final = 2.0
-"""How long to wait for a starting broker to rejoin one more ISR. A fault may keep it out of sync forever."""
+"""How long to wait without progress while a starting broker rejoins its ISRs. A fault may keep it out forever."""
 LAG_MS_MAX: Final = 30_000
 """Kafka's default of replica.lag.time.max.ms."""
 FULL_REQUESTS_SINCE: Final = "3.6.1"
 
 Leader: TypeAlias = Callable[[], Controller | None]
-"""Returns the active controller, if there is one."""
+"""A function that returns the active controller, or None if there is none."""
 
 
 class Replication(Protocol):
@@ -52,11 +52,11 @@ class Replication(Protocol):
         """Let an unfenced broker rejoin its ISRs."""
 
     def following_check(self) -> FollowingCheck | None:
-        """Return the check that brokers have the controller's metadata, or None if these brokers keep no metadata."""
+        """Return a health check that compares the brokers' metadata with the controller's; None if they keep none."""
 
 
 class ByRequests:
-    """Simulates replication from the metadata that each broker has really received, as in Kafka."""
+    """Simulates replication as in Kafka: partition leaders update ISRs based on the metadata each broker received."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
@@ -77,7 +77,7 @@ class ByRequests:
                 self._in_kraft_mode[node_id] = broker
 
     def _logs(self, node_id: int) -> dict[PartitionName, Uuid]:
-        """Return the topic id of each replica that the broker's last incarnation has left on its disk."""
+        """Map each partition left on a simulated broker's disk by its previous run to the partition's topic id."""
 
         def in_image(image: MetadataImage) -> dict[PartitionName, Uuid]:
             return {(image.topics_by_id[id_].name, number): id_ for id_, number in replicas_in_image(image, node_id)}
@@ -111,10 +111,10 @@ class ByRequests:
 
 
 class FromImage:
-    """Simulates replication by adding a restarted broker to the ISRs that it finds in the controller's image.
+    """Simulates replication by adding a restarted broker to its partitions' ISRs, based on the controller's image.
 
-    No partition changes before the metadata copy. This is for rehearsals of large clusters, whose brokers decode
-    neither requests nor the metadata log.
+    Partitions stay unchanged until the metadata has been copied to KRaft. This is for trial migrations of large
+    clusters, whose simulated brokers decode neither the controller's requests nor the metadata log.
     """
 
     def __init__(self, leader: Leader) -> None:
@@ -128,7 +128,7 @@ class FromImage:
         """Do nothing, since these brokers store no replicas."""
 
     def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
-        """Do nothing, so that the partitions keep the state of the rehearsed cluster."""
+        """Do nothing: leaders and ISRs in ZooKeeper stay as they were copied from the real cluster."""
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         if node_id not in self._catching_up or (controller := self._leader()) is None:
@@ -146,7 +146,7 @@ class FromImage:
             self._catching_up.discard(node_id)
 
     def following_check(self) -> None:
-        """Return None, since these brokers keep no metadata that could be checked."""
+        """Return None: in this simulation, brokers keep no metadata to compare with the controller's."""
 
 
 def _count_behind(node_id: int, leaders: Collection[int] | None, image: MetadataImage) -> int:

@@ -136,10 +136,10 @@ class SimulatedBrokers:
         self._control()
 
     def runs(self, node_id: int) -> bool:
-        """Return whether a broker runs.
+        """Return whether a broker is running.
 
-        As a side effect, elect a ZooKeeper-mode controller and let the broker catch up, as real brokers do by
-        themselves.
+        The call also advances the simulation: it elects a ZooKeeper-mode controller if needed, and lets an unfenced
+        broker rejoin its ISRs.
         """
         self._control()
         broker = self._brokers.get(node_id)

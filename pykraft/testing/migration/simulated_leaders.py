@@ -29,7 +29,10 @@ _Proposals: TypeAlias = dict[TopicPartition, tuple[PartitionRegistration, dict[i
 
 
 class SimulatedLeader:
-    """Changes the ISRs that one broker leads. `peers` has all brokers by id; `lag_s_max` is replica.lag.time.max.ms."""
+    """Expands and shrinks the ISRs of the partitions that one simulated broker leads.
+
+    `peers` has each broker's `SimulatedLeader` by id, and `lag_s_max` is replica.lag.time.max.ms in seconds.
+    """
 
     def __init__(self, server: BrokerServer, peers: Mapping[int, SimulatedLeader], lag_s_max: float) -> None:
         self._server, self._broker, self._peers, self._lag_s_max = server, server.state, peers, lag_s_max
@@ -103,7 +106,7 @@ class SimulatedLeader:
         return proposals
 
     def _eligible(self) -> dict[int, int]:
-        """Return the brokers that may join an ISR, with their epochs, which only a KRaft-mode broker knows."""
+        """Map each broker that may join an ISR to its broker epoch, or to -1 if this leader is in ZooKeeper mode."""
         if self._broker.is_zk_broker:
             return dict.fromkeys(self._broker.live_brokers, -1)
         brokers = self._broker.metadata_log.read(lambda image: list(image.brokers.values()))

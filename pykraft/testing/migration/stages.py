@@ -130,7 +130,10 @@ class Stages:
             raise WaitTimeoutError(f"after {timeout_s:g} s, {reason}")
 
     def missing(self, settle_s: float) -> list[ZkOperation]:
-        """Return the writes that ZooKeeper still lacks after `settle_s`. Raises ControllerError, ZooKeeperError."""
+        """Compare ZooKeeper with the metadata log, and return the writes that it still lacks after `settle_s`.
+
+        Raises ControllerError, ZooKeeperError.
+        """
 
         async def missing(cluster: PlannedCluster) -> list[ZkOperation]:
             port, controller = await cluster.connected(), cluster.controller

@@ -106,9 +106,10 @@ class ZooKeeperController:
 def _steps(
     state: PartitionState, live: list[int], able: list[int], *, is_unclean: bool, prefers: bool
 ) -> Iterator[PartitionState]:
-    """Yield a partition's next states: after any election or ISR shrink, and after each follower joins the ISR.
+    """Yield the successive states that a partition goes through when `live` are its running replicas.
 
-    `able` are the `live` replicas whose log has the partition's topic id.
+    A leader election or ISR shrink comes first, if needed, and then one state per follower that joins the ISR. `able`
+    are the live replicas that can replicate, because their log has the right topic id.
     """
     isr = [each for each in state.isr if each in live] or (live[:1] if is_unclean else [])
     leader = state.leader if state.leader in isr and not prefers else next(filter(isr.__contains__, live), NO_LEADER)
@@ -121,7 +122,10 @@ def _steps(
 
 
 def _reached_target(topic: TopicAssignment, number: int, state: PartitionState) -> list[int]:
-    """Return the replicas that a reassignment ends with, once all of them are in sync."""
+    """Return the target replicas of a partition's reassignment if it can complete, and otherwise an empty list.
+
+    It can complete when the partition has a leader and all target replicas are in the ISR.
+    """
     removing = topic.removing_replicas.get(number, [])
     if not removing and not topic.adding_replicas.get(number):
         return []
