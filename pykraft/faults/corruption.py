@@ -12,7 +12,10 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 
 
 class Corruption(Enum):
-    """The part of the first batch that a rule damages. The checksum covers neither its offset nor its leader epoch."""
+    """The header field that a fault rule corrupts in the first record batch of a Fetch response.
+
+    A batch's CRC does not cover its offset or its leader epoch.
+    """
 
     CRC = "crc"
     LENGTH = "length"

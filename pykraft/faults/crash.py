@@ -24,7 +24,10 @@ from pykraft.zookeeper.gated_port import ZooKeeperTransaction
 
 
 class CrashPoint(Enum):
-    """The steps at which a controller can crash. A change passes the first four in this order."""
+    """The steps at which a fault rule can crash a controller.
+
+    A metadata change goes through APPEND, FSYNC, COMMIT and REPLY, in that order.
+    """
 
     APPEND = "append"
     """Records are written to the log."""
@@ -123,9 +126,10 @@ _is_inner: ContextVar[bool] = ContextVar("_is_inner", default=False)
 
 
 class Crashes:
-    """The interceptor that crashes the controller when a crash rule fires. In the chain, it is nearest to the network.
+    """The interceptor that crashes the controller when a crash rule fires.
 
-    Once `is_dead` is set it lets no message pass, so clean-up code can neither write nor send.
+    Of all interceptors, it is the closest to the network. Once `is_dead` is set it blocks further messages, so the
+    controller's clean-up code can neither write nor send.
     """
 
     def __init__(self, rules: RulesInForce) -> None:

@@ -26,7 +26,10 @@ def editable(message: AnyStruct) -> Iterator[None]:
 
 
 def refreeze(message: AnyStruct) -> None:
-    """Convert a message's mutable struct copies back to frozen structs, so that they can equal their defaults."""
+    """Convert the mutable structs that `editable` has put into a message back to frozen structs.
+
+    A mutable struct would not compare equal to its field's default value.
+    """
     _convert(message, _frozen)
 
 

@@ -1,4 +1,4 @@
-"""Errors of fault rules, and of the other arguments that a test gives."""
+"""Exceptions and validation helpers for fault rules and for other arguments of the test API."""
 
 from __future__ import annotations
 

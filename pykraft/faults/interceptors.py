@@ -17,8 +17,8 @@ from pykraft.gate import Gate, Interceptor, KilledError
 class NodeRules:
     """Combines one controller's own fault rules with the rules that the whole quorum shares.
 
-    Shared disk, ZooKeeper and crash rules apply only at the active controller. Shared request rules apply wherever
-    their scope says.
+    Shared disk, ZooKeeper and crash rules apply only at the active controller. Shared request rules are evaluated at
+    every controller, and their `Scope` filters the requests.
     """
 
     def __init__(self, own: Rules, shared: Rules, is_standby: Callable[[], bool]) -> None:

@@ -125,7 +125,10 @@ def options_from_text(words: RuleOptions, texts: Mapping[str, str]) -> dict[str,
 
 
 def value_from_text(text: str) -> object:
-    """Return a value written as in TOML, or else the text itself. Raises FaultError for a value beyond a limit."""
+    """Parse `text` as a TOML value, or return it unchanged if it is not valid TOML.
+
+    Raises FaultError if it exceeds a limit of the TOML decoder.
+    """
     try:
         value: object = decode_toml(f"value = {text}")["value"]
     except DocumentLimitError as error:

@@ -1,4 +1,4 @@
-"""Holds the migration before one of its states, and lets it go on step by step."""
+"""Pauses the migration driver at chosen states, so that a test can step through a migration."""
 
 from __future__ import annotations
 
@@ -45,13 +45,16 @@ class MigrationHold:
         self._deliver = None
 
     async def apply(self) -> None:
-        """Send the current `before` to the migration driver, which resumes if its state is no longer held."""
+        """Send the running migration driver, if any, the states at which to pause (`self.before`).
+
+        A paused driver resumes if its state is no longer among them.
+        """
         if self._deliver is not None:
             with suppress(ApiError):  # The writer has stopped: the next run is informed when it begins.
                 await self._inform(self._deliver)
 
     async def _inform(self, deliver: Callable[[Event], Awaitable[None]]) -> None:
-        """Send the held states to the driver, and again if they have changed while the delivery was waiting."""
+        """Send the migration driver the states at which to pause. Repeat if they change during the delivery."""
         sent = None
         while sent != self.before:
             sent = self.before

@@ -109,9 +109,9 @@ _CHECKED_LATE: Final = (
     "port",
     "controller_settings",
 )
-"""The arguments for which a wrong type fails late, in the codec or a node's thread.
+"""The test API's arguments whose wrong type is noticed only later, in the codec or in a node's thread.
 
-The resulting error does not say which argument was wrong.
+The error raised there does not say which argument was wrong.
 """
 
 _OF_CLUSTERS: Final = (
@@ -154,7 +154,10 @@ def _is_from_users_code(error: Exception) -> bool:
 
 
 def _signature_advice(function: Callable[..., Any], args: Sequence[Any], names: list[str], unknown: list[str]) -> str:
-    """Return the advice for a call that does not fit the signature. `unknown` are its keywords outside of `names`."""
+    """Return a usage hint for a call whose arguments do not match the signature of `function`.
+
+    `names` are the valid keywords, and `unknown` are the invalid keywords that the caller passed.
+    """
     parameters = inspect.signature(function).parameters
     slips = ((name, meant) for name in unknown if (meant := nearest(name, names)))
     hint = next((f"did you mean {meant}{unit_note(name, meant)}? " for name, meant in slips), "")

@@ -39,9 +39,9 @@ class Delay:
 
 
 def frequency(options: Mapping[str, Any], *others: str) -> Frequency:
-    """Build a `Frequency` from `options`.
+    """Build the `Frequency` of a fault rule from options such as `times` and `nth`.
 
-    Raises FaultError for an unknown option, and suggests the closest name, also among the rule's `others`.
+    Raises FaultError for an unknown option, with a spelling suggestion. `others` are further names to suggest.
     """
     for name in options:
         if name not in FREQUENCY:

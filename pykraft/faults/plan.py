@@ -25,9 +25,9 @@ FORMAT: Final = 1
 
 @contextmanager
 def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rules]:
-    """Yield `rules`, or new ones, with the rules from the file at `path` added, if a path is given.
+    """Load the fault plan at `path`, if given, into `rules` (by default a new `Rules`), and yield that rule set.
 
-    Rules that never fired are logged at the end. Raises the errors of `load_plan`.
+    Rules that never fired are logged at the end of the block. Raises the errors of `load_plan`.
     """
     rules = Rules() if rules is None else rules
     if path is not None:

@@ -52,9 +52,12 @@ APIS: Final = {api_name(key): key for key in ApiKey}
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """Selects requests for a rule or a test: by `api`, `broker`, `version` and `client_id`, by the values in `fields`,
-    by the `topic` and its `partition` that they concern, and by the predicate `when`. A `scope` leaves out requests
-    that do not count for a whole cluster."""
+    """A request filter, for fault rules and for a test's searches of the journal.
+
+    It selects by `api`, `broker`, `version`, `client_id`, `topic`, `partition`, the field values in `fields`, and the
+    predicate `when`. `scope` excludes requests that a cluster-wide rule should ignore, such as heartbeats sent to a
+    standby controller.
+    """
 
     api: ApiKey | None = None
     broker: int | None = None
@@ -90,7 +93,10 @@ class Match:
                 check_wanted_value(field_named(request_class(self.api), name), value)
 
     def within(self, scope: Scope | None) -> Match:
-        """Return a copy limited to a cluster's `scope`. Raises FaultError if `broker` is a controller's id."""
+        """Return a copy of this request filter that matches only the requests that `scope` includes.
+
+        Raises FaultError if the filter's `broker` is a controller's id, but its API is not used between controllers.
+        """
         if scope is not None and self.broker in scope.voters and self.api not in (None, *AMONG_VOTERS):
             raise not_a_broker(self.broker, scope.voters)
         return dataclasses.replace(self, scope=scope)
@@ -198,7 +204,7 @@ def api_key(api: Api) -> ApiKey:
 def check_function(name: str, function: object) -> None:
     """Raise FaultError unless `function` is a plain callable, not an async function or a generator function.
 
-    The coroutine or generator that these return would always count as true.
+    A coroutine or generator object is always truthy, so such a function would be useless as a predicate.
     """
     if not callable(function) or inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise FaultError(f"{name}={function!r}: give a plain function, without async or yield")
@@ -270,9 +276,10 @@ def request_rule(rules: Rules, /, api: Api, *, optional: bool = False, **options
 
 
 def _check_error(description: str, match: Match, error: ErrorCode) -> None:
-    """Validate a rule's `error`, and warn if Kafka never returns it for this API.
+    """Validate the error code that a fault rule injects, and warn if Kafka is known not to return it for this API.
 
-    Raises FaultError if the rule also selects a `topic`, unless the cluster's brokers serve the API.
+    Raises FaultError if the rule limits the error to a `topic` where that is unsupported: it works only for the APIs
+    that a test cluster's brokers serve.
     """
     assert match.api is not None
     if match.topic is not None and (match.scope is None or match.api not in match.scope.broker_apis):
@@ -316,10 +323,10 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 
 
 class RequestFaults:
-    """The interceptor that applies `rules` to the requests of a node.
+    """The interceptor that applies fault `rules` to the requests that a node receives or sends.
 
-    A FULL control request and its follow-up request (the sequel) count as one: the sequel neither uses up a rule
-    nor undoes a fault.
+    A LeaderAndIsr or UpdateMetadata request of type FULL may have a follow-up request. The pair counts as one match of
+    a rule, and the fault is repeated for the follow-up, which would otherwise undo its effect.
     """
 
     def __init__(
@@ -329,7 +336,7 @@ class RequestFaults:
         self._node_id = node_id
         self._is_standby = is_standby
         self._last_fired: dict[int | None, RequestRule] = {}
-        """For each broker, the rule that has fired on the last request to it."""
+        """Maps a broker id to the fault rule, if any, that fired on the latest request sent to that broker."""
 
     async def __call__(self, message: Any, /, deliver: Deliver) -> Any:
         if not isinstance(message, KafkaRequest):
@@ -375,9 +382,9 @@ class RequestFaults:
         return request.answer
 
     async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
-        """Repeat a fault for the follow-up of a FULL control request to a ZooKeeper-mode broker.
+        """Deliver the follow-up of a FULL LeaderAndIsr or UpdateMetadata request, with the same fault as that request.
 
-        The rule that fired on the FULL request must also match the follow-up, which is neither counted nor delayed.
+        The fault is repeated only if its rule also matches the follow-up. The rule's counters and delay do not apply.
         """
         rule = self._last_fired.get(sequel.broker_id)
         request: Request = Request(sequel, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())

@@ -35,8 +35,11 @@ RuleT = TypeVar("RuleT", bound="Rule[Any]")
 
 @dataclass(frozen=True, slots=True)
 class Frequency:
-    """Selects the matching messages on which a rule fires: all from the `nth` on, or one in `every`, each with a
-    `probability`, and at most `times` (None: unlimited). Raises FaultError."""
+    """Decides on which of its matching messages a fault rule fires. Raises FaultError for invalid values.
+
+    `nth=3` starts at the third match, and `every=3` fires on every third match. `probability` is the chance of firing
+    on an eligible match. `times` limits the number of firings; None means no limit.
+    """
 
     times: int | None = 1
     nth: int | None = None
@@ -110,7 +113,7 @@ class Rule(Generic[T]):
             self.met.remove(thing)
 
     def finish(self) -> None:
-        """Count a message that the rule fired on as completed."""
+        """Record that a message on which this rule fired has been fully handled, and wake waiting threads."""
         with self._counting:
             self.finished += 1
         self._rules.notify()
@@ -122,8 +125,10 @@ class Rule(Generic[T]):
 
     @property
     def is_done(self) -> bool:
-        """Whether the rule has fired `times` times (once for `times=None`), and these messages are completed or
-        held."""
+        """Whether the rule has fired as often as its `times` option specifies, or once if that is None.
+
+        A message counts only when it has been fully handled, or while the rule holds it.
+        """
         return self.finished + self.held >= (self.frequency.times or 1)
 
     def wait(self, timeout_s: float = 10.0) -> None:

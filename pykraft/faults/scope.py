@@ -17,7 +17,10 @@ AMONG_VOTERS: Final = ONLY_AMONG_VOTERS | {ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, 
 
 @dataclass(slots=True, eq=False)
 class Scope:
-    """The nodes of a cluster. `voters` are the ids of its controllers; `broker_apis` are served by its own brokers."""
+    """Decides which requests a cluster-wide fault rule or request search sees.
+
+    `voters` has the controllers' ids, and `broker_apis` has the keys of the APIs that the cluster's brokers serve.
+    """
 
     voters: frozenset[int]
     broker_apis: set[int] = field(default_factory=set)
