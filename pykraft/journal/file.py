@@ -45,7 +45,7 @@ REQUEST_BYTES: Final = 1_000
 """The approximate memory of a request, without its frames."""
 FOLLOW_INTERVAL_S: Final = 0.1
 TIME_MS_MAX: Final = 253_402_300_799_999
-"""The end of the year 9999."""
+"""The highest timestamp that a journal line may have: the end of the year 9999, in ms since 1970."""
 
 
 class JournalError(PykraftError):
@@ -293,7 +293,10 @@ def read_journal(
 
 
 class _Unfinished:
-    """The requests without a response, and the later requests that are held back to keep the order."""
+    """Buffers the requests read from a journal file until their response lines have been read.
+
+    With `in_order`, a completed request also waits for earlier requests, up to a total of WAITING_BYTES_MAX.
+    """
 
     def __init__(self, *, in_order: bool) -> None:
         self._in_order = in_order
@@ -304,7 +307,7 @@ class _Unfinished:
         self._requests[request.number] = request
 
     def end(self, entry: ResponseLine) -> Iterator[Request]:
-        """Record a response, and return the requests that are no longer held back."""
+        """Attach a response line to its request, and yield the completed requests that can now leave the buffer."""
         request = self._requests.get(entry.number)
         if request is None:
             return

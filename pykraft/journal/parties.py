@@ -1,4 +1,4 @@
-"""Names the other side of a request: a broker, a controller or a client."""
+"""Labels the peer of each request in a journal as a broker, a controller or a client."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _name(request: Request) -> str:
 
 
 def _addressee(request: Request) -> int:
-    """Return the controller that a request was sent to, or -1 if neither the request nor its response says so."""
+    """Return the id of the controller that an election request or a Fetch was sent to, or -1 if it is unknown."""
     key = request.header.request_api_key
     if key in _ELECTIONS:
         return int(getattr(request.message, "voter_id", -1))

@@ -61,9 +61,9 @@ class Substitutes:
     """Maps the values that the recorded controller generated to those of the controller under test."""
 
     def __init__(self, cluster_id: str | None, recorded_id: str | None = None) -> None:
-        """Substitute `cluster_id` for the cluster ids in recorded requests.
+        """Prepare to replace the cluster id in recorded requests with `cluster_id`.
 
-        If `recorded_id` is given, only that id is replaced, because any other id was wrong on purpose.
+        If `recorded_id` is given, only that id is replaced, so a request that had a wrong cluster id keeps it.
         """
         self._cluster_id = cluster_id
         self._recorded_id = recorded_id

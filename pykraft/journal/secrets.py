@@ -179,7 +179,7 @@ def _blank(struct: Any, resource_type: int = ResourceType.TOPIC, is_sensitive: b
 def blank_records(data: bytes) -> bytes:
     """Return metadata log batches with their secrets blanked and their CRCs recomputed.
 
-    Other batches, and partial batches as in FetchSnapshot, become zeros.
+    Batches that are not from the metadata log are zeroed, and so are truncated batches, as in a FetchSnapshot chunk.
     """
     parts = list(_blanked_batches(data))
     return data if all(is_same for _, is_same in parts) else b"".join(part for part, _ in parts)

@@ -13,7 +13,7 @@ ANY_ERROR: Final = "any"
 
 
 class Selection(NamedTuple):
-    """Conditions that a request must all meet; None is no condition. `until_ms` is exclusive."""
+    """Filters a journal's requests by API, broker, error and time. None matches anything; `until_ms` is exclusive."""
 
     apis: Collection[str] | None = None
     brokers: Collection[int] | None = None

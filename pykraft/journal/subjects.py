@@ -18,7 +18,7 @@ from pykraft.protocol.uuids import uuid_to_text
 
 _METADATA_TOPIC_ID: Final = (1).to_bytes(16, "big")
 _NAME_TOPICS: Final = frozenset({ApiKey.CREATE_TOPICS, ApiKey.METADATA, ApiKey.DESCRIBE_TOPIC_PARTITIONS})
-"""The APIs whose responses have the names of topics beside their ids."""
+"""The APIs whose responses contain both topic names and topic ids, and so can be used to resolve the ids."""
 _TOPIC_LISTS: Final = frozenset({"topics", "topic_data", "topic_states", "topic_partitions"})
 _PARTITION_LISTS: Final = ("partitions", "partition_data", "partition_states", "partition_indexes")
 _USER_LISTS: Final = frozenset({"users", "upsertions", "deletions"})
@@ -28,7 +28,7 @@ _PREFIXES: Final = {
     **dict.fromkeys(("transactional_id", "transactional_ids"), "transaction "),
     **dict.fromkeys(("coordinator_keys", "client_software_name", "resource_name_filter"), ""),
 }
-"""Maps the string fields that say what a request is about to the prefix shown before their value."""
+"""Maps the request fields that identify a resource, such as `group_id`, to a display prefix, such as `group `."""
 _NODE_FIELDS: Final = {
     **dict.fromkeys(
         (ApiKey.BROKER_REGISTRATION, ApiKey.UNREGISTER_BROKER, ApiKey.CONTROLLED_SHUTDOWN), ("broker", "broker_id")
