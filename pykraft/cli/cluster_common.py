@@ -84,9 +84,10 @@ def image_options(parser: argparse.ArgumentParser, *, data: bool = True) -> None
 
 
 def image_reader(options: argparse.Namespace) -> Callable[[], Awaitable[MetadataImage]]:
-    """Return a function that reads the current image from --data (its controller may run) or --bootstrap-controller.
+    """Return a function that reads the current metadata image from --data or --bootstrap-controller.
 
-    From a controller it fetches only the new records. The function raises LogError, NodeRequestError.
+    The --data directory may belong to a running controller. With --bootstrap-controller, each call fetches only the new
+    records. The function raises LogError, NodeRequestError.
     """
     if options.data is None:
         return LeadersLog(options.bootstrap_controller, client_security(options)).image

@@ -41,7 +41,10 @@ CONTROL_TOKEN: Final = "PYKRAFT_CONTROL_TOKEN"
 
 
 def with_control_variables(options: argparse.Namespace, environment: Mapping[str, str]) -> argparse.Namespace:
-    """Return the options with $PYKRAFT_CONTROL and its token applied, if --env is given. Raises UsageError."""
+    """Return a copy of the options with the HTTP control interface's address and token from the environment.
+
+    The environment is read only with --env, and --control overrides $PYKRAFT_CONTROL. Raises UsageError.
+    """
     address, token = (environment.get(name, "").strip() if options.env else "" for name in (CONTROL, CONTROL_TOKEN))
     try:
         control = options.control or (host_port(address) if address else None)

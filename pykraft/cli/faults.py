@@ -63,7 +63,7 @@ ENDED: Final[dict[str, dict[str, Any]]] = {
     "fault": {"nargs": "?", "type": int, "metavar": "NUMBER", "help": "as printed by `inject` (default: all faults)"}
 }
 BODY: Final = ("broker", "hold", "before")
-"""Arguments that go into the request body under the same names."""
+"""The command-line arguments that are copied into the HTTP request's JSON body under the same names."""
 COMMANDS: Final = {
     "add": Command("POST /{kind}", "add a fault injection rule", "on Fetch broker=2 delay_s=1.5 times=inf", KIND),
     "inject": Command("POST /inject/{fault}", "begin a fault of `pykraft cluster` by name", "freeze broker=2", FAULT),
@@ -144,7 +144,7 @@ def _fault_options(name: str, words: list[str]) -> dict[str, object]:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Send the request and print the response."""
+    """Send a `pykraft faults` subcommand to the HTTP control interface, and print the response."""
     given = vars(options)
     method, path = options.request.format_map(given).split()
     body: dict[str, object] = {name: given[name] for name in BODY if given.get(name) is not None}

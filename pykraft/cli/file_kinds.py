@@ -25,7 +25,7 @@ class FileKind(NamedTuple):
 
 _TOML_TABLE: Final = rb"(?m)^\[\[?(%b)[\].]"
 LOG: Final = FileKind("a metadata log", rb"(?s)\A\0.{15}\x02|\ADumping ")
-"""The file kind of a metadata log. It has no hint on how to obtain the file, since the log readers give one."""
+"""Recognises a metadata log. It has no `origin` advice, since the log readers' errors explain how to obtain a log."""
 JOURNAL: Final = FileKind(
     "a journal", rb'\A\{"type": ?"journal"', "`pykraft record` and the option --journal write a journal"
 )

@@ -193,7 +193,10 @@ def _control(text: str) -> object:
 
 
 class _Control(argparse.Action):
-    """Stores the address of `--control`. With the value `pykraft` or `kafka`, the flag abbreviates `--controller`."""
+    """The argparse action for `--control`, which is both an option and an abbreviation of `--controller`.
+
+    An address is stored in `control`. Another value, such as `pykraft` or `kafka`, is stored in `controllers`.
+    """
 
     def __call__(self, parser: object, namespace: argparse.Namespace, value: object, flag: object = None) -> None:
         setattr(namespace, "control" if isinstance(value, HostPort) else "controllers", value)
@@ -218,7 +221,10 @@ def _new_directory(wanted: Path | None) -> Path:
 
 
 def _leave_running(lab: Lab, *, as_json: bool = False) -> str:
-    """Leave the cluster running. Return how to connect to it, its processes, and how to stop it."""
+    """Leave the cluster running, and return a summary to print: its connection settings and processes.
+
+    Unless `as_json` is set, the summary ends with the command that stops the cluster.
+    """
     settings = up.connection_settings(lab)
     nodes = [
         {"name": node.name, "pid": node.process.pid, "address": node.address, "log": str(node.process.log)}

@@ -102,7 +102,10 @@ def _configure(options: argparse.Namespace, environment: Mapping[str, str]) -> t
 
 
 def _name_kafkas_loggers() -> None:
-    """Add the name of the matching Kafka logger to each log record, and let the JVM's logging filter debug lines."""
+    """Set up logging so that log records also carry the name of the matching Kafka logger.
+
+    Unless PYKRAFT_LOG is set, `pykraft.server` logs at DEBUG, and the parent JVM filters the lines by level.
+    """
     set_up_logging()
     for handler in logging.getLogger().handlers:
         handler.addFilter(_add_kafka_logger)

@@ -55,7 +55,7 @@ def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) 
 
 
 async def show_page(options: argparse.Namespace, page: Page, read: Read) -> int:
-    """Serve a page until SIGTERM or SIGINT. Raises ListenError."""
+    """Serve a web page until SIGTERM or SIGINT, and open it unless --no-browser is given. Raises ListenError."""
     favour_event_loop()
     async with until_signal() as nursery:
         place = await UiEndpoint.at(*options.listen)

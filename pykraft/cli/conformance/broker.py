@@ -87,7 +87,8 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
 def _process(options: argparse.Namespace, directory: Path) -> BrokerProcess:
     """Return the object that starts and stops the broker under test, by its command or by prompting the user.
 
-    Raises UsageError for a command without any placeholder, which could not find the controller.
+    Raises UsageError if --attach is combined with a command, or if the start command lacks a placeholder such as
+    `{properties}`, through which the broker learns the controller's address.
     """
     if options.attach:
         if options.command or options.stop_command:

@@ -60,7 +60,7 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
 
 
 def run_edit(options: argparse.Namespace) -> int:
-    """Write the edited copy."""
+    """Write a copy of the metadata log with the requested edits, and print how many records changed."""
     ids, hosts = mappings(options)
     edits = Edits(tuple(options.drop), ids, hosts, options.anonymise, options.renumber)
     try:

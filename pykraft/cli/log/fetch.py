@@ -31,7 +31,7 @@ def add_fetch(parser: argparse.ArgumentParser) -> None:
 
 
 def run_fetch(options: argparse.Namespace) -> int:
-    """Save the copy, and check its CRCs."""
+    """Download a running quorum's metadata log to a new directory, and check the CRCs of its batches."""
     with new_log_directory(options.to) as directory:
         live = fetched(options, directory)
     copy = live.copy

@@ -85,9 +85,9 @@ async def _preflight(options: argparse.Namespace) -> int:
 
 
 def _controller(files: Iterable[Properties]) -> KafkaConfig | None:
-    """Return the config of the first controller file or, if there is none, of the first broker file.
+    """Return the config from the first controller's properties file, else from the first broker's, else None.
 
-    A broker's file will do because the controllers will get the same secret.
+    A broker's file is a valid substitute because the controllers will get the same password.encoder.secret.
     """
     configs = [KafkaConfig.of_other_machine(file) for file in files]
     return max(configs, key=lambda config: "controller" in config.known.get("process.roles", ""), default=None)
