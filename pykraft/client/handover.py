@@ -52,7 +52,7 @@ _RETRIABLE: Final = frozenset(
 )
 LEVEL_MAX: Final = 2**15 - 1
 LAG_MAX: Final = 100
-"""How many records a controller may be behind when it becomes a voter: it catches up within a second."""
+"""The maximum lag, in records, at which an observer may become a voter. Such a lag is made up within a second."""
 
 VoterChange: TypeAlias = AddRaftVoterRequestData | RemoveRaftVoterRequestData
 
@@ -62,13 +62,13 @@ class Turn(StrEnum):
 
     YOURS = "yours"
     OURS = "ours"
-    """The step is a voter change, which `hand_over` can execute."""
+    """pykraft can perform this step of the handover itself, by adding or removing a voter."""
     WAIT = "wait"
     DONE = "done"
 
 
 class Step(msgspec.Struct, frozen=True):
-    """The next step: its description, and the commands or settings for it."""
+    """One step of a controller handover: who performs it, its description, and the commands or settings it needs."""
 
     turn: Turn
     text: str
@@ -246,10 +246,11 @@ async def hand_over(
     security: ClientSecurity | None = None,
     command_config: Path | None = None,
 ) -> tuple[ClusterFacts, Step]:
-    """Return the cluster state and the next step. Raises NodeRequestError.
+    """Return the cluster's state and the next step in replacing the `leaving` controllers. Raises NodeRequestError.
 
-    With `execute`, add and remove voters until the handover is done or needs the operator, and `report` each step.
-    A change that is rejected for good, or keeps failing for RETRY_TIMEOUT_S, becomes the operator's step.
+    With `execute`, first add and remove voters until the handover is done or needs the operator, and pass each step's
+    description to `report`. If a voter change gets a non-retriable error, or keeps failing for RETRY_TIMEOUT_S, the
+    returned step leaves that change to the operator.
     """
     reported, known, last_read_s = "", list(controllers), trio.current_time()
     failing_since_s: dict[tuple[int, int], float] = {}

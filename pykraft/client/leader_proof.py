@@ -26,8 +26,8 @@ TIMEOUT_S: Final = 5.0
 async def proven_leader(addresses: Sequence[str], security: ClientSecurity | None) -> str:
     """Return the quorum leader's address, once a majority of voters has fetched from it during this call.
 
-    That proves that it had not been deposed. All controllers are queried concurrently, so one that is down costs no
-    time. Raises NodeRequestError.
+    The fetches prove that no newer leader had been elected. All controllers are queried concurrently, so an unreachable
+    controller does not delay the result. Raises NodeRequestError.
     """
     proven: list[str] = []
     contacted = set(addresses)

@@ -43,7 +43,7 @@ _ELECTION: Final = frozenset(
 
 
 class LeaderlessQuorumError(NodeRequestError):
-    """Controllers respond, and none of them leads."""
+    """Some controllers are reachable, but none of them is the quorum leader."""
 
     def __init__(self, reasons: str) -> None:
         super().__init__(
@@ -102,7 +102,10 @@ class LiveLog:
 
     @contextmanager
     def following(self, on_failure: Callable[[Exception], None] = lambda error: None) -> Iterator[None]:
-        """Keep the copy current in another thread during the block. It waits for a leader without a time limit."""
+        """Keep the local copy of the metadata log up to date in a background thread during the `with` block.
+
+        If the quorum has no leader, the thread waits for one indefinitely.
+        """
         scope, token, started = trio.CancelScope(), list[trio.lowlevel.TrioToken](), threading.Event()
 
         async def follow() -> None:

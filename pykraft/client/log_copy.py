@@ -64,16 +64,16 @@ class LogCopy:
 
     @property
     def is_current(self) -> bool:
-        """Whether the copy has all that was committed at the time of the last response."""
+        """Whether the local copy has all records that were committed as of the last Fetch response."""
         return 0 <= self.high_watermark <= self.end.offset and not self._lacks_newest
 
     @property
     def last_fetched_epoch(self) -> int:
-        """The LastFetchedEpoch of the next Fetch.
+        """The LastFetchedEpoch to send in the next Fetch.
 
-        If that epoch is older than the leader's oldest snapshot, the leader responds with a snapshot even if it has the
-        records. Offsets that a snapshot covers are committed and cannot diverge, so the snapshot's epoch is sent for
-        them.
+        Normally this is the epoch of the last copied record. While copying records that the leader's newest snapshot
+        also covers, it is that snapshot's epoch, since an older epoch could make the leader respond with a snapshot
+        instead of the records. This is safe because those records are committed and cannot diverge.
         """
         is_covered = self._leaders_start < self.end.offset <= self._newest.offset
         return self._newest.epoch if is_covered else self.end.epoch
@@ -127,7 +127,10 @@ class LogCopy:
         self._lacks_newest = False
 
     async def _oldest_point(self, node: NodeClient, leader_epoch: int, early: PartitionData) -> OffsetAndEpoch | None:
-        """Save the snapshot that the leader's log begins with, and return its end; None if there is none."""
+        """Save the snapshot at the start of the leader's log, and return its end offset and epoch; None if not found.
+
+        A log that starts at offset 0 needs no snapshot, so the result is then `_NOTHING`.
+        """
         for _, header in iter_headers(whole_batches(early.records or b"")):
             if self._leaders_start > 0:
                 for epoch in range(header.leader_epoch, max(0, header.leader_epoch - EPOCHS_TRIED), -1):

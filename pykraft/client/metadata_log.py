@@ -55,7 +55,7 @@ class FetchError(PykraftError):
         super().__init__(message)
         self.error_code = error_code
         self.leader_epoch = -1
-        """The node's epoch, if it rejected a Fetch."""
+        """The current leader epoch that the node reported when it rejected a Fetch, or -1."""
         self.addresses: Sequence[str] = ()
         """The leader's address, if the node named it."""
 

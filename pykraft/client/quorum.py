@@ -37,7 +37,7 @@ CLIENT_ID: Final = "pykraft"
 API_VERSIONS_VERSION: Final = 3
 """The version of ApiVersions to send. Kafka supports it since 2.4, so no fallback request is needed."""
 CONTROLLERS: Final = 2
-"""The endpoint type of DescribeCluster that names controllers."""
+"""The EndpointType with which a DescribeCluster request lists controllers instead of brokers."""
 CONTROLLERS_SINCE_VERSION: Final = 1
 SEARCH_TIMEOUT_S_MAX: Final = 60.0
 """The longest wait for one controller during a leader search, even if the timeout for reading the log is longer."""
@@ -201,11 +201,12 @@ async def connected_to_first(
     examine: Callable[[NodeClient], Awaitable[Found]],
     failures: dict[str, NodeRequestError],
 ) -> AsyncIterator[tuple[NodeClient, Found] | None]:
-    """Yield the first node that `examine` accepts, with its result, or None once every address has failed.
+    """Connect to the first node that `examine` accepts, and yield the connection and the result of `examine`.
 
-    `examine` rejects a node by raising NodeRequestError, and may append to `addresses`. `failures` gets the last error
-    of each address. While a silent node is awaited, the others are tried again, since they may elect a leader.
-    `timeout_s` gives the limit for an address. The block itself has no limit.
+    Yields None once every address has failed. `examine` rejects a node by raising NodeRequestError, and may append to
+    `addresses`. `failures` gets the last error of each address. While a response is outstanding, failed addresses are
+    retried in case a leader has been elected, unless they timed out or denied access. `timeout_s(address)` returns an
+    address's timeout, which does not apply to the `with` block.
     """
 
     async def attempt(address: str) -> tuple[NodeClient, Found] | None:
@@ -230,16 +231,16 @@ async def connected_to_first(
 class LeaderSearch:
     """Finds the quorum leader among the controllers at `addresses` and any other controllers that they report.
 
-    The last known leader is tried first. A migration rollback relies on the result "no leader", so that is reported
-    only after every address has had its full timeout. Later searches use a short timeout for unresponsive addresses, as
-    long as too many controllers are stopped to elect a leader.
+    The last known leader is tried first. A search concludes that there is no leader only after each address has failed
+    or used up its timeout, because a migration rollback relies on that conclusion. An address that timed out gets a
+    shorter timeout in the next search, provided that too few controllers are running to elect a leader.
     """
 
     def __init__(self, addresses: Sequence[str], security: ClientSecurity | None = None) -> None:
         self._given, self._security = list(dict.fromkeys(addresses)), security
         self.last_leader: str | None = None
         self.are_all_stopped = False
-        """Whether the caller has its own evidence that no controller runs. Any response overrides it."""
+        """Set by a caller that knows that all controllers are stopped. Ignored if a controller responds."""
         self.voter_count: int | None = None
         """The size of the quorum, if the caller knows it. The addresses may be those of only some voters."""
         self._silent: set[str] = set()
@@ -247,7 +248,7 @@ class LeaderSearch:
 
     @property
     def addresses(self) -> list[str]:
-        """The addresses in the order of the next search."""
+        """The controller addresses in the order to try them: the last known leader first, unresponsive ones last."""
         known = self._given if self.last_leader is None else dict.fromkeys([self.last_leader, *self._given])
         return sorted(known, key=lambda address: address in self._silent)
 

@@ -10,7 +10,10 @@ from typing import Final, TypeVar
 import trio
 
 HEAD_START_S: Final = 1.0
-"""How long one address is tried alone. Healthy nodes respond sooner, so they get no additional requests."""
+"""How long to wait for one address before also trying the next.
+
+A healthy node responds sooner, so normally no extra requests are sent.
+"""
 NOTICE_AFTER_S: Final = 4.0
 
 T = TypeVar("T")

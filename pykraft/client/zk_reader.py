@@ -33,7 +33,10 @@ TOPICS_PER_READ_MAX: Final = 500
 """The maximum number of topics whose znodes and configs are read in one batch."""
 
 PARTITIONS_PER_READ_MAX: Final = 1_000
-"""The maximum number of partition states per read and per step of the copy, unless a single topic has more."""
+"""The maximum number of partitions in a chunk of topics read from ZooKeeper, unless a single topic has more.
+
+A migration copies one chunk per step.
+"""
 
 ZNODES_PER_TURN: Final = 1_000
 """The number of config or ACL znodes to decode before yielding to other tasks."""
@@ -149,7 +152,7 @@ async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict
 
 
 async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict: bool) -> ZkContents:
-    """Read everything that is migrated, and the configs of topics that do not exist, all in memory."""
+    """Read into memory all ZooKeeper metadata that a migration copies, plus the configs of nonexistent topics."""
     contents = await read_others(port, passwords, strict=strict)
     names, _ = await topic_names(port)
     orphans = set(await children(port, paths.CONFIG_TOPICS)) - set(names)
@@ -324,7 +327,7 @@ async def scram_users(port: ZooKeeperPort) -> list[str]:
 
 
 async def broker_addresses(port: ZooKeeperPort) -> dict[int, str]:
-    """The brokers registered in `/brokers/ids`, each with its endpoints as text, "" where they cannot be read."""
+    """Map each broker id in `/brokers/ids` to its comma-separated endpoints, or to "" if its znode is invalid."""
     addresses = {}
     for path, found in await _read(port, await _below(port, paths.BROKER_IDS)):
         name = _last_name(path)
@@ -352,7 +355,7 @@ def state_from(found: DataResult) -> ZkMigrationLeadershipState:
 
 
 async def read_assigned(port: ZooKeeperPort, passwords: PasswordEncoder) -> Assigned:
-    """Scan the assignments of all topics."""
+    """Read and summarize the replica assignments in ZooKeeper, skipping topics that are marked for deletion."""
     names, deleting = await topic_names(port)
     gone = set(deleting)
     assigned = Assigned({}, [], [])
