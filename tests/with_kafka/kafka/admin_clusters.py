@@ -61,7 +61,7 @@ class Release:
 
     @property
     def of_pykraft(self) -> releases.Release:
-        """pykraft's own description of this release."""
+        """The `releases.Release` with which pykraft emulates this Kafka release."""
         return releases.Release.from_text(self.name)
 
     @property
@@ -77,7 +77,7 @@ class Release:
 
 @dataclass
 class Cluster:
-    """A controller with a broker, and the controller's log."""
+    """One of the two compared clusters: a client for sending it requests (`side`), and its metadata log."""
 
     side: ServedSide
     log: WrittenLog

@@ -136,7 +136,7 @@ def create_acls(creations: tuple[AclCreation, ...]) -> CreateAclsRequestData:
 
 
 def probe_acl(number: int) -> AclCreation:
-    """Return a marker ACL to create along with others. The request from `probe` shows when it has taken effect."""
+    """Return an ACL that denies the request `probe(number)`, to detect when ACLs created with it take effect."""
     return entry("User:probe", ALTER, name=f"probe-{number}", permission=DENY)
 
 

@@ -183,7 +183,7 @@ def heartbeat_cases(release: Release) -> Iterator[Case]:
 
 
 def placement_cases() -> Iterator[Case]:
-    """Yield CreateTopics requests that place replicas on the real broker and on the brokers without a process."""
+    """Yield CreateTopics requests with valid and invalid replica assignments, and one with too many replicas."""
     first, second = STAND_INS
     pairs = [(0, [first, second]), (1, [second, first]), (2, [BROKER_ID, first]), (3, [FENCED, first])]
     triples = [(0, [BROKER_ID, first, second]), (1, [first, second, BROKER_ID]), (2, [second, BROKER_ID, first])]
@@ -396,7 +396,10 @@ def directory_cases(release: Release) -> Iterator[Case]:
 
 
 def farewell_cases(release: Release) -> Iterator[Case]:
-    """Yield requests that unregister the brokers without a process, one of them after a controlled shutdown."""
+    """Yield requests that unregister the fake brokers, one of them after a controlled shutdown.
+
+    Requests from an unregistered broker and the registration of another controller follow.
+    """
     version = release.latest(ApiKey.BROKER_HEARTBEAT)
     first, second = STAND_INS
     yield Case("leaves", heartbeat(second, shut_down=True), version, until=_may_go)

@@ -99,7 +99,10 @@ UNANSWERED_BY_BROKERS = frozenset({"legacy twice"})
 
 
 def through_broker(group: Iterator[Case]) -> Iterator[Case]:
-    """Yield the cases, routed through the broker. A case with a principal is sent by a client that logs in."""
+    """Yield copies of the cases that are sent through the broker, skipping those in UNANSWERED_BY_BROKERS.
+
+    If a case has a principal, the client logs in at the broker as that user.
+    """
     for case in group:
         if case.name in UNANSWERED_BY_BROKERS:
             continue
@@ -108,7 +111,10 @@ def through_broker(group: Iterator[Case]) -> Iterator[Case]:
 
 
 def _after_forwarded(make: Callable[[Answers], Message]) -> Callable[[Answers], Message]:
-    """Wrap a request builder so that it prefers the earlier responses that came through the broker."""
+    """Wrap `make`, which builds a request from earlier responses, for a case that is sent through the broker.
+
+    If an earlier case was sent both directly and through the broker, `make` gets the broker's response.
+    """
 
     def request(answers: Answers) -> Message:
         begin = len(THROUGH_BROKER)

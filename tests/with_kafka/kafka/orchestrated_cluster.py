@@ -22,7 +22,7 @@ from tests.support import operating, waiting
 TOPIC: Final = "orders"
 PARTITIONS: Final = 4
 RATE: Final = 20
-"""Messages produced per second. At 100, five brokers use as much CPU time for messages as for their restarts."""
+"""Messages produced per second. It is low to save CPU time: at 100, messages cost as much as the broker restarts."""
 FIRST_CONTROLLER: Final = 3000
 DEADLINE_S: Final = 120.0
 LOOK_PAUSE_S: Final = 0.2

@@ -98,7 +98,7 @@ def _delete(name: str) -> tuple[Message, int]:
 
 
 def _grow(name: str, more: int) -> tuple[Message, int]:
-    """Return a CreatePartitions request and its version, which adds `more` partitions to a topic that has one."""
+    """Return (request, version) of a CreatePartitions that grows a topic from 1 to 1 + `more` partitions."""
     placed = [CreatePartitionsAssignment(broker_ids=[BROKER_ID]) for _ in range(more)]
     topics = [CreatePartitionsTopic(name=name, count=1 + more, assignments=placed)]
     return CreatePartitionsRequestData(topics=topics, timeout_ms=TIMEOUT_MS), 3

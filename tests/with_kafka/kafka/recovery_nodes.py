@@ -154,7 +154,7 @@ class Nodes:
         eventually(lambda: not produce(self.client, topic, records, via=self.leader(topic)).error_code, "a write")
 
     def read(self, topic, leader):
-        """Return the values from the start of the log to its high watermark."""
+        """Fetch the values of all committed records in partition 0 of `topic` from the node `leader`."""
 
         def offset_of(timestamp):
             return list_offset(self.client, topic, timestamp, via=leader).offset

@@ -186,7 +186,10 @@ def test_the_final_metadata_image_matches_kafkas(clusters: Clusters) -> None:
 
 @pytest.fixture(scope="module")
 def bare_clusters(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Clusters]:
-    """Controllers without authorizer and token key, at a metadata.version without SCRAM and registered controllers."""
+    """Kafka's and pykraft's controller with no authorizer and no delegation token key, at metadata.version 3.4-IV0.
+
+    That version supports neither SCRAM nor controller registration.
+    """
     with start_bare(tmp_path_factory.mktemp("bare"), BARE_LEVEL, BARE_SETTINGS) as clusters:
         yield clusters
 

@@ -49,7 +49,10 @@ def test_pykraft_advertises_the_same_voter_and_registration_addresses_as_kafka(t
 
 
 class Site:
-    """The tested controller, a broker and, if the controller is to join a quorum, the founder of that quorum."""
+    """A cluster on simulated hosts, with the controller under test and one broker.
+
+    If that controller is to join an existing quorum, a second, standalone controller provides the quorum.
+    """
 
     def __init__(self, directory, quorum, bound, advertised):
         self.directory, self.quorum, self.bound, self.advertised = directory, quorum, bound, advertised

@@ -36,7 +36,7 @@ def command(tmp_path: Path, kafka_class_path: str) -> list[str]:
 def passes(
     cases: Sequence[str], options: Sequence[str], command: Sequence[str], output: pytest.CaptureFixture[str]
 ) -> None:
-    """Run some cases, which all have to pass."""
+    """Run `pykraft conformance broker` on the broker that `command` starts, and assert that `cases` pass."""
     chosen = [word for case in cases for word in ("--run", case)]
     # A loaded machine may need more than the default timeout.
     base_arguments = "conformance", "broker", "--strict", "--patience", "60", "--json"

@@ -52,7 +52,7 @@ class Operator:
 
 
 def happen(cluster):
-    """Make the generated change, such as a new topic or a replaced broker, while a rollback is still possible."""
+    """Apply the cluster's randomly chosen mid-migration event, if any: a new topic, replaced broker or quota change."""
     event = cluster.blueprint.event
     if event == "new-topic":
         cluster.create("later")

@@ -2,7 +2,8 @@
 
 The exceptions are listed in tools/generators/broker_differences.toml.
 
-Every build runs a few episodes on one release. The nightly run has over 20,000 requests for 3.9.1 and for 4.4.0.
+Every build sends a few request sequences on one release. The nightly run sends over 20,000 requests each for 3.9.1 and
+4.4.0.
 """
 
 import pytest

@@ -19,7 +19,7 @@ RUNS_MAX = 5
 
 
 def named_links(output):
-    """Return the kinds of connections that the migration's output names after its last restart of a node."""
+    """Return the connection types (`Link`) that the migration's `output` mentions after its last node restart."""
     last_wait = re.split(r": restart \w+ \d+ in ", output)[-1]
     return {link for link in Link if link in last_wait}
 

@@ -367,9 +367,9 @@ def test_a_dynamic_quorums_data_directory_moves_from_pykraft_to_kafka_and_back(
 def test_pykraft_resumes_the_dual_writes_that_a_restarted_kafka_3_4_controller_stops(
     tmp_path: Path, kafka_class_path: str
 ) -> None:
-    """After each start, Kafka 3.4 begins dual writes only once all brokers with replicas are in ZooKeeper mode.
+    """A restarted Kafka 3.4 controller does not resume dual writes while a broker with replicas is in KRaft mode.
 
-    It never writes earlier changes to ZooKeeper.
+    It also never writes the missed changes to ZooKeeper later.
     """
     assert kafka_class_path
     with cluster_of(RELEASE_3_4, tmp_path, (ZK_BROKER_ID,)) as (cluster, workload):
@@ -395,7 +395,7 @@ def test_pykraft_resumes_the_dual_writes_that_a_restarted_kafka_3_4_controller_s
 
 
 def test_pykraft_repairs_what_a_controller_of_3_4_copied_wrongly(tmp_path: Path, kafka_class_path: str) -> None:
-    """Kafka 3.4 copies quotas under wrong names, and copies a producer id block that a broker already holds as free.
+    """Kafka 3.4 migrates quotas under wrong entity names, and treats an allocated block of producer ids as free.
 
     pykraft repairs both. Otherwise dual writes would delete the quotas, and brokers would get the same ids again.
     """
@@ -454,7 +454,10 @@ def hold_producer_ids(connect: str, first: int, last: int) -> None:
 
 
 def until_kafka_3_4_writes(cluster: Cluster) -> None:
-    """Change a config until the change arrives in ZooKeeper: 3.4 never writes changes made before dual-write mode."""
+    """Wait until Kafka 3.4's controller does dual writes, by changing a topic config until ZooKeeper gets a change.
+
+    One change is not enough, because 3.4 never writes the changes made before it enters dual-write mode.
+    """
     assert cluster.shell is not None
     call, znode = cluster.shell.call, f"/config/topics/{TOPIC}"
     tried: set[str] = set()

@@ -1,4 +1,4 @@
-"""Migrates real brokers with a controller that is terminated at each point of its work, in each migration state.
+"""Migrates real brokers while the controller crashes at each `CrashPoint` in each state of the migration driver.
 
 These tests need PYKRAFT_PROFILE=nightly, as each state takes its own cluster. Every build runs the same cases with
 simulated brokers in tests/faults/test_migration_matrix.py.
@@ -48,7 +48,10 @@ def test_a_migration_finishes_after_a_controller_crash_at_each_point_of_each_sta
 
 
 def all_in_sync(image: MetadataImage) -> bool:
-    """Return whether every replica on a real broker is in sync. Other brokers have only a registration."""
+    """Return whether every partition has a leader in BROKERS, and exactly its replicas in BROKERS are in sync.
+
+    Any other broker is registered but has no process.
+    """
     return all(
         state.leader in BROKERS and set(state.isr) == set(state.replicas).intersection(BROKERS)
         for topic in image.topics_by_name.values()

@@ -99,7 +99,10 @@ def features_3_6(sides: ToolSides) -> None:
 
 
 def features_4_1(sides: ToolSides) -> None:
-    """Compare kafka-features of 4.1 on both clusters. Its upgrade moves the voters to the log, irreversibly."""
+    """Assert that kafka-features 4.1 prints the same with pykraft as with Kafka's controller.
+
+    This irreversibly upgrades both clusters to kraft.version 1.
+    """
     same = sides.same
     for route in (B, C):
         same("features", *route, "version-mapping", "--release-version", "4.0-IV3", contains=["kraft.version=1"])

@@ -47,7 +47,7 @@ class Cluster:
         until(condition, what, lambda: f"it is {self.shape()}", deadline_s=DEADLINE_S)
 
     def described(self) -> dict[str, str]:
-        """What kafka-topics --describe shows of the partition, by heading."""
+        """Run kafka-topics --describe, and return the fields of partition 0 by their labels, such as `Leader`."""
         text = tools.run(
             tools.TOPICS,
             *("--bootstrap-server", self.brokers[1].address, "--describe", "--topic", TOPIC),

@@ -62,7 +62,7 @@ class Script:
         return node.process.start()
 
     def metrics(self):
-        """Return the class and the value of each metric."""
+        """Return the node's metrics as {name: (Java class, value)}, or an empty dict if none are written yet."""
         lines = self._metrics.read_text().splitlines() if self._metrics.exists() else []
         return {name: (kind, value) for name, kind, value in (line.split("\t") for line in lines)}
 
@@ -79,7 +79,10 @@ def test_the_launched_controller_has_kafkas_metrics_and_exit_code(tmp_path, laun
         script = Script(node, agent)
 
         def run(jar, compared):
-            """Return the class of each metric once the `compared` ones are registered, and the exit code."""
+            """Start a controller, wait until it has the metrics in `compared`, and stop it.
+
+            It is pykraft if `jar` is given, or else Kafka. Return each metric's Java class, and the exit code.
+            """
             process = script.start(jar)
             process.wait_log("Kafka Server started", TIMEOUT_S)
             script.wait(ACTIVE, "1")

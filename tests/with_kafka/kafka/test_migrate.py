@@ -13,7 +13,7 @@ from tests.support.profile import chosen
 
 MIXED = "3.6.2,3.8.1,3.9.1"
 SMALL = ("--brokers", "2", "--partitions", "25", "--rate", "100", "--finalize")
-"""The options for older releases: a smaller cluster, and a run that includes the removal of ZooKeeper."""
+"""The `lab migrate` options for older Kafka releases: a small cluster, whose migration is also finalized."""
 
 LEFT_OUT = {
     "3.4.1": {"ACLs", "SCRAM users", "delegation tokens"},

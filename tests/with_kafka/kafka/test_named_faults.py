@@ -28,7 +28,7 @@ OLD, NEW = "3.8.1", "3.9.1"
 DEADLINE_S = 120
 SETTINGS = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 30_000}
 TOPICS = {"a": [1, 2], "b": [1, 2], "alone-a": [1], "alone-b": [1]}
-"""The replicas of each topic. Broker 1 puts the `a` and `b` topic of each pair into different log directories."""
+"""The replicas of each topic. Broker 1 keeps `a` and `b` in different log directories, and so too the other two."""
 
 
 class Kafka:

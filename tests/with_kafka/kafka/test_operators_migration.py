@@ -60,9 +60,9 @@ def in_zookeeper(cluster: OperatorsCluster, use):
 
 
 def behind(cluster: OperatorsCluster) -> list[int]:
-    """Return the brokers that report a controller other than the broker in /controller.
+    """Return the ids of the brokers that report the wrong controller id.
 
-    If a KRaft controller holds that znode, the lowest broker id is expected instead.
+    The right id is that in the /controller znode, or the lowest broker id if a KRaft controller holds the znode.
     """
 
     async def query(port):

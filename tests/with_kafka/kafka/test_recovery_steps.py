@@ -185,7 +185,7 @@ def test_recovery_from_a_log_that_is_behind_the_brokers_disks_keeps_all_messages
 def test_recovery_keeps_the_intact_copy_of_a_replica_that_was_moving_between_log_dirs(
     tmp_path, kafka_class_path, capsys
 ):
-    """Each replica's truncated copy is in the directory that the metadata log assigns, so Kafka would load it."""
+    """Each replica has an intact and a truncated copy. The metadata log points to the truncated one's directory."""
     with Lab(tmp_path, "3.9.1") as lab:
         cluster_id, disks = new_cluster_id(), tmp_path / "disks"
         controller = lab.kraft_controller(3000, cluster_id, extra=QUICK, wait=False)

@@ -40,7 +40,7 @@ MOMENTS = (
     "KRAFT_CONTROLLER_TO_BROKER_COMM",
     "DUAL_WRITE",
 )
-"""When the controller dies, in the order in which a migration gets there; see dying_controller.py."""
+"""The points of the migration at which the controller kills itself, in order. See dying_controller.py."""
 CLAIMS = 6
 """The minimum number of times that the controller takes over /controller in ZooKeeper across all its restarts."""
 
@@ -145,7 +145,7 @@ class Cluster:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: str) -> Iterator[Cluster]:
-    """Two brokers, rolled into migration mode; the controller dies in the first of MOMENTS."""
+    """Yield a cluster with two brokers in migration mode, whose controller kills itself in BECOME_CONTROLLER."""
     directory: Path = tmp_path_factory.mktemp("resilience")
     with Lab(directory) as lab:
         zookeeper = lab.zookeeper()

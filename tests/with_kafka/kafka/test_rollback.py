@@ -112,7 +112,10 @@ class Cluster:
         client.close()
 
     def roll_back(self) -> None:
-        """Roll back as documented, from brokers in migration mode; /migration stays until the next attempt."""
+        """Stop the KRaft controller, delete /controller, and restart both brokers in plain ZooKeeper mode.
+
+        The brokers must be in migration mode. The /migration znode is left in place.
+        """
         self.controller.stop()
         self.delete("/controller")
         until(lambda: self.zookeeper_controller() in (0, 1), "a broker is ZooKeeper's controller")

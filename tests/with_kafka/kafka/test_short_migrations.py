@@ -205,7 +205,10 @@ class ShortMigration:
 
 
 def metadata_of(broker: Node, numbers: set[int]) -> dict[int, dict[str, Any]] | str:
-    """What one broker's Metadata response says of partitions of librdkafka's topic."""
+    """Return the leader, leader epoch and ISR that `broker` reports for partitions `numbers` of topic LIBRDKAFKA.
+
+    If the connection fails, return the error's text.
+    """
     request = MetadataRequestData(topics=[MetadataRequestTopic(name=LIBRDKAFKA)], allow_auto_topic_creation=False)
     try:
         with BlockingConnection(HOST, broker.port, "evidence", 10.0) as connection:

@@ -25,12 +25,12 @@ TOPIC_RESOURCE = 2
 
 
 def first_segment(directory: Path) -> int:
-    """The offset of the first segment."""
+    """Return the base offset of the oldest metadata log segment in a data directory."""
     return min(int(path.stem) for path in directory.glob("__cluster_metadata-0/*.log"))
 
 
 def first_snapshot(directory: Path) -> int:
-    """The offset of the oldest snapshot, where the log begins after a removal; 0 without any."""
+    """Return the end offset of the oldest metadata snapshot in a data directory, or 0 if there is none."""
     return min((int(path.name[:20]) for path in directory.glob("__cluster_metadata-0/*.checkpoint")), default=0)
 
 

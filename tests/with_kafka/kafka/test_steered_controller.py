@@ -33,9 +33,9 @@ def move_to_another_rack(request: Request) -> None:
     scope="module", params=chosen(("3.9.1", "3.9-IV0"), nightly=[("4.4.0", "4.4")]), ids=lambda param: param[0]
 )
 def c(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Controller]:
-    """A controller with a real broker.
+    """Yield a pykraft controller once a real Kafka broker has registered with it and is unfenced.
 
-    Rules reject the broker's first registration and change the rack in its second.
+    Fault rules reject the broker's first registration request, and change the rack in its second.
     """
     version, release = request.param
     directory: Path = tmp_path_factory.mktemp("broker")

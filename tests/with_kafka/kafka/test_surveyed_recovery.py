@@ -21,7 +21,10 @@ LARGE = [b"%100000d" % number for number in range(45)]
 SMALL = [b"%d" % number for number in range(20)]
 SEGMENTS = {"segment.bytes": 1 << 20}
 MOVED = {"future": [0] * 7, "torn": [0, 0], "diverged": [0, 0, 0, 1, 1]}
-"""The leader epoch of each message in three copies of topic `moved`. The first five of epoch 0 were acknowledged."""
+"""Maps three conflicting copies of partition `moved-0` to the leader epoch of each of their messages.
+
+The first five messages of epoch 0 count as acknowledged.
+"""
 
 
 def moved_values(epochs):
@@ -83,7 +86,7 @@ def damage_disks(nodes):
 
 
 def surveys_that_miss_segments(nodes):
-    """Survey node 1 as if only the last segment of `copied` had been copied from it."""
+    """Return disk surveys of nodes 1 and 2, taken while node 1 has only the last segment of the topic `copied`."""
     replica = nodes.replica(1, "copied")
     whole = replica.rename(nodes.work / "whole")
     keep_last_segment(shutil.copytree(whole, replica))

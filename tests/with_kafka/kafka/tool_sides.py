@@ -56,7 +56,7 @@ ELSEWHERE: Final[Mapping[str, Mapping[str, str]]] = {
         "broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
     },
 }
-"""The main classes of the tools whose class name differs, by Kafka release."""
+"""Overrides of the main classes in TOOLS, by Kafka release and tool name."""
 
 _ID: Final = re.compile(r"(?<![\w.:/-])(?=[\w-]*[A-Z])[\w-]{22}(?![\w.-])")
 _DRAWN: Final = (

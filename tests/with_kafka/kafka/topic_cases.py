@@ -24,10 +24,10 @@ from tests.with_kafka.kafka.case import BROKER_ID, Answers, Case
 TIMEOUT_MS = 30_000
 UNKNOWN_ID = bytes(15) + b"\x77"
 STRANGER = 99
-"""No broker has this id."""
+"""A broker id that is not registered."""
 
 Placement = Sequence[tuple[int, Sequence[int]]]
-"""Partitions with their replicas."""
+"""A replica assignment, as (partition index, broker ids) pairs."""
 
 
 def topic(

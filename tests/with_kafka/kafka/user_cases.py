@@ -1,4 +1,4 @@
-"""Requests of clients that log in at the broker: their tokens, and what ACLs allow them."""
+"""Delegation token and authorization requests that SCRAM users send through the broker, to compare with Kafka."""
 
 from __future__ import annotations
 

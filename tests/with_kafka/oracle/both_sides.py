@@ -65,7 +65,7 @@ class BothSides:
 
     @property
     def has_directories(self) -> bool:
-        """Whether the release has log directories in records: 3.7 and later."""
+        """Whether this Kafka release's metadata records have log directory ids, as they do from 3.7 on."""
         return self.release != "3.6"
 
     def apply(self, records: list[ApiMessageAndVersion]) -> None:
@@ -74,9 +74,10 @@ class BothSides:
         self.had_elr.update(topic_id for topic_id, _ in self.image.with_elr)
 
     def run(self, what: str, theirs: Answer, operation: Operation, version: int = 0, *, whole: bool = True) -> Any:
-        """Run an operation in pykraft, and compare its records with Kafka's. With `whole`, also compare the response.
+        """Run a controller operation in pykraft, and assert that it writes the records in Kafka's result `theirs`.
 
-        Return pykraft's response, or None if the whole request fails.
+        With `whole`, the responses must match too. Return pykraft's response, or None if both reject the request with
+        the same error.
         """
         self.history.append(what)
         ctx = OperationContext(
@@ -114,10 +115,10 @@ class BothSides:
         return result.response
 
     def _without_strays(self, records: list[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
-        """Return Kafka's records without its changes of partitions that have the broker in neither ISR nor ELR.
+        """Drop the superfluous PartitionChangeRecords that Kafka writes when a broker registers or is unregistered.
 
-        Kafka 4.1's index of eligible leaders keeps partitions after a ClearElrRecord, some of them twice, and updates
-        them when a broker comes back or is unregistered. pykraft does not.
+        These are duplicates, and changes to partitions whose ISR and ELR both lack the broker. Kafka 4.1 writes them
+        because its index of eligible leaders keeps stale entries after a ClearElrRecord. pykraft does not.
         """
         kept: list[ApiMessageAndVersion] = []
         for record in records:

@@ -21,11 +21,14 @@ SOURCE = Path(__file__).with_name("CleanerOracle.java")
 TIMEOUT_S = 280
 STEPS = 70
 EXPIRATION_MS = 5_000
-"""The oracle's producer.id.expiration.ms."""
+"""The value of producer.id.expiration.ms that CleanerOracle.java gives Kafka's log."""
 
 
 def described(batch):
-    """Return a batch's header without size and CRC, and its records, since each library compresses differently."""
+    """Return (header, records) of a batch for comparison with Kafka.
+
+    The header's length and CRC are checked and then zeroed, because they depend on the compression library.
+    """
     header = read_header(batch)
     assert (header.size, header.crc) == (len(batch), batch_crc(batch, 0, len(batch)))
     return header._replace(batch_length=0, crc=0), records_of(header, batch)
@@ -37,10 +40,11 @@ class Producer:
 
 
 class History:
-    """A seeded sequence of log operations. `lines` are its commands for Kafka, and `states` are pykraft's results.
+    """A seeded random sequence of operations on a partition log, such as writes, cleanings and truncations.
 
-    With `is_on_request`, pykraft cleans the log as it does when a test requests that explicitly. Kafka gives the same
-    result if each batch has its own segment.
+    `lines` has the operations as commands for CleanerOracle.java, and `states` has pykraft's resulting log states. With
+    `is_on_request`, pykraft uses its on-demand cleaning, which ignores segment boundaries. Kafka then rolls a segment
+    after each batch to get the same result.
     """
 
     def __init__(self, seed):
@@ -172,10 +176,11 @@ class History:
         self._show()
 
     def _truncate(self):
-        """Remove uncommitted batches.
+        """Truncate the log at a random batch boundary at or above the high watermark, if the log still starts at 0.
 
-        Kafka then reloads its producers from a snapshot. That brings back expired ones, and loses transactions that
-        are not replicated or began in a deleted segment, so the steps around it leave no such case.
+        After a truncation, Kafka reloads its producer state from a snapshot. That revives expired producers, and loses
+        transactions that are unreplicated or began in a deleted segment. To keep the results comparable, the remaining
+        batches are committed and producers are expired again.
         """
         log = self.log
         ends = [
@@ -191,8 +196,8 @@ class History:
     def _delete(self):
         """Advance the log start offset at random, unless that deletes aborted records or part of a transaction.
 
-        Kafka's cleaner still sees such records while their segment exists, treats them as committed, and keeps a
-        marker.
+        Kafka would differ from pykraft in those cases. Its cleaner still sees the deleted records while their segment
+        exists, treats them as committed, and keeps the transaction marker.
         """
         log, ended = self.log, self.log.producers.transactions._ended
         offset = self.rng.choice(self._boundaries(log.start_offset, log.last_stable_offset))
@@ -203,7 +208,9 @@ class History:
         self._show()
 
     def _copy(self):
-        """Continue with a new follower's copy of the log."""
+        """Replace the log with a copy as a new follower would fetch it, unless `is_on_request` or
+        `lacks_timestamps`.
+        """
         if self.is_on_request or self.lacks_timestamps:
             return
         old, self.log = self.log, self._new_log()
@@ -249,7 +256,7 @@ class History:
         }
 
     def difference(self, results):
-        """Return the first difference from Kafka's `results` for this history, or None."""
+        """Describe the first difference between pykraft's log states and Kafka's `results`, or return None."""
         for number, (ours, result) in enumerate(zip(self.states, results, strict=True)):
             for key, theirs in self.state(*result).items():
                 # Kafka searches one segment only, which may have no record left, or deleted ones.
@@ -262,7 +269,7 @@ class History:
 
 
 def kafkas_results(version, histories, directory):
-    """Return the results of Kafka's classes for each history."""
+    """Run each `History` of log operations in CleanerOracle.java, and return Kafka's log states for each."""
     done = subprocess.run(
         [*quick_java(), "-cp", jars.ensure(version), str(SOURCE), str(directory)],
         input="".join(f"{line}\n" for each in histories for line in each.lines),

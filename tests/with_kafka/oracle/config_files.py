@@ -21,7 +21,10 @@ HOSTS = ("127.0.0.1", "localhost", "[::1]", "127.0.0.2")
 
 
 class Generator:
-    """Makes the settings of one file. Providers get their values from `folder` and `environment`."""
+    """Generates the random settings of one controller properties file.
+
+    The values of config provider placeholders are stored in `folder` and `environment`.
+    """
 
     def __init__(self, rng, folder, environment, *, has_zookeeper):
         self.rng, self.folder, self.environment, self.has_zookeeper = rng, folder, environment, has_zookeeper
@@ -123,7 +126,7 @@ class Generator:
         return [key for key in SCALARS if self.has_zookeeper or not key.startswith("zookeeper.")]
 
     def mistake(self):
-        """Make one change that Kafka may or may not accept."""
+        """Add one random misconfiguration to the settings. Kafka rejects some of these and tolerates others."""
         first, listeners = self.names[0], self.settings["listeners"]
         odd = ("", "0", "-1", "1_000", "1.0", "1e3", "0x10", "10s", "1 0", "yes", "1", "5\xa0", "5 # five", str(2**63))
         protocols = f"{','.join(f'{name}:PLAINTEXT' for name in self.names)}"

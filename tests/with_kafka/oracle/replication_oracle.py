@@ -1,4 +1,4 @@
-"""Kafka's own managers of brokers and partitions in a Java process, which runs one operation at a time."""
+"""Runs Kafka's ReplicationControlManager and related classes in a Java process, one operation at a time."""
 
 from __future__ import annotations
 

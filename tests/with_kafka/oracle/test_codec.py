@@ -135,7 +135,7 @@ class Case(NamedTuple):
 
 @functools.cache
 def cases() -> dict[tuple[str, int], list[Case]]:
-    """Random values of every class and version."""
+    """Return randomly generated messages as test cases, by (message class name, version)."""
     found = {(cls.__name__, version): drawn_cases(cls, version) for cls, version in every_version()}
     for runs in (True, False):
         with compiled(runs=runs):

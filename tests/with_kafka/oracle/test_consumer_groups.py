@@ -38,7 +38,7 @@ PIECES = (
 
 
 def assignments(rng):
-    """Yield an assignment command for Kafka with pykraft's result. Each random group is rebalanced several times."""
+    """Yield (input line for Kafka's assignor, pykraft's assignment) for five rebalances of each random group."""
     while True:
         sizes = [rng.choice([1, 2, 3, 7, 12, 40]) for _ in range(rng.randint(1, 6))]
         topics, is_alike, members = [each.to_bytes(16) for each in range(len(sizes))], rng.random() < 0.4, []
@@ -134,7 +134,10 @@ def records():
 
 @pytest.fixture(scope="module")
 def differences():
-    """The cases in which Kafka's result differs from pykraft's, by kind: an assignor, `match` or `record`."""
+    """Run the generated cases in Kafka 4.4.0, and return those whose result differs from pykraft's.
+
+    They are grouped by kind: `uniform` and `range` (assignors), `match` (regular expressions) and `record`.
+    """
     generators = assignments(Random(FIRST_SEED + 848)), matches(Random(FIRST_SEED + 2))
     cases = [
         *(next(each) for each in generators for _ in range(CASES)),

@@ -65,7 +65,7 @@ def subject_of(entity):
 
 
 def comparable(record):
-    """Return a copied record without what is random or unordered."""
+    """Encode a metadata record for comparison, with the random id of an ACL record set to zero."""
     if hasattr(record, "permission_type"):
         record = msgspec.structs.replace(record, id=bytes(16))
     return encode_record(record, 0)
@@ -161,8 +161,9 @@ class Migrations:
         return [f"{stage}: {line}" for line in found]
 
     def starts(self, chroot):
-        """Return the values that a starting broker reads from ZooKeeper, by entity and key, for
-        each order of reading.
+        """Return the config values that a starting Kafka broker reads from ZooKeeper under `chroot`.
+
+        The startup is repeated with the znodes read in different orders. Each gives a dict by (entity, key).
         """
         starts = self.oracle.call("start", chroot, users=self.generator.users)
         return [dict(normalized(*fact) for fact in facts) for facts in starts]
@@ -206,7 +207,7 @@ class Migrations:
         return subjects
 
     async def diff(self, port):
-        """Return the entities for which `zk_diff` finds a write missing in ZooKeeper."""
+        """Return the config entities whose znodes are out of date, according to pykraft's comparison with the image."""
 
         async def read(compare):
             return compare(self.image)

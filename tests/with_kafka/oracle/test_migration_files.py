@@ -21,7 +21,10 @@ CLUSTERS = 1_000 if NIGHTLY else 120
 
 @pytest.fixture(scope="module")
 def oracle(tmp_path_factory):
-    """Kafka's config keys, its validation result for each generated file, and the number of clusters by outcome."""
+    """Generate the properties files of random clusters, and have Kafka 3.9.1 validate them.
+
+    Return Kafka's config keys, its result for each file, and counts of the clusters with and without blockers.
+    """
     directory, paths, outcomes = tmp_path_factory.mktemp("files"), [], Counter()
     for seed in range(FIRST_SEED, FIRST_SEED + CLUSTERS):
         cluster, is_planned = generate(seed)

@@ -107,7 +107,10 @@ class Case:
         return json.dumps(query)
 
     def _can_be_reached(self, broker_id: int) -> bool:
-        """Return whether a replica's directory is online. Kafka checks that outside its builder, and pykraft inside."""
+        """Return False if the broker has a replica of the partition and its log directory is not online.
+
+        pykraft's PartitionChangeBuilder checks this itself, whereas Kafka's leaves it to the caller.
+        """
         if broker_id not in self.partition.replicas:
             return True
         return self.cluster.image.brokers[broker_id].has_online_directory(self.partition.directory(broker_id))

@@ -63,7 +63,7 @@ CASES: Final = (
     ("4.1.2", 16),
     *((("4.4.0", 33),) if NIGHTLY else ()),
 )
-"""Releases of Kafka and levels of metadata.version."""
+"""The (Kafka release, metadata.version level) pairs to test."""
 FREQUENT: Final = {
     "AlterPartitionReassignmentsRequestData",
     "AlterPartitionRequestData",

@@ -24,7 +24,7 @@ CODE_POINTS = (
     (0x20, 0x7E), (0x20, 0x7E), (0x00, 0x1F), (0x7F, 0xAD), (0xA0, 0x24F), (0x2000, 0x206F), (0x3000, 0x30FF),
     (0x0250, 0xD7FF), (0xE000, 0xFFFF), (0xFFE0, 0xFFFF), (0x10000, 0x10FFFF),
 )  # fmt: skip
-"""The Unicode ranges from which characters are drawn. Small ranges with special rules are listed separately."""
+"""The Unicode ranges for random characters. Tricky ranges have their own entries, so that they are drawn often."""
 ZEROS = "0000\u0660\u0966\uff10"
 """The digit zero in ASCII, which is repeated to make it more likely, and in three other Unicode scripts."""
 UNESCAPED = string.ascii_letters + string.digits + "._-"
@@ -64,7 +64,7 @@ class Generator:
             "password.encoder.iterations": str(rng.randint(1024, 1100)),
         }
         self.spellings = {}
-        """The paths of each entity's znodes."""
+        """Maps a quota entity to its znode paths. There may be several, as a name can be escaped in different ways."""
 
     # -- values --------------------------------------------------------------------------------------------------
 
@@ -112,7 +112,10 @@ class Generator:
         return self._rng.choice(["", "", " ", "\t"]) + text + self._rng.choice(["", "", " ", "\n", "\x00"])
 
     def _rate(self, entity, key):
-        """Return a random rate for a quota. The default IP quota avoids the maximum, which a broker would not show."""
+        """Return a random value for the quota `key` of `entity`.
+
+        The default IP quota stays below the maximum value, which a broker would not report.
+        """
         return self._integer(QUOTA_BITS[key] - (entity == (("ip", None),)))
 
     def _quota_text(self, entity, key):
@@ -189,7 +192,10 @@ class Generator:
         return self._json({"version": 1, "config": config or self._rng.choice([{}, None])})
 
     def znodes(self, encrypt):
-        """Return the data of znodes by path. ZooKeeper rejects some of the paths."""
+        """Generate the znodes of a random cluster as {path: data}. Some paths may be illegal in ZooKeeper.
+
+        `encrypt` encodes the values of secret broker configs.
+        """
         rng = self._rng
         znodes = {"/controller_epoch": b"1", "/latest_producer_id_block": _PRODUCER_IDS}
         for name in ("orders", "a.b_c-D"):

@@ -31,7 +31,7 @@ from pykraft.testing.cluster_layout import is_of_listeners
 DEADLINE_S = 60
 SHUTDOWN_S = 5
 OF_THE_PROCESS = ("node.id", "broker.id", "controller.", "zookeeper.")
-"""Prefixes of the settings for a node's id and connections, which this module sets instead of the Java test."""
+"""Prefixes of the Java tests' settings that are dropped, as this module sets each node's id and connections."""
 BUILDER = "principal.builder.class"
 AS_MAPPING_RULES = {
     "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": (

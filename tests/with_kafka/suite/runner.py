@@ -35,14 +35,14 @@ JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
 REPEATED_MAX: Final = 10
 """Failed tests are retried only if there are at most this many, as in Kafka's own build (its Jenkinsfile)."""
 CAUGHT_DEFECT: Final = "(caught defect)"
-"""The name of a placeholder failure that every class of a JVM gets if pykraft has logged an internal error there."""
+"""The name of a pseudo-test that fails in each Java test class of a run in which pykraft logged an internal error."""
 DEFECTS_FILE: Final = "caught-defects.txt"
 _METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Setup:
-    """The class path of a run, and whether pykraft also stands in for the brokers."""
+    """The class path for Kafka's Java tests, and whether pykraft replaces the brokers as well as the controller."""
 
     class_path: str
     has_pykrafts_brokers: bool = False

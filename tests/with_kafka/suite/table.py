@@ -30,7 +30,7 @@ class Row:
     mark: str = ""
 
     def after(self, outcome: Outcome, *, with_kafka: bool) -> Row:
-        """Return the row updated with the counts of a run."""
+        """Return a copy with the test counts of `outcome`. The passes count for Kafka if `with_kafka`, else pykraft."""
         tests, passed = str(outcome.passed + len(outcome.failed)), str(outcome.passed)
         return replace(self, tests=tests, kafka=passed) if with_kafka else replace(self, tests=tests, pykraft=passed)
 

@@ -87,7 +87,10 @@ def _run(names, options):
 
 
 def _settled(names, options):
-    """Return the results of the tests that need not run: they are left out, or their last run passed."""
+    """Return results, by name, for the tests that need not run because they are excluded or passed last time.
+
+    Earlier passes are ignored if `options.is_experiment` is set.
+    """
     earlier = results.read(RESULTS) if RESULTS.exists() and not options.is_experiment else []
     last = {result.name: result for result in earlier if result.tier == options.controller}
     settled = {name: last[name] for name in names if name in last and last[name].outcome == PASSED}

@@ -18,7 +18,7 @@ SUPPORTED_RELEASE = "3.9"
 
 
 def source_version(source):
-    """Return the release whose jars fit Kafka's source. Raises LabError."""
+    """Return the version of the Kafka checkout `source`. Raises LabError unless it is of the supported branch."""
     package = source / "tests/kafkatest/__init__.py"
     named = package.is_file() and re.search(r"^__version__ = .(\d+\.\d+\.\d+)", package.read_text(), re.MULTILINE)
     if not named:

@@ -9,7 +9,7 @@ from pykraft.lab.errors import LabError
 from tests.with_kafka.kafka.host_network import ISOLATED
 
 RUN = Path("/run/lab")
-"""The directory of one run, as the sandbox sees it. Nothing else of the machine is writable there."""
+"""Where the sandbox mounts a test run's directory, the only outside directory that it can write to."""
 PRIVATE_DIRECTORIES = ("/mnt", "/tmp", "/run")
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEBIAN_PACKAGES = {

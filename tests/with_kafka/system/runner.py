@@ -23,7 +23,7 @@ PROGRESS_INTERVAL_S = 60
 
 
 def check_machine():
-    """Raise LabError unless the tests can run here without harm."""
+    """Raise LabError unless this machine can sandbox the system tests with access to pykraft, Python and Java."""
     isolation.require_isolation([CHECKOUT, sys.prefix, sys.base_prefix, jars.java(), jars.cache_folder()])
 
 

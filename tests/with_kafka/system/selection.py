@@ -12,7 +12,7 @@ TABLE = "selected"
 LIKE_KAFKA = "+like-kafka"
 """The suffix of a test name that makes its controllers run with --like-kafka."""
 IMPLIED_RELEASES = {"test_pre_migration_mode_3_4": "3.4.1"}
-"""The releases that tests start without naming them in a parameter."""
+"""Maps a system test function to a Kafka release that it starts although none of its parameters names it."""
 
 
 def rows():
@@ -20,7 +20,11 @@ def rows():
 
 
 def choose(words):
-    """Return the listed tests whose names contain one of `words`. A word with no match must be a full ducktape id."""
+    """Return the names of the system tests that the command-line arguments `words` select.
+
+    A word selects the listed test of that name, or else all whose names contain it. A word with no match is taken as a
+    ducktape test id if it has `::`, and raises LabError otherwise.
+    """
     chosen = []
     for word in words:
         matches = [word] if word in rows() else [name for name in rows() if word in name]

@@ -49,7 +49,9 @@ class Identities:
         return "GSSAPI" if self._design.authentication == "kerberos" and is_kafkas else "PLAIN"
 
     def is_lenient(self, host):
-        """Return whether a host accepts the misconfigured identity, because no connection to it is meant to break."""
+        """Return whether `host` must accept the deliberately wrong credentials, because no connection to it should
+        fail.
+        """
         return host not in {target for _, target in self._design.broken}
 
     def super_users(self, host):

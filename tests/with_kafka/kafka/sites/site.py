@@ -99,7 +99,11 @@ class Site:
         self.start(host)
 
     def change_identities(self, *, with_mistake):
-        """Write the hosts' credentials with or without the misconfiguration, and restart the affected nodes."""
+        """Rewrite the hosts' credentials, with the injected misconfiguration only if `with_mistake` is set.
+
+        A host whose outgoing connections it breaks is then restarted, if the migration has already backed up that
+        host's properties file.
+        """
         self.identities.write(with_mistake=with_mistake)
         for host in dict(self.design.broken):
             if (self._lab.folder / host / f"{FILE}.before-migration").exists():
@@ -124,9 +128,10 @@ class Site:
         return True
 
     def _format(self, host):
-        """Empty a controller's data directory, and write meta.properties for Kafka's controller.
+        """Delete a controller's data directory. For Kafka's controller, recreate it with only a meta.properties.
 
-        That spares the JVM of kafka-storage: without a bootstrap.checkpoint, Kafka uses the latest metadata.version.
+        This is faster than running kafka-storage. Without a bootstrap.checkpoint, Kafka uses the latest
+        metadata.version.
         """
         data = self._lab.folder / host / "data"
         shutil.rmtree(data, ignore_errors=True)
@@ -145,7 +150,7 @@ class Site:
             self.outages.append(host)
 
     def expect_outage(self):
-        """Forget the outages so far, and count none until the partitions have taken writes again."""
+        """Clear `outages`, and record no further write outage until all partitions have accepted writes again."""
         self.outages.clear()
         self._is_out = True
 

@@ -16,7 +16,7 @@ from tests.with_kafka.oracle.zk_brokers.cache import Cache
 from tests.with_kafka.oracle.zk_brokers.process import encoded
 
 LEFTOVER = "long-gone", 0
-"""A directory from before topic ids, of a topic that no controller knows."""
+"""The (topic, partition) of a stray log directory that has no topic id and is unknown to the controller."""
 REJECTIONS = ErrorCode.STALE_BROKER_EPOCH, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_SERVER_ERROR
 SLOW_S = 0.05, 0.5, 5, 45
 """The possible delays of a slow request or response. The last is longer than the request timeout."""
@@ -44,7 +44,7 @@ class Broker:
         self._caches = []
         self._has_rejected_metadata = False
         self._forgotten = set()
-        """The stray logs that no controller can know of any more, after a failover or a rejected StopReplica."""
+        """The partitions whose pending deletion the controller lost through a failover or a rejected StopReplica."""
         self._finds_strays = True
         """Whether Kafka's code has accepted the last FULL LeaderAndIsr."""
         for disk in self._disks:
@@ -166,7 +166,10 @@ class Broker:
                 self._report(f"{problem}, in {_summary(request)}")
 
     def _check_deletions(self, before, request):
-        """Report each deleted log, unless the broker has lost that replica since it was last told to host it."""
+        """Report the partition logs that `request` has wrongly deleted. `before` has the broker's earlier logs.
+
+        A deletion is wrong if the broker was told to host the replica, and the controller has not removed it since.
+        """
         for (topic, number, is_future), topic_id in before.items():
             now = self._logs.get((topic, number, is_future), "gone")
             if is_future or now == topic_id or (topic_id is None and now != "gone"):
@@ -200,7 +203,10 @@ class Broker:
         }
 
     def check_end(self, image):
-        """Compare the broker with the metadata log, once it has all requests."""
+        """Report where the broker's replicas and metadata caches differ from `image`.
+
+        Call this after the controller's last request is delivered.
+        """
         found = self._run("describe")
         old_logs = self._old_logs(image)
         # Under Kafka's controller too, only a FULL request removes these logs, and one without an id defeats it.
@@ -229,7 +235,7 @@ class _Connection(NamedTuple):
 
 
 def _partitions(request):
-    """Yield topic and partition, topic id, and state of each partition in a request."""
+    """Yield ((topic name, partition index), topic id or None, partition state) for each partition in a request."""
     for topic in request.topic_states:
         topic_id = uuid_to_text(topic.topic_id) if hasattr(topic, "topic_id") else None
         for state in topic.partition_states:

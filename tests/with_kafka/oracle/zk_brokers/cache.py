@@ -52,7 +52,10 @@ class Cache:
         self._awaits_new_controller &= request.type != RequestType.FULL
 
     def _check_nothing_is_hidden(self, summary):
-        """Report partitions that the cache lacks although it lists their topic or the topic predates the broker."""
+        """Report partitions that are missing from the broker's metadata cache.
+
+        Existing topics are checked if the cache lists them, or if they already existed when the broker started.
+        """
         story = self._story
         old_topics = [topic for topic_id, topic in self._topics_at_start.items() if topic_id in story.topics]
         reached("a restarted broker lists an old topic", old_topics)
@@ -76,7 +79,9 @@ class Cache:
                 self._leftovers |= {partition, partition.rpartition("-")[0]}
 
     def check_end(self, image):
-        """Compare the cache with the metadata log, once the broker has all requests."""
+        """Report where the broker's metadata cache differs from `image`. Call this after the last request is
+        delivered.
+        """
         topics = image.topics_by_id.values()
         metadata = {
             f"{topic.name}-{number}": [state.leader, state.leader_epoch, list(state.replicas), list(state.isr), []]

@@ -137,7 +137,10 @@ class Story:
         self.topics_as_created = self.topics | self.topics_as_created
 
     async def _end(self):
-        """End the faults, and compare the brokers with the log. A broker that has rejected a request is restarted."""
+        """Stop injecting faults, let the brokers catch up, and compare their state with the controller's image.
+
+        A broker that has rejected a request is restarted first.
+        """
         self.note("the faults end")
         self.fault_rate = self.rejection_rate = 0
         self._zookeeper.faults.clear()

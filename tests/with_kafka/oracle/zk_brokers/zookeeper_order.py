@@ -20,22 +20,23 @@ class _NewReplica:
     """The topic id and the number of the partition."""
     partition_epoch: int
     configs: list
-    """Each config that a topic of this name has had since the replica was added. ZooKeeper may hold any of them,
-    because writes are merged.
+    """The successive versions of the topic's config since the replica was added.
+
+    Any of them in ZooKeeper is accepted, because the controller merges writes.
     """
     has_config: bool = False
     has_response: bool = False
 
 
 class ZooKeeperOrder:
-    """Tracks each new replica until ZooKeeper has its topic's config, after which brokers may be told of it."""
+    """Checks that brokers learn of a new replica only after its topic's config is stored in ZooKeeper."""
 
     def __init__(self, zookeeper):
         self._zookeeper = zookeeper
         self._waiting = []
         self._image = None
         self._follows_rejection = False
-        """Whether ZooKeeper has rejected a write, and has lacked a topic's config ever since."""
+        """True from when ZooKeeper rejects a write with NO_AUTH until its topic configs match the image again."""
 
     def watch(self, port):
         """Wrap the controller's ZooKeeper client `port` to observe the responses to its reads and writes."""
