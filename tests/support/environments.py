@@ -1,7 +1,8 @@
-"""`python -m tests.support.environments lowest|newest`: runs the tests without a JVM in a new virtual environment.
+"""`python -m tests.support.environments lowest|newest`: runs the non-JVM tests in a new virtual environment.
 
 `lowest` has the lowest version of each dependency that pyproject.toml declares. `newest` has the newest Python on the
-PATH and the newest version of each dependency. Further arguments go to pytest, instead of the two tiers.
+PATH and the newest version of each dependency. Further arguments go to pytest. Without any, the tiers `fast` and
+`integration` run.
 """
 
 from __future__ import annotations

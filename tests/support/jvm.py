@@ -1,4 +1,4 @@
-"""The JVM of the short Java programs that tests run."""
+"""The `java` command line with which tests run short-lived Java programs."""
 
 from pykraft.lab import jars
 

@@ -51,7 +51,7 @@ def relayed(port, is_cut):
 
 
 def _traffic(client, onward):
-    """Yield the bytes that arrive from either side, with the socket that they are for, until one side closes."""
+    """Yield (destination socket, data) for each read from either socket, until one of them is closed."""
     other = {client: onward, onward: client}
     while True:
         source = select.select(list(other), [], [])[0][0]

@@ -12,12 +12,12 @@ from pykraft.testing import quorum_handle, start
 
 LONG_MS = 120_000
 ELECTION = {"controller_quorum_election_timeout_ms": 1000}
-"""A short election timeout. A quorum's start waits for it once, and a slower election is simply repeated."""
+"""A short election timeout, so that quorums start quickly. An election that times out is simply retried."""
 STEADY = ELECTION | {"controller_quorum_fetch_timeout_ms": LONG_MS}
 FAILOVER = ELECTION | {"controller_quorum_fetch_timeout_ms": 3000}
 TESTS = Path(__file__).parents[1]
 AS_SHIPPED = "compatibility", "docs", "with_kafka/kafka", "with_kafka/oracle"
-"""The directories whose tests run as a user's would, with the product's timeouts."""
+"""The directories under tests/ whose tests keep pykraft's default timeouts, as a user's tests would."""
 
 
 @contextmanager

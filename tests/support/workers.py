@@ -20,7 +20,7 @@ class Machine(NamedTuple):
 
 
 def workers(machine):
-    """Return the number of processes for the quick tests, for all tests without a JVM, and for those with one."""
+    """Return three pytest worker counts: for the quick tests, for all tests without a JVM, and for tests with a JVM."""
     # Many heavy tests wait for a timeout, so two share a core. The quick tests do not.
     without_jvm = min(machine.cores * 2, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
     # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for three.

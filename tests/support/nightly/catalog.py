@@ -32,7 +32,7 @@ class Entry(NamedTuple):
 
     @property
     def function(self):
-        """The name without the parameters."""
+        """The test's name without the bracketed pytest parameters."""
         return self.name.partition("[")[0]
 
     @property
@@ -41,7 +41,7 @@ class Entry(NamedTuple):
 
 
 def entries():
-    """Return all entries. Exits with pytest's output if a test file fails to load."""
+    """Return every test and command that a nightly run can execute. Exits with pytest's output if collection fails."""
     return [*_collected(), *_commands()]
 
 

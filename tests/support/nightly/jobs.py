@@ -22,7 +22,11 @@ TIERS = tuple(GUESSED_S)
 
 
 class Job(NamedTuple):
-    """The tests that one process runs. A failed job keeps its seed, since a new seed could hide the failure."""
+    """A group of tests that run in one process.
+
+    If one of them failed last time, `failed_seed` is that run's seed. It is reused, since a new seed could hide the
+    failure.
+    """
 
     entries: list
     failed_seed: int | None
@@ -34,7 +38,7 @@ class Job(NamedTuple):
 
 
 def plan(entries, history):
-    """Return jobs that have each entry once, in the order in which they should run.
+    """Divide the tests in `entries` into jobs, and return these with failed tests first, then the least recently run.
 
     Among tests that have never run, one parameter set of every function comes before the other sets.
     """

@@ -1,6 +1,6 @@
-"""`python -m tests.support.nightly.passed FILE`: tells the nightly run which tests have passed in `tools/test`.
+"""`python -m tests.support.nightly.passed FILE` adds the passes of a `tools/test` run to the nightly history.
 
-The nightly run then begins with the test functions that nothing has run yet.
+The nightly run then gives priority to test functions that have never run.
 """
 
 import sys

@@ -23,7 +23,11 @@ def environment_for(path):
 
 
 def defect_behind(exc_info):
-    """Return the error whose traceback is being logged, or else the programming error that pykraft is handling."""
+    """Return the exception that makes a logging call count as an internal error of pykraft, or None.
+
+    With `exc_info`, that is the exception being logged. Otherwise it is an unexpected exception of a type in
+    PROGRAMMING_ERRORS that pykraft's code is handling at the time.
+    """
     if isinstance(exc_info, BaseException):
         return exc_info
     error = sys.exception()
