@@ -37,7 +37,10 @@ def pytest_configure(config):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_generate_tests(metafunc):
-    """Parametrize `target` with the clusters. This runs first, or test ids would depend on pytest's path arguments."""
+    """Parametrize `target` with pykraft's cluster and, in nightly runs, Kafka's (unless marked `pykraft_only`).
+
+    This hook must run first, or test ids would depend on pytest's path arguments.
+    """
     if "target" not in metafunc.fixturenames:
         return
     quiet = [pytest.mark.filterwarnings(each) for each in CLIENTS_WARNINGS]

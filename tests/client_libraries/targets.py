@@ -102,7 +102,11 @@ class Broker:
 
 
 class KafkaBroker:
-    """A real Kafka broker with a pykraft broker's methods. TCP proxies block the ids in `paused` and `cut`."""
+    """Wraps a real Kafka broker in the fault injection interface of a pykraft broker.
+
+    `paused` and `cut` are sets of broker ids. TCP proxies block replication for those in `paused`, and the controller
+    connection for those in `cut`.
+    """
 
     def __init__(self, broker_id, node, paused, cut):
         self._id, self._node, self._paused, self._cut = broker_id, node, paused, cut
@@ -252,7 +256,7 @@ def kafka_target(directory, settings, *, has_relays):
 
 
 def _replication_listener(stack, paused):
-    """Return the settings of a broker that its followers reach through a relay."""
+    """Return broker settings that route replication through a new TCP proxy, which blocks the brokers in `paused`."""
     clients, port = f"PLAINTEXT://{HOST}:{free_port()}", free_port()
     return {
         "listeners": f"{clients},REPLICATION://{HOST}:{port}",

@@ -30,7 +30,10 @@ def create(target, configs):
 
 
 def write(target, topic, hours, *pairs, **options):
-    """Write a batch with a timestamp `hours` ago. A batch with a timestamp two hours later rolls the segment."""
+    """Produce one batch of (key, value) pairs, timestamped `hours` hours ago.
+
+    Tests roll a segment by writing batches whose timestamps are more than segment.ms apart.
+    """
     records = [(key, value, hours_ago(hours), []) for key, value in pairs]
     assert not produce(target, topic, keyed_batch(records, **options)).error_code
 

@@ -24,7 +24,7 @@ def send(producer, *records):
 
 
 def read(clients, topic, last, isolation="read_committed"):
-    """Return the values in partition 0 up to `last`."""
+    """Consume partition 0 from the start until the value `last` arrives, and return the values received."""
     from confluent_kafka import TopicPartition
 
     consumer, values = clients.confluent_consumer({"isolation.level": isolation, "log_level": 0}), []
