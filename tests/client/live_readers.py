@@ -65,9 +65,9 @@ def require_only_cluster_action(address, capsys):
 
 
 def after_first_elections(changes):
-    """Skip the elections before the first metadata record, which a leader with a snapshot does not pass on.
+    """Return `changes` without the controller elections at its start.
 
-    There are several if the first leader was replaced at once.
+    A reader that starts from a snapshot does not see them. There are several if the first leader was replaced at once.
     """
     return [*dropwhile(lambda change: change["kind"] == "controller-election", changes)]
 
@@ -106,7 +106,11 @@ class LiveReaders:
         return (0, -1) if found is None else tuple(int(each.replace(",", "")) for each in found.groups())
 
     def require_same_as(self, data, first_user, last_user):
-        """Assert that both commands show the same changes as the leader's directory `data`, and stop them."""
+        """Assert that `log follow` and `log view` show the changes stored in the data directory `data`, and stop them.
+
+        The comparison covers at least the records from the quota of `first_user` to that of `last_user`. Return the
+        expected changes.
+        """
         first, last = self.wait_for(first_user), self.wait_for(last_user)
         log = pykraft.open_log(data)
         start = max(1, log.start_offset)  # A controller that joined late has begun with a snapshot.

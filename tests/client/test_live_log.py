@@ -1,4 +1,4 @@
-"""The log commands on a running quorum of pykraft's."""
+"""Tests the `pykraft log` commands that read the metadata log from running pykraft controllers."""
 
 import json
 import socket
