@@ -81,7 +81,10 @@ def _child(words: list[str], directory: Path) -> int:
 
 
 def _outcome(run: dict, directory: Path) -> dict:
-    """Run one command in a fork, in a directory with its files and the bad file. Return its exit code and output."""
+    """Run the command that `run` describes in a forked process, and return its exit code, stdout and stderr.
+
+    Its input files, including a link to the bad one, are first created in `directory`.
+    """
     for name, text in {**run["files"], run["place"]: None}.items():
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -96,7 +99,7 @@ def _outcome(run: dict, directory: Path) -> dict:
 
 
 def _prepare() -> None:
-    """Import the product and build its parser once, for all forks."""
+    """Import pykraft and build its argument parser in advance, so that the forked processes need not."""
     import pkgutil
     from importlib import import_module
 

@@ -24,7 +24,7 @@ PACKAGE = str(Path(pykraft.__file__).parent)
 DEADLINE_S = 25
 """How long a command may run. It is below the startup timeout, which would hide that a command ignores SIGTERM."""
 DELIVERY_S = 0.02
-"""How long a node's thread stays at its checkpoint, so that the main thread can pass the signal on."""
+"""How long the thread that sends SIGTERM then blocks, so that the main thread has time to handle the signal."""
 
 
 class Terminator(trio.abc.Instrument):

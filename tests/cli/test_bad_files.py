@@ -34,7 +34,11 @@ DATA = {
 
 
 class Reader(NamedTuple):
-    """A command line under test, which reads a `kind` of file from the path `place`. It also needs `files`."""
+    """A pykraft command line that is tested with bad input files.
+
+    The bad file is put at the path `place`, where the command expects a file of type `kind`. `files` maps the names of
+    its other input files to their text.
+    """
 
     kind: str
     line: str
@@ -158,7 +162,10 @@ WRITTEN_BY = {
 }
 TAKES_ANY_BYTES = {"chaos --input-file"}
 READ_AFTER_CONNECTING = {"zk diff --data"}
-"""Options left untested because they need a connection. `migration finalize --data` covers the same reading code."""
+"""Options not tested with bad files, because the command reads the file only after connecting to ZooKeeper.
+
+The tests of `migration finalize --data` cover the same code.
+"""
 
 
 def test_the_bad_file_tests_cover_every_argument_that_names_an_input_file():
@@ -183,7 +190,7 @@ def test_the_bad_file_tests_cover_every_argument_that_names_an_input_file():
 
 
 def problem(run, code, stdout, stderr):
-    """Return what is wrong with the outcome of a run, or None."""
+    """Describe how a command mishandled its bad input file, for example by crashing, or return None."""
     if "Traceback" in stderr or code not in (0, 1, 2, ACCEPTED):
         return "crashed, or exceeded a cap"
     if "\x1b" in stdout + stderr:

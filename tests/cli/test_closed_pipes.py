@@ -1,4 +1,7 @@
-"""A closed output pipe does not hide a command's failure, and cuts short only commands that just print."""
+"""Tests of commands whose output pipe is closed.
+
+A failing command keeps its exit code. A command that only prints stops early, while others finish their work.
+"""
 
 import os
 import subprocess

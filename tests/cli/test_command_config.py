@@ -29,7 +29,7 @@ JOURNAL = Path(__file__).parent.parent / "data/journal/kafka-3.9.1.journal"
 
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Controller, Path]]:
-    """A controller, and the settings of its clients."""
+    """Yield a controller with a SASL_SSL listener, and the path of a properties file for connecting to it."""
     directory = tmp_path_factory.mktemp("secured")
     keys = {"ssl_keystore_type": "PEM", "ssl_keystore_location": key_file(directory)}
     settings = directory / "client.properties"

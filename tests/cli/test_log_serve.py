@@ -1,4 +1,4 @@
-"""Runs `pykraft log serve` as a process, and steps or paces the replay."""
+"""Tests `pykraft log serve` as a process, with a replay that advances on HTTP requests or at a set speed."""
 
 import json
 import shutil

@@ -131,7 +131,7 @@ class Operator:
         return path.read_text().splitlines() if path.exists() else []
 
     def now(self) -> dict[str, str]:
-        """Return the text of the nodes' properties files, their backups and markers, and the initial plan, by name."""
+        """Return the current text of each `*.properties*` file by its name, plus the original text of PLAN.toml."""
         kept = {path.name: path.read_text() for path in self.directory.iterdir() if ".properties" in path.name}
         return kept | {"PLAN.toml": PLAN}
 
@@ -317,7 +317,7 @@ async def test_two_processes_do_not_orchestrate_one_migration(operator: Operator
 
 
 async def test_an_orchestrator_that_lost_its_lock_starts_no_further_change(zookeeper: FakeZooKeeper) -> None:
-    """The first orchestrator has not yet noticed that its ZooKeeper session has expired."""
+    """The orchestrator's ZooKeeper session expires unnoticed, and a second orchestrator takes the lock."""
     first, second = MigrationLock(), MigrationLock()
     port = zookeeper.connect()
     assert await first.acquire(port) is None
@@ -592,7 +592,7 @@ def edit_plan(operator: Operator, old: str, new: str) -> None:
 def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, signals: list[str], log: list[str]
 ) -> None:
-    """The restart command sends the signals, each after the orchestrator has noticed the previous one."""
+    """The plan's restart command sends `signals` to the orchestrator, and waits for it to react to each."""
     noticed = itertools.count()
 
     def say(text: str) -> None:

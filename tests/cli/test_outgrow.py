@@ -135,7 +135,7 @@ def test_outgrow_waits_for_a_new_controller_to_catch_up(monkeypatch: pytest.Monk
 
 
 def test_outgrow_waits_until_every_broker_fetches_from_the_new_leader() -> None:
-    """A broker may be able to find the new leader only through the controllers that are leaving."""
+    """The old controllers must stay until then, because a broker may need them to discover the new leader."""
     with controller(node_id=1, **QUICK) as first, simulated_brokers(first, 1):
         first.wait(lambda image: any(not broker.fenced for broker in image.brokers.values()))
         facts = trio.run(read_facts, [first.address])
