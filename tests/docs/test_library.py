@@ -48,7 +48,7 @@ def test_the_library_pages_examples_pass_and_its_stable_names_exist() -> None:
 
 
 def test_importing_pykraft_imports_only_typing() -> None:
-    """Jedi completes the lazy names only if TYPE_CHECKING comes from `typing`."""
+    """`typing` is allowed because Jedi needs `typing.TYPE_CHECKING` to complete pykraft's lazily imported names."""
     program = "import sys, typing; before = set(sys.modules); import pykraft; print(*set(sys.modules) - before)"
     done = subprocess.run([sys.executable, "-E", "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["pykraft"]

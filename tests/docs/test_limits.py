@@ -14,7 +14,7 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 NOT_ON_INPUT = ("conformance/", "simulator/", "lab/", "protocol/")
 """Packages whose constants are not input limits: they bound internal checks or describe Kafka's wire types."""
 RANGES = re.compile(r"(PORT|NODE_ID|EPOCH|INT32|INT64|SHOWN|ATTEMPTS|RESTARTS|LEVEL|_INT|NEXT|SHORT)_MAX|^_|ui\.")
-"""Matches constants that need no entry: ranges of a type, lengths of a message and numbers of retries."""
+"""Matches the constants that limits.md need not list, such as integer bounds, display lengths and retry counts."""
 
 
 @pytest.mark.integration
