@@ -1,4 +1,4 @@
-"""`tools/bench against`: what is compared, and what counts as worse."""
+"""Tests how `tools/bench against` compares two benchmark runs and flags regressions."""
 
 from __future__ import annotations
 

@@ -60,7 +60,10 @@ BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in CONTROLLER.items()} | {
 
 @contextmanager
 def container(root: Path, variables: dict[str, str], *command: str) -> Iterator[dict[str, Any]]:
-    """Run the ENTRYPOINT with `root` for `/`, check its health, and yield its `ready` event."""
+    """Run the Containerfile's ENTRYPOINT and health check without a container, and yield the `ready` event.
+
+    The directory `root` stands in for the container's file system root.
+    """
     lines = re.findall(r"^(?:ENTRYPOINT|HEALTHCHECK.* CMD) (.*)$", RECIPE.read_text("utf-8"), re.MULTILINE)
     health, entry = map(json.loads, lines)
     assert entry[0] == "pykraft"

@@ -1,4 +1,4 @@
-"""The benchmark of polling during a rollback detects brokers that the orchestrator does not treat as healthy."""
+"""Tests that the migration orchestrator's benchmark notices invalid runs, such as those with an unhealthy broker."""
 
 import pytest
 

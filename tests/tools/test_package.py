@@ -1,4 +1,4 @@
-"""The files of the wheel, and the libraries that its modules need."""
+"""Tests that the wheel has exactly the package's files, and that pykraft works without its optional dependencies."""
 
 import subprocess
 import sys
