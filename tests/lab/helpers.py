@@ -11,9 +11,10 @@ def require_whole(accounts):
 
 
 def ensure_more(version, folder, wanted):
-    """Like `jars.ensure`, for other artifacts, which are kept in the subdirectory `folder` of the release.
+    """Fetch the Maven artifacts `wanted` unless they are cached, and return their class path.
 
-    Each of `wanted` is (group, artifact, version) with an optional classifier.
+    Each is (group, artifact, version) with an optional classifier. They are stored in the subdirectory `folder` of the
+    jar cache for Kafka `version`.
     """
     home = jars.cache_folder() / version / folder
     jars._ensure(version, home, lambda _: None, wanted)

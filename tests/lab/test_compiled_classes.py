@@ -1,4 +1,4 @@
-"""Classes that one user has compiled are readable for another, as the jars beside them are."""
+"""The Java classes that the lab compiles are readable by other users, like the cached jars."""
 
 import shutil
 

@@ -14,7 +14,7 @@ OTHER_ID = "ug38oEw6QVqzu-051RDhZg"
 
 
 def dump(*records: tuple[str, dict[str, Any]]) -> list[str]:
-    """Lines as kafka-dump-log prints them, the lines of batches and control records included."""
+    """Return kafka-dump-log output lines for (type, data) records, after a batch header and a control record."""
     lines = [
         "Log starting offset: 0",
         "baseOffset: 0 lastOffset: 9 count: 10 baseSequence: -1 isControl: false",

@@ -1,4 +1,4 @@
-"""Labs of parallel test processes get different ports, also before their nodes have bound them."""
+"""`free_port` gives parallel test processes different ports, even if the ports have not been bound yet."""
 
 import socket
 import subprocess
