@@ -1,4 +1,4 @@
-"""Config providers, unknown values, synonyms and prefixes."""
+"""Tests how `KafkaConfig` handles config providers, unresolvable placeholders, synonyms and listener prefixes."""
 
 import pytest
 
