@@ -1,4 +1,4 @@
-"""Objects that survive a full garbage collection or a large load are frozen, but only in pykraft's own process."""
+"""Tests when pykraft calls `gc.freeze()` in its own process: after a full collection, or after loading many objects."""
 
 import gc
 import subprocess

@@ -44,7 +44,7 @@ def test_simulated_brokers_say_at_once_that_the_hard_limit_is_too_low():
 
 
 def test_idle_connections_do_not_exhaust_the_descriptors_of_active_clients(tmp_path):
-    """The first CreateTopics request imports its handler's module, which needs a free file descriptor."""
+    """The test sends CreateTopics because its handler is imported on first use, which needs a file descriptor."""
     require_descriptors(2 * SILENT_CONNECTIONS, "the test's connections")
     any_port = "127.0.0.1:0"
     arguments = ("controller", "--data", tmp_path / "data", "--listen", any_port, "--metrics", any_port)

@@ -20,7 +20,10 @@ PIECES = ("[", "{", "]", '"', "\\", '\\"', "'", "'''", '"""', "#", "a." * 70, "9
 
 
 def nested(rng, depth, digits):
-    """Return a value of exactly this depth, among strings that look like brackets, keys and numbers."""
+    """Return an integer of `digits` digits, nested in `depth` levels of random lists and dicts.
+
+    The keys and the other items are strings that look like brackets, keys and numbers.
+    """
     value = int("9" * digits)
     for _ in range(depth):
         text = "".join(rng.choices(PIECES, k=rng.randrange(3)))
