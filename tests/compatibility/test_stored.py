@@ -190,7 +190,7 @@ def test_a_stored_conformance_report_can_be_shown_and_replayed(stored, name):
 @pytest.mark.integration
 @since("9c3c5b1")
 def test_stored_known_failures_still_apply_and_junit_xml_keeps_its_test_names(stored):
-    """pykraft does not read JUnit XML. CI servers do, and identify a test by its class name."""
+    """The `classname` values in the JUnit XML must stay the same, because CI servers identify tests by them."""
 
     def tests(path):
         return {case.get("classname"): case.find("failure") is not None for case in ET.parse(path).iter("testcase")}
@@ -331,7 +331,7 @@ def test_a_stored_endpoint_conformance_report_loads_without_loss(stored):
 @pytest.mark.integration
 @since("0.4.0")
 def test_a_stored_known_failures_file_makes_a_failing_endpoint_conformance_run_exit_with_0(stored):
-    """Without --known-failures, this conformance run exits with 1. The public API listing records that exit code."""
+    """The exit code without --known-failures is 1, which the comparison of public API listings already checks."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
 

@@ -98,6 +98,9 @@ def test_every_release_has_api_listings_and_stored_samples(directory):
 
 
 def test_every_finding_code_that_users_can_accept_is_used_by_a_check():
-    """An unused finding code may mean that a check switched codes, a break that the public API listing cannot show."""
+    """Users accept migration findings by code. An unused code may mean that a check reports a different one.
+
+    That breaks users' plans, although the list of public names is unchanged.
+    """
     paths = [path for package in ("migration_tools", "rehearsal") for path in ROOT.glob(f"pykraft/{package}/**/*.py")]
     assert {name for path in paths for name in re.findall(r"\bCode\.(\w+)", path.read_text())} == {*Code.__members__}

@@ -24,7 +24,7 @@ LEFT_OUT = Path("tests/compatibility/left_out")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in the last release's tests/ with unit tests of internal modules, or of the project's own tools."""
 PLUGIN_FILES = "tests/compatibility/moved_names.py", "tests/compatibility/skip_listed.py", "tests/support/left_out.py"
-"""The pytest plugins, and the module that they import."""
+"""The pytest plugins that are copied into an earlier release's tests, and a helper module that they need."""
 
 
 def assemble(directory, release, package_commit):
