@@ -1,4 +1,4 @@
-"""Moves the slider of a page."""
+"""A Playwright helper that moves the web UI's history slider."""
 
 from playwright.sync_api import expect
 

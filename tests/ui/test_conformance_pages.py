@@ -1,4 +1,4 @@
-"""The HTML of `conformance matrix` for a controller that lacks an API and sends a wrong error code."""
+"""Tests the HTML report of `pykraft conformance matrix` in a browser, using the results of a faulty controller."""
 
 import pytest
 from playwright.sync_api import expect

@@ -47,7 +47,7 @@ def test_the_oldest_requests_are_evicted_and_links_stay_valid(monkeypatch: pytes
 
 @pytest.mark.integration
 def test_many_small_requests_stay_near_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A controller gets heartbeats for days, so the limit must count each small request's overhead."""
+    """The request page's memory limit must count per-request overhead, since heartbeats accumulate for days."""
     memory_max = 2_000_000
     monkeypatch.setattr(conversation_page, "KEPT_BYTES_MAX", memory_max)
     frame = encode_request(RequestHeaderData(request_api_key=63, request_api_version=1), BrokerHeartbeatRequestData())
