@@ -143,7 +143,7 @@ def cases():
 
 
 def listener_settings(folder, settings, keys):
-    """Write the key set, and return the settings of a listener that reads it."""
+    """Write `keys` to a JWKS file, and return the settings of an OAUTHBEARER listener that uses it, plus `settings`."""
     path = folder / f"keys-{len(list(folder.iterdir()))}.json"
     path.write_text(json.dumps({"keys": keys}))
     own = {"sasl.enabled.mechanisms": "OAUTHBEARER", OWN + HANDLER: OAUTH_VALIDATORS[0], OWN + URL: path.as_uri()}

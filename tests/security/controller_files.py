@@ -198,7 +198,7 @@ SHAPES = (cp_ansible, download, strimzi, bitnami)
 
 @contextmanager
 def running(shape, folder):
-    """Run a controller with only the file as its argument. Yield its process and its `ready` event."""
+    """Run `pykraft controller` on a properties file with `shape.text`. Yield its process and its `ready` event."""
     path = folder / "controller.properties"
     path.write_text(shape.text)
     command = [*PYKRAFT, "controller", str(path)]

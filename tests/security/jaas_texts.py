@@ -1,4 +1,4 @@
-"""Seeded JAAS lines and files: valid ones in many spellings, and damaged ones."""
+"""Generates random sasl.jaas.config values and JAAS files from a seed, both valid and malformed."""
 
 from random import Random
 

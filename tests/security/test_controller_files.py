@@ -1,4 +1,7 @@
-"""The controller files of common distributions start unchanged. tests/with_kafka/kafka adds a real broker."""
+"""pykraft starts with the unmodified controller properties files of common Kafka distributions.
+
+tests/with_kafka/kafka tests the same files with a real broker.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A controller whose listener accepts GSSAPI, with a real KDC. Kafka's system tests have Java's clients."""
+"""Tests a controller's GSSAPI listener with a real KDC. Java clients are covered by Kafka's system tests instead."""
 
 import pytest
 

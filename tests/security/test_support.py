@@ -25,7 +25,10 @@ OF_NODE = ("authorizer.class.name", "security.inter.broker.protocol", "jute.maxb
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
-    """A function that sets up every kind of secured connection, as a migrating node does, with changed settings."""
+    """Return a function that loads a controller's listener, client and ZooKeeper security settings.
+
+    Its argument is a dict of changes to a valid configuration.
+    """
     stores = {"ssl.keystore.location": str(key_file(tmp_path)), "ssl.truststore.location": str(trust_file(tmp_path))}
     by_cache = f"{KERBEROS_MODULE} required useTicketCache=true;"
     (tmp_path / "jaas.conf").write_text(

@@ -1,4 +1,4 @@
-"""OAUTHBEARER with unsigned tokens, which only the brokers accept."""
+"""Tests the validation of unsigned OAUTHBEARER tokens, which pykraft's brokers accept but its controller does not."""
 
 import jwt
 import pytest
