@@ -145,7 +145,7 @@ def clusters(
 
 
 @pytest.mark.parametrize("group", SCRIPT)
-def test_responses_match_kafkas(clusters: Clusters, group: str) -> None:
+def test_admin_requests_get_the_same_responses_from_pykraft_as_from_kafka(clusters: Clusters, group: str) -> None:
     _require_none(clusters.differences(SCRIPT[group](clusters)))
 
 

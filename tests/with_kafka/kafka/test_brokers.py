@@ -275,5 +275,5 @@ def test_kafkas_command_line_tools_work_as_separate_processes(cluster: Cluster) 
     assert f"LeaderId:               {CONTROLLER_ID}" in status
 
 
-def test_at_the_end_no_message_is_lost_or_duplicated(cluster: Cluster) -> None:
+def test_no_message_was_lost_or_duplicated_during_the_preceding_tests(cluster: Cluster) -> None:
     require_whole(cluster.workload.finish())

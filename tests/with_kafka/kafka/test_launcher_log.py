@@ -52,7 +52,7 @@ def test_a_voter_logs_the_started_line_before_its_quorum_has_a_leader(lab, jar):
     assert not node.process.has_logged('"ready"')
 
 
-def test_a_migration_logs_each_step_and_is_refused_in_a_kraft_cluster(lab, jar):
+def test_the_controller_logs_each_migration_step_and_its_refusal_to_migrate_a_native_kraft_cluster(lab, jar):
     zookeeper, cluster_id = lab.zookeeper(), new_cluster_id()
     zookeeper.create("/cluster/id", f'{{"version":"1","id":"{cluster_id}"}}')
     node = formatted_controller(lab, jar, cluster_id, zookeeper=zookeeper.connect)

@@ -149,7 +149,7 @@ def assert_first_call_succeeds(cluster, topic):
 
 
 @pytest.mark.kafka_migration(brokers=1, topics={"orders": 1}, **twins.QUICK)
-def test_a_restart_returns_when_clients_can_use_the_broker(kafka_migration):
+def test_starting_a_stopped_broker_blocks_until_it_serves_topic_metadata(kafka_migration):
     m = kafka_migration
     assert_first_call_succeeds(m, "first")
     procedures.to_dual_write(m)

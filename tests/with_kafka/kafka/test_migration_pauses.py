@@ -3,7 +3,7 @@
 from pykraft.testing import kafka_migration
 
 
-def test_advance_waits_for_the_cluster_to_settle_again_only_after_a_node_has_restarted(tmp_path, caplog):
+def test_a_repeated_advance_call_waits_for_the_cluster_to_stabilize_only_after_a_node_restart(tmp_path, caplog):
     def pauses():
         caplog.clear()
         with caplog.at_level("INFO"):

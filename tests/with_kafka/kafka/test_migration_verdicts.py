@@ -15,7 +15,9 @@ from tests.support.waiting import until
 DEADLINE_S = 120
 
 
-def test_status_reports_kafkas_stopped_dual_writes_as_blocked_until_a_failover(tmp_path, capsys, monkeypatch):
+def test_migration_status_reports_stalled_dual_writes_until_kafkas_controller_is_restarted(
+    tmp_path, capsys, monkeypatch
+):
     def run(*words):
         capsys.readouterr()
         nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", m.zookeeper.address

@@ -160,7 +160,7 @@ def pattern_of(random, depth=0):
     return "".join(parts)
 
 
-def test_a_translated_pattern_matches_as_in_java(java):
+def test_a_java_regex_translated_to_python_finds_the_same_matches_as_in_java(java):
     different, valid, translated = [], 0, 0
     for pattern in (pattern_of(Random(seed)) for seed in SEEDS):
         theirs, compiled = java("find", pattern, *INPUTS), unless_refused(compile_java, pattern)

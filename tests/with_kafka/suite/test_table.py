@@ -74,7 +74,7 @@ def test_the_test_counts_of_a_class_are_saved_in_its_table_row(tmp_path: Path, m
 
 
 @pytest.mark.parametrize(("failed", "kept"), [("asks", "3 ? 2"), (runner.CAUGHT_DEFECT, "? ? ?")])
-def test_saved_test_counts_exclude_the_entry_for_a_caught_internal_error(tmp_path, monkeypatch, failed, kept):
+def test_pass_counts_are_not_saved_if_pykraft_logged_an_internal_error(tmp_path, monkeypatch, failed, kept):
     monkeypatch.setattr(table, "HERE", tmp_path)
     monkeypatch.setattr(sys, "argv", ["suite", "--version", "3.9.1", "--keep"])
     (tmp_path / "classes").mkdir()
@@ -91,7 +91,7 @@ def test_kafkas_total_is_unknown_if_a_class_has_not_run_with_kafkas_controller()
 @pytest.mark.parametrize(
     "version", [*class_paths.JUNIT, *(each + table.WITH_BROKERS for each in class_paths.WITH_BROKERS)]
 )
-def test_the_table_of_a_release_is_well_formed(version: str) -> None:
+def test_each_releases_table_of_java_test_results_is_well_formed(version: str) -> None:
     rows = table.read(version)
     assert {row.mark for row in rows.values()} <= {"", table.IN_CI, table.JUDGES_BROKERS}
     for row in rows.values():

@@ -42,7 +42,7 @@ def test_a_test_passes_only_if_ducktape_passes_it_and_every_controller_ran_pykra
     assert (evidence.failure(tmp_path, "pykraft") is None) is passes
 
 
-def test_a_failure_names_the_exception_without_its_stack(tmp_path):
+def test_the_reason_for_a_failed_system_test_has_the_exception_but_no_stack_trace(tmp_path):
     summary = "RuntimeError('no qdisc')\nTraceback (most recent call last):\n\tat java.lang.Thread.run\n"
     report = {"results": [{"test_status": "FAIL", "summary": summary}]}
     write(tmp_path / DRIVER / "mnt/2024-01-01--001/report.json", json.dumps(report))
