@@ -160,7 +160,7 @@ def test_a_topic_config_is_set_and_described(admin, target):
     assert admin.config(topic, "retention.ms") == ("86400000", 1)
 
 
-def test_confluent_describes_topics_with_their_ids_and_operations(target, clients):
+def test_confluent_describes_topics_with_their_ids_and_authorized_operations(target, clients):
     from confluent_kafka import TopicCollection
 
     admin, topic = clients.confluent_admin(), target.create_topic(assignment=[[3, 1]])

@@ -57,7 +57,7 @@ def test_the_first_find_coordinator_succeeds_and_create_topics_does_not_wait_for
 
 @own_cluster(offsets_topic_replication_factor=4)
 @pytest.mark.usefixtures("patient")
-def test_the_log_says_once_why_there_is_no_coordinator(target, caplog):
+def test_a_failure_to_create_the_offsets_topic_is_logged_once_with_its_reason(target, caplog):
     for _ in range(2):
         assert target.send(1, FindCoordinatorRequestData(key="g"), 3).error_code == E.COORDINATOR_NOT_AVAILABLE
     (message,) = (each for each in caplog.messages if "Auto topic creation failed for '__consumer_offsets'" in each)

@@ -58,7 +58,7 @@ def test_metadata_finds_a_topic_by_id_from_version_12(target):
     assert [each.error_code for each in target.send(1, request, 11).topics] == [E.INVALID_REQUEST] * 2
 
 
-def test_metadata_creates_a_topic_only_on_request(target, name):
+def test_a_metadata_request_creates_a_topic_only_with_allow_auto_topic_creation(target, name):
     missing = metadata(target, name, "no spaces", allow_auto_topic_creation=False).topics
     assert {each.name: each.error_code for each in missing} == {name: 3, "no spaces": E.INVALID_TOPIC_EXCEPTION}
     settle(target)

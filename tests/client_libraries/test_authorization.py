@@ -48,7 +48,7 @@ def describe(target, topic, **fields):
     return target.send(2, MetadataRequestData([MetadataRequestTopic(name=topic)], **fields), 12).topics[0]
 
 
-def test_a_topic_without_permission_is_hidden(target, clients, name):
+def test_a_topic_is_hidden_from_a_client_that_has_no_permission_on_it(target, clients, name):
     topic, group = target.create_topic(), RawGroup(target, name)
     assert group.commit(topic, 1) == E.NONE
     with allowing_only(target, Kind.TOPIC, topic):

@@ -137,7 +137,7 @@ def test_size_based_retention_keeps_at_least_retention_bytes(target):
     assert list_offset(target, topic, LATEST).offset == 7
 
 
-def test_a_producer_id_expires_a_day_after_its_last_timestamp(target):
+def test_a_producer_id_expires_a_day_after_the_timestamp_of_its_last_record(target):
     topic = create(target, {})
     write(target, topic, 25, (None, b""), producer=(1, 0, 0))
     write(target, topic, 23, (None, b""), producer=(2, 0, 0))

@@ -143,7 +143,9 @@ def test_poll_returns_an_error_for_an_invalid_subscription(conf, pattern, words,
 
 
 @pytest.mark.parametrize("kind", ["confluent", pytest.param("aiokafka", marks=pytest.mark.nightly)])
-def test_a_group_changes_its_protocol_while_it_consumes(kind, clients, group, topic, consume):
+def test_a_running_group_switches_from_the_classic_to_the_consumer_protocol_and_back(
+    kind, clients, group, topic, consume
+):
     old = consume(kind, group_protocol="classic")
     eventually(lambda: shares(old), ([4], 4))
     new = consume()
@@ -229,7 +231,7 @@ def test_a_member_is_removed_and_rejoins_after_an_injected_heartbeat_error(error
     eventually(lambda: shares(consumer), ([4], 4))
 
 
-def test_offsets_in_a_transaction_need_the_members_epoch(clients, group, topic):
+def test_a_transactional_offset_commit_succeeds_for_a_member_and_fails_after_it_has_left(clients, group, topic):
     from confluent_kafka import KafkaException, TopicPartition
 
     consumer = clients.confluent_consumer({"group.protocol": "consumer", "enable.auto.commit": False})

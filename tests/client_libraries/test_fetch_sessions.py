@@ -73,7 +73,7 @@ def connect(target, client_id="case"):
     return BlockingConnection(*HostPort.parse(target.broker(1).address), client_id, DEADLINE_S)
 
 
-def test_a_response_is_cut_off_at_the_limit_but_its_first_batch_is_whole(target, topic):
+def test_a_fetch_response_is_truncated_at_partition_max_bytes_except_for_its_first_batch(target, topic):
     size = len(sent := batch(bytes(30)))
     for _ in range(3):
         produce(target, topic, sent)
@@ -146,7 +146,7 @@ def test_a_fetch_session_is_closed_when_all_its_partitions_are_forgotten(session
     assert session.id == 0
 
 
-def test_forgetting_all_partitions_ends_a_session_but_requested_ones_are_returned(session):
+def test_a_fetch_that_forgets_all_partitions_closes_the_session_but_returns_those_it_requests(session):
     assert list(session.send({0: 0}, forget=[0, 1, 2])) == [0]
     assert session.id == 0
 

@@ -46,7 +46,7 @@ def test_the_coordinator_is_the_leader_of_the_partition_that_the_group_id_hashes
     assert (found.key, f"{found.host}:{found.port}") == (group_id, target.broker(coordinator).address)
 
 
-def test_group_requests_to_another_broker_get_not_coordinator(target, group):
+def test_group_requests_to_a_broker_other_than_the_coordinator_get_not_coordinator(target, group):
     other = next(each for each in target.broker_ids if each != group.coordinator)
     assert target.send(other, HeartbeatRequestData(group.id, 1, "m"), 4).error_code == E.NOT_COORDINATOR
     request = OffsetFetchRequestData(group.id, [OffsetFetchRequestTopic("t", [0])])
@@ -55,7 +55,7 @@ def test_group_requests_to_another_broker_get_not_coordinator(target, group):
 
 
 @pytest.mark.parametrize("version", range(10))
-def test_a_member_joins_in_every_version(group, version):
+def test_a_member_can_join_with_every_version_of_join_group(group, version):
     joined = group.join(version=version)
     if version >= 4:
         assert (joined.error_code, joined.generation_id) == (E.MEMBER_ID_REQUIRED, -1)
@@ -124,7 +124,7 @@ def test_a_member_that_neither_syncs_nor_sends_heartbeats_is_removed(group, time
     assert group.join().generation_id == 3
 
 
-def test_a_restarted_static_leader_skips_the_assignment(group):
+def test_a_rejoining_static_group_leader_is_told_to_skip_the_assignment(group):
     first = group.join_alone(version=9, group_instance_id="one")
     second = group.join(version=9, group_instance_id="one")
     assert (second.generation_id, second.leader, second.skip_assignment) == (1, second.member_id, True)
@@ -160,7 +160,7 @@ def test_a_commit_with_a_wrong_generation_unknown_partition_or_large_metadata_is
     assert group.commit(topic, 1, metadata="x" * 4096) == E.NONE
 
 
-def test_offsets_are_deleted_with_their_topic_and_a_group_with_its_last_offset(target, group):
+def test_deleting_a_topic_deletes_its_offsets_and_deleting_the_last_offset_deletes_the_group(target, group):
     kept, deleted = target.create_topic(), target.create_topic()
     assert group.commit(kept, 1) == group.commit(deleted, 2) == E.NONE
     target.send(1, DeleteTopicsRequestData(topic_names=[deleted], timeout_ms=30_000), 5)

@@ -55,7 +55,7 @@ def test_committing_a_transaction_does_not_overwrite_a_later_plain_offset_commit
     eventually(lambda: stable_offset(group, topic), 3)
 
 
-def test_a_former_member_cannot_commit_in_a_transaction(target, clients, group, name):
+def test_a_consumer_that_has_left_its_group_cannot_commit_offsets_in_a_transaction(target, clients, group, name):
     topic, consumer = target.create_topic(), clients.confluent_consumer()
     consumer.subscribe([topic])
     eventually(lambda: consumer.poll(0.05) or len(consumer.assignment()), 1)

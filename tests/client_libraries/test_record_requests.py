@@ -95,7 +95,7 @@ def test_a_compacted_topic_rejects_keyless_records_and_delete_records_requests(t
     assert delete(target, topic, 1).error_code == ErrorCode.POLICY_VIOLATION
 
 
-def test_idempotence_detects_repeats_gaps_and_old_epochs(target, topic):
+def test_idempotent_produce_deduplicates_batches_and_rejects_sequence_gaps_and_old_epochs(target, topic):
     def send(epoch, sequence):
         result = produce(target, topic, batch(b"a", b"b", producer=(7, epoch, sequence)))
         return ErrorCode(result.error_code) if result.error_code else result.base_offset
@@ -146,7 +146,7 @@ def test_acks_0_gets_no_response_and_an_error_closes_the_connection(target, topi
     assert values(fetch(target, topic, max_wait_ms=LONG_MS)) == [b"a"]
 
 
-def test_a_fetch_waits_for_min_bytes_and_no_longer(target, topic):
+def test_a_fetch_returns_once_min_bytes_are_available_or_max_wait_ms_has_passed(target, topic):
     with connect(target) as connection:
         connection.send(fetch_request(topic, max_wait_ms=LONG_MS, min_bytes=500), 12)
         produce(target, topic, batch(b"a"))
@@ -204,7 +204,7 @@ def test_list_offsets_for_max_timestamp_returns_the_first_offset_if_no_record_ha
     assert (found.offset, found.timestamp, found.leader_epoch) == (0, -1, 0)
 
 
-def test_the_offset_of_the_max_timestamp_and_the_end_offset_of_an_epoch_are_found(target, topic):
+def test_list_offsets_finds_the_max_timestamp_and_offset_for_leader_epoch_finds_the_epochs_end(target, topic):
     assert list_offset(target, topic, -3).offset == -1
     time_ms = time.time_ns() // 1_000_000
     produce(target, topic, batch(b"a", b"b", b"c", timestamps_ms=[time_ms, time_ms + 9, time_ms + 9]))

@@ -172,7 +172,7 @@ def test_oauthbearer_accepts_unsigned_tokens_from_clients_and_brokers(clients):
 
 
 @integration
-def test_librdkafka_authenticates_again_on_its_connection(clients):
+def test_librdkafka_reauthenticates_on_an_existing_connection(clients):
     with cluster(1, security="sasl_plaintext", connections_max_reauth_ms=1000, **PATIENT) as c:
         c.create_topic("t")
         is_renewed = watch_authentications(c)
