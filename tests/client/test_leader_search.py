@@ -127,7 +127,7 @@ async def test_unresponsive_voters_get_the_full_timeout_in_each_search_unless_kn
 
 
 @pytest.mark.parametrize("voter_count", [None, 3])
-async def test_a_search_over_some_of_the_voters_finds_a_slow_leader_that_timed_out_before(
+async def test_with_an_incomplete_voter_list_a_second_search_still_waits_for_a_slow_leader(
     voter_count, network, autojump_clock
 ):
     network.roles = {A: "frozen", B: "stopped"}
@@ -138,7 +138,9 @@ async def test_a_search_over_some_of_the_voters_finds_a_slow_leader_that_timed_o
     assert await timed(search) == (A, 2)
 
 
-async def test_one_responding_controller_overrides_the_assumption_that_all_are_stopped(network, autojump_clock):
+async def test_a_search_with_are_all_stopped_set_still_waits_for_a_slow_leader_if_a_follower_responds(
+    network, autojump_clock
+):
     network.roles = {A: "frozen", B: "follower", C: "stopped"}
     search = LeaderSearch(ADDRESSES)
     search.are_all_stopped = True
@@ -147,7 +149,9 @@ async def test_one_responding_controller_overrides_the_assumption_that_all_are_s
     assert await timed(search) == (A, 2)
 
 
-async def test_a_rejected_login_is_not_repeated_while_another_address_is_silent(network, autojump_clock):
+async def test_a_rejected_login_is_not_retried_while_the_search_waits_for_an_unresponsive_controller(
+    network, autojump_clock
+):
     network.roles = {A: "frozen", B: "rejects", C: "stopped"}
     assert await timed(LeaderSearch(ADDRESSES)) == (RejectedError, LIMIT_S)
     assert network.attempts[B] == 1

@@ -148,7 +148,7 @@ def test_log_fetch_also_saves_the_records_that_precede_the_newest_snapshot(voter
     assert "not an empty" in run(capsys, "fetch", "--bootstrap-controller", c.address, "--to", tmp_path, code=2).err
 
 
-def test_a_log_copy_resumes_without_fetch_snapshot_after_a_snapshot_in_a_later_epoch(tmp_path):
+def test_a_log_copy_resumes_without_a_snapshot_download_after_the_leader_restarts_and_snapshots(tmp_path):
     with controller() as c:
         live = LiveLog([c.address], None, LogCopy(tmp_path, has_history=False))
         caught_up(live)
@@ -175,7 +175,7 @@ def test_a_log_copy_restarts_from_a_snapshot_when_the_leader_has_deleted_its_nex
     assert pykraft.open_log(tmp_path).start_offset == live.copy.start_offset > end
 
 
-def test_records_above_the_high_watermark_are_left_out(tmp_path):
+def test_a_copy_of_a_live_log_omits_records_above_the_high_watermark(tmp_path):
     with controller() as c:
         set_quota([c.address], "committed")
         end = c.read(lambda image: image.offset) + 1
