@@ -147,7 +147,9 @@ def test_a_migration_plan_passed_as_a_properties_file_is_identified_on_stderr(ca
 @pytest.mark.parametrize(
     ("text", "warnings"), [("[brokers]\nrestart = 'true'\n", 1), ("[brokers]\nnode.id=1\n", 0), ("", 0)]
 )
-def test_the_wrong_file_warning_appears_only_for_a_controller_file_without_settings(tmp_path, text, warnings):
+def test_a_controller_warns_that_its_properties_file_looks_like_toml_unless_it_has_kafka_settings(
+    tmp_path, text, warnings
+):
     (tmp_path / "file").write_text(text)
     parser, _ = main._parsed(["controller", str(tmp_path / "file")])
     assert len(list(file_kinds.about_mistaken_properties(parser))) == warnings
@@ -162,7 +164,7 @@ def test_the_wrong_file_warning_appears_only_for_a_controller_file_without_setti
         ("NetworkException", "NETWORK_EXCEPTION"),
     ],
 )
-def test_an_alternative_error_name_gets_kafkas_current_name_as_a_suggestion(name, present):
+def test_an_old_error_name_or_java_exception_name_gets_the_current_error_name_as_a_suggestion(name, present):
     with pytest.raises(FaultError, match=f"did you mean '{present}'"):
         error_named(name)
 
@@ -199,5 +201,5 @@ def test_the_table_of_expected_file_kinds_lists_only_existing_cli_arguments():
     assert file_kinds._EXPECTED.keys() <= {name for each in actions for name in each.option_strings or [each.metavar]}
 
 
-def test_journal_show_on_a_wrong_file_does_not_advise_creating_a_new_file(error_of):
+def test_the_error_of_journal_show_for_a_non_journal_file_does_not_suggest_a_new_file(error_of):
     assert "new file" not in error_of("journal show slip.toml")

@@ -28,7 +28,7 @@ def without_reader(*words, with_stderr=False):
     return done.returncode, done.stderr
 
 
-def test_the_exit_code_is_kept_if_only_the_last_flush_fails():
+def test_log_diff_keeps_its_exit_code_if_the_final_flush_of_stdout_hits_a_closed_pipe():
     assert without_reader("log", "diff", f"{CONTROLLER_DATA}@60", f"{CONTROLLER_DATA}@120") == (1, b"")
 
 

@@ -195,7 +195,7 @@ def test_a_malformed_argument_is_refused(arguments, capsys):
     assert arguments.split()[0] in capsys.readouterr().err.splitlines()[-1]
 
 
-def test_a_plain_cluster_imports_no_optional_feature():
+def test_a_cluster_with_default_options_does_not_import_the_modules_of_optional_features():
     code = """
 import sys, threading
 from pykraft.cli.main import main
@@ -241,7 +241,7 @@ def test_invalid_options_for_a_cluster_from_a_log_exit_2(arguments):
     )
 
 
-def test_records_are_written_and_read_and_group_commits_awaited_over_http():
+def test_the_http_interface_writes_and_reads_records_and_waits_for_a_groups_offset_commit():
     options = "--json --brokers 1 --topic orders:2 --security sasl_plaintext --control 127.0.0.1:0 --kafka-defaults"
     with started(*CLUSTER, *options.split(), "--override", "group.initial.rebalance.delay.ms=0") as running:
         ready = running.ready

@@ -150,7 +150,7 @@ def test_the_help_groups_the_commands_by_task() -> None:
         assert [line.split()[0] for line in sections[title].splitlines()[1:] if line[2] != " "] == list(names)
 
 
-def test_table_pads_columns() -> None:
+def test_the_table_formatter_pads_cells_to_align_columns() -> None:
     assert table([("a", 1, "x"), ("bbb", 22), ("", "", "")], right={1}) == "a     1  x\nbbb  22\n"
 
 

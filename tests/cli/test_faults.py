@@ -66,7 +66,7 @@ def test_an_invalid_faults_command_exits_2_with_the_reason(
 
 
 @pytest.mark.integration
-def test_a_plain_controller_imports_neither_faults_nor_h11() -> None:
+def test_importing_the_controller_loads_neither_the_fault_injection_package_nor_h11() -> None:
     code = (
         "import sys; import pykraft.cli.controller, pykraft.server.node;"
         "print([name for name in sys.modules if name == 'h11' or name.startswith('pykraft.faults')])"

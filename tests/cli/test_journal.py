@@ -150,7 +150,7 @@ def test_invalid_arguments_exit_2_with_the_reason(words: str, message: str, caps
     assert message in capsys.readouterr().err
 
 
-def test_a_terminal_gets_errors_in_red(capsys, monkeypatch):
+def test_journal_show_prints_errors_in_red_on_a_terminal_unless_no_color_is_set(capsys, monkeypatch):
     monkeypatch.setattr("pykraft.common.terminal.GuardedBytes.isatty", lambda _: True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.delenv("NO_COLOR", raising=False)

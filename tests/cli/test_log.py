@@ -259,7 +259,7 @@ def test_the_progress_bar_appears_only_on_a_terminal_and_after_a_delay(
     assert capsys.readouterr().err == "\r\x1b[K"
 
 
-def test_serve_refuses_a_wrong_address_or_pace() -> None:
+def test_log_serve_exits_2_for_an_invalid_listen_or_pace_option() -> None:
     assert main(["log", "serve", str(CONTROLLER_DATA), "--listen", "here"]) == 2
     assert main(["log", "serve", str(CONTROLLER_DATA), "--pace", "0"]) == 2
 
@@ -278,7 +278,7 @@ def test_serve_reports_its_end_offset_and_exits_0_on_sigterm(until: list[str]) -
 
 
 @pytest.mark.integration
-def test_the_log_view_summary_labels_offline_and_under_replicated_counts_as_partitions(tmp_path):
+def test_log_view_shows_how_many_partitions_are_offline_and_under_replicated(tmp_path):
     page = tmp_path / "page.html"
     incident = Path(__file__).parents[1] / "data/incident/follower"
     assert main(["log", "view", "--export", str(page), str(incident)]) == 0

@@ -234,7 +234,7 @@ def test_serve_refuses_an_invalid_meta_properties(tmp_path: Path, properties: by
 
 
 @pytest.mark.parametrize("until", ["9" * 5_000, "-1", "٣", "soon"])
-def test_until_refuses_a_value_that_is_neither_offset_nor_time(until: str) -> None:
+def test_the_until_option_refuses_a_value_that_is_neither_an_offset_nor_a_time(until: str) -> None:
     assert "is neither an offset nor a time" in refused("image", f"--until={until}", str(CONTROLLER_DATA))
 
 

@@ -40,7 +40,7 @@ def test_a_log_without_a_readable_cluster_id_is_served_with_a_new_one(tmp_path, 
     assert "--cluster-id" in replay.stderr
 
 
-def test_a_paused_replay_advances_over_http_with_faults_journal_and_ui(tmp_path):
+def test_a_paused_replay_can_be_advanced_over_http_and_supports_the_faults_journal_and_ui_options(tmp_path):
     (tmp_path / "faults.toml").write_text('[[on]]\napi = "BrokerRegistration"\nerror = "NOT_CONTROLLER"\n')
     files = "--faults", tmp_path / "faults.toml", "--journal", tmp_path / "journal"
     with started(*SERVE, "--isolate", "--paused", "--control", "127.0.0.1:0", "--ui", "127.0.0.1:0", *files) as replay:

@@ -311,7 +311,7 @@ def test_c39_migration_metrics_have_the_same_names_and_values_as_in_kafka(
 
 
 @pytest.mark.integration
-def test_c16_status_blocks_on_scram_and_tokens_that_the_metadata_version_lacks(
+def test_c16_status_shows_the_copy_as_blocked_by_scram_users_or_tokens_at_metadata_version_3_4(
     run: Run, zookeeper: FakeZooKeeper, tmp_path: Path
 ) -> None:
     load(zookeeper, tree("before"))

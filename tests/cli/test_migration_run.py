@@ -159,7 +159,9 @@ def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None
     assert (operator.now(), operator.log) == (operator.files, [])
 
 
-def test_a_run_stops_at_an_unready_quorum_and_rollback_restores_the_files(operator: Operator) -> None:
+def test_migration_run_exits_1_without_a_quorum_leader_and_rollback_restores_the_properties_files(
+    operator: Operator,
+) -> None:
     code, printed = operator("run", "--approve", "never")
     assert code == 1
     assert "step 1 of 5, quorum: ERROR: no leader of the quorum was found" in printed
@@ -290,7 +292,9 @@ def test_a_properties_file_with_another_nodes_id_is_refused(operator: Operator) 
     assert "broker-1.properties belongs to node 0: copy the server.properties of broker 1 there" in printed
 
 
-def test_the_rollback_deadline_is_known_once_a_change_is_recorded(operator: Operator, zookeeper: FakeZooKeeper) -> None:
+def test_reversible_until_is_none_until_zookeeper_has_the_time_of_the_migrations_last_change(
+    operator: Operator, zookeeper: FakeZooKeeper
+) -> None:
     """The rollback deadline counts from the last change, whose time is stored in ZooKeeper."""
     plan = operator.directory / "PLAN.toml"
     plan.write_text(PLAN.replace("settle_s = 0", "settle_s = 0\nreversible_days = 3"))
@@ -395,7 +399,7 @@ def test_a_plan_with_a_newer_format_version_is_refused_with_advice_to_upgrade(op
         (f"{REPORTS}/0", True, ["agent", "--node-id", "0"]),
     ],
 )
-def test_a_znode_of_a_newer_format_is_refused_before_any_change(
+def test_migration_commands_exit_2_and_change_nothing_if_a_znode_has_a_newer_format_version(
     operator: Operator,
     zookeeper: FakeZooKeeper,
     capfd: pytest.CaptureFixture[str],
@@ -589,7 +593,7 @@ def edit_plan(operator: Operator, old: str, new: str) -> None:
         (["INT", "INT"], ["restart 3000"]),
     ],
 )
-def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
+def test_only_a_second_ctrl_c_aborts_a_node_restart_and_the_output_says_which_node_may_be_down(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, signals: list[str], log: list[str]
 ) -> None:
     """The plan's restart command sends `signals` to the orchestrator, and waits for it to react to each."""
@@ -616,7 +620,7 @@ def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
     )
 
 
-def test_the_last_line_after_a_failed_command_names_the_node(operator: Operator) -> None:
+def test_after_a_failed_restart_the_last_output_line_says_which_node_may_be_down(operator: Operator) -> None:
     (operator.directory / "broken").touch()
     last = operator("run", "--approve", "never")[1].splitlines()[-1]
     assert re.match(r"\d\d:\d\d:\d\d stopped: controller 3000 may be down. Continue with: pykraft migration run", last)

@@ -74,7 +74,7 @@ def dry_run(capfd):
 
 
 @pytest.mark.parametrize(("release", "is_blocked"), [("3.8", True), ("3.9", False)])
-def test_the_dry_run_blocks_if_the_running_controllers_release_ignores_the_unclean_election_config(
+def test_unclean_election_as_a_dynamic_default_blocks_the_dry_run_on_a_3_8_controller_but_not_3_9(
     zookeeper, tmp_path, capfd, release, is_blocked
 ):
     set_dynamic(zookeeper, "<default>", {UNCLEAN: "true"})

@@ -92,7 +92,7 @@ def test_outgrow_exits_1_with_the_reason_if_a_voter_cannot_be_added(monkeypatch,
     assert ("will be retried" in printed.err) == (code is ErrorCode.REQUEST_TIMED_OUT)
 
 
-def test_a_static_quorum_is_told_to_upgrade_kraft_version_first() -> None:
+def test_outgrow_asks_the_operator_to_upgrade_a_static_quorum_to_kraft_version_1() -> None:
     with controller(node_id=1, controller_quorum_voters="1@localhost:9093", **QUICK) as first:
         step = next_step(trio.run(read_facts, [first.address]), {1}, 3)
     assert step.turn is Turn.YOURS

@@ -65,7 +65,7 @@ def output(capsys, *words, code):
         ("BROKER_LOGGER", "kafka.server", False),
     ],
 )
-def test_passwords_and_unknown_keys_are_secret(resource, name, is_secret):
+def test_password_configs_and_unknown_configs_are_treated_as_secret(resource, name, is_secret):
     assert is_secret_config(ResourceType[resource], name) is is_secret
 
 
