@@ -69,7 +69,7 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
 
 
 @pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
-def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
+def test_tables_are_not_cut_off_and_diagram_colours_adapt_to_light_and_dark_mode(site):
     with sync_playwright() as playwright, launched(playwright) as browser:
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         names = "index", "conformance/index", "conformance/rules/index", "conformance/rules/broker-zookeeper"

@@ -18,7 +18,7 @@ OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "java.security.krb5.", "sasl.
 """Prefixes of settings not tested on a listener here. tests/security covers those for SASL."""
 
 
-def test_every_known_setting_is_in_exactly_one_table():
+def test_every_known_setting_is_documented_in_exactly_one_support_table():
     parts = re.findall(r"<!-- (?:obeyed|defaults|refused|warned|ignored) -->(.*?)<!-- end", PAGE.read_text(), re.DOTALL)
     assert sorted(re.findall(r"`([\w.]+)`", "".join(parts))) == sorted(KNOWN)
 
