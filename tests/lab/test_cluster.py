@@ -50,7 +50,7 @@ def test_an_open_port_without_a_response_does_not_count_as_ready(
 
 
 @pytest.mark.integration
-def test_a_refused_finalize_raises_with_the_reason(tmp_path: Path) -> None:
+def test_finalize_raises_lab_error_with_the_reason_if_the_command_is_rejected(tmp_path: Path) -> None:
     node = PykraftNode(EventProcess("controller-1", ["true"], tmp_path), 1, tmp_path)
     with pytest.raises(LabError, match=r"controller-1-finalize: was rejected(.|\n)*data"):
         node.finalize(60.0)

@@ -62,7 +62,7 @@ def test_has_logged_ignores_lines_from_before_a_restart(tmp_path: Path, channel:
         process.kill()
 
 
-def test_a_process_is_watched_paused_and_stopped(sleeper: Process) -> None:
+def test_a_process_can_be_paused_resumed_and_stopped(sleeper: Process) -> None:
     sleeper.start()
     assert sleeper.wait_log("up", DEADLINE_S) == "up"
     sleeper.pause()

@@ -35,7 +35,7 @@ def download(tmp_path, *versions):
     return home
 
 
-def test_a_machine_without_maven_is_told_how_to_get_it(tmp_path):
+def test_the_error_for_missing_maven_says_how_to_install_it(tmp_path):
     install(tmp_path, "java", 'openjdk version "11.0.2" 2019-01-15')
     with pytest.raises(LabError, match=r"^not found on the PATH: mvn\. .*apt-get install maven\. .*PYKRAFT_KAFKA_HOME"):
         jars.ensure("3.6.2")
@@ -49,7 +49,7 @@ def test_one_error_reports_both_an_outdated_java_and_the_missing_programs(output
         jars.require_programs(["4.0.2"], compiled=["4.0.2"])
 
 
-def test_the_version_is_read_from_the_release_file_of_a_jdk(tmp_path):
+def test_the_java_version_is_read_from_the_jdks_release_file(tmp_path):
     install(tmp_path, "java", "is not run", code=1)
     (tmp_path / "release").write_text('JAVA_RUNTIME_VERSION="16.0.2+7"\nJAVA_VERSION="16.0.2"\n')
     with pytest.raises(LabError, match="is Java 16, but 17"):
@@ -87,7 +87,7 @@ def test_an_invalid_pykraft_kafka_home_is_rejected_with_the_reason(name, message
         jars.patch_release("3.9.1")
 
 
-def test_an_old_release_with_sasl_names_the_jdk_that_it_needs(tmp_path, capsys):
+def test_kafka_3_8_with_sasl_on_jdk_25_is_refused_with_advice_to_use_jdk_17(tmp_path, capsys):
     install(tmp_path, "java", 'openjdk version "25.0.2"')
     assert main(["lab", "migrate", "--release", "3.8.1"]) == 2
     assert "JAVA_HOME to a JDK 17" in capsys.readouterr().err

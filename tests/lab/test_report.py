@@ -170,7 +170,7 @@ def test_each_wrong_value_in_the_controller_znodes_is_reported() -> None:
     ]
 
 
-def test_unexpected_metadata_is_reported_with_its_source() -> None:
+def test_a_metadata_mismatch_report_says_where_the_wrong_value_was_found() -> None:
     scenario = Scenario(3, 50, expected={"config/topics/a/x": "1", "acl/gone": None}, gone_topics={"doomed"})
     assert scenario.missed({"config/topics/a/x": "1"}, "the image") == []
     facts: dict[str, object] = {"config/topics/a/x": "2", "acl/gone": True, "config/topics/doomed/y": "3"}

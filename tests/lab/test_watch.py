@@ -69,7 +69,7 @@ def test_migration_status_is_derived_from_pykrafts_events(tmp_path: Path) -> Non
     assert_same(*poll(PykraftNode(process, 1, tmp_path)))
 
 
-def test_the_watched_log_end_advances_by_complete_batches_and_across_segments(tmp_path: Path) -> None:
+def test_the_log_end_watcher_ignores_an_incomplete_batch_and_follows_new_segments(tmp_path: Path) -> None:
     directory = tmp_path / "__cluster_metadata-0"
     directory.mkdir()
     end = LogEnd(tmp_path)
