@@ -20,7 +20,7 @@ from pykraft.config.listeners import parse_listeners, parse_protocol_map, parse_
         (parse_voters, "1@a:1", "2@3@b:2"),
     ],
 )
-def test_the_error_quotes_only_the_invalid_entry(parse, valid, invalid):
+def test_the_error_for_a_listener_protocol_or_voter_list_quotes_only_the_invalid_entry(parse, valid, invalid):
     with pytest.raises(ConfigError) as raised:
         parse(f"{valid},{invalid}")
     assert repr(invalid) in str(raised.value)

@@ -32,7 +32,7 @@ def test_the_error_for_a_malformed_escape_has_the_line_number_but_not_the_value(
     assert "tulip" not in str(raised.value)
 
 
-def test_an_edit_changes_only_its_lines():
+def test_editing_properties_leaves_the_lines_of_unchanged_keys_intact():
     properties = Properties("# gr\xc3\xbcn\r\na=old\r\n  a : x,\\\r\n  y\r\nb=1\r\nc=\\u0041\\\r\n B\r\nb=2\r\nd=4")
     properties["a"], properties["c"], properties["e"] = "host:1", "AB", "5"
     del properties["b"]
@@ -76,7 +76,7 @@ def test_written_values_are_read_back():
         ("node.id=7\n".encode("utf-16-be"), "is saved as UTF-16-BE, in which Kafka finds no setting"),
     ],
 )
-def test_a_file_in_any_encoding_is_read_preserved_and_checked_for_problems(tmp_path, data, problem):
+def test_utf_8_and_utf_16_files_round_trip_and_encodings_that_kafka_misreads_are_reported(tmp_path, data, problem):
     (tmp_path / "file").write_bytes(data)
     properties = Properties.read(tmp_path / "file")
     assert (properties, bytes(properties), properties.encoding_problem()) == ({"node.id": "7"}, data, problem)

@@ -25,7 +25,7 @@ def test_an_int_topic_config_is_parsed_with_javas_syntax_and_32_bit_range(text, 
 
 
 @pytest.mark.integration
-def test_diagnose_treats_unclean_election_as_disabled_if_true_has_a_trailing_space(tmp_path):
+def test_diagnose_treats_unclean_election_as_disabled_if_its_value_is_true_plus_a_trailing_space(tmp_path):
     with testing.controller(data_directory=tmp_path) as c, testing.simulated_brokers(c, 2):
         for name, value in ("plain", "true"), ("padded", "true "):
             c.create_topic(name, assignments=[[2, 3]], configs={"unclean.leader.election.enable": value})

@@ -115,7 +115,9 @@ def test_the_controller_accepts_lowercase_listeners_synonyms_and_overrides(caplo
         ("broker.id", "8", "differ"),
     ],
 )
-def test_an_out_of_range_value_is_an_error_in_a_file_and_a_warning_in_the_api(key, value, reason, caplog):
+def test_an_invalid_value_is_an_error_in_a_properties_file_but_only_a_warning_in_the_python_api(
+    key, value, reason, caplog
+):
     with pytest.raises(ConfigError, match=f"{key}={value}.*{reason}"):
         configure(CONTROLLER | {key: value})
     ControllerConfig.from_properties(CONTROLLER | {key: value})
@@ -162,7 +164,7 @@ def test_a_password_from_a_config_provider_authenticates_and_its_literal_placeho
 
 
 @pytest.mark.integration
-def test_log_dir_on_a_test_controller_gets_a_warning_to_use_data_directory(caplog):
+def test_passing_log_dir_to_a_test_controller_logs_advice_to_use_data_directory(caplog):
     with testing.controller(log_dir="data"):
         assert "log_dir has no effect on a controller in a test: give data_directory" in caplog.messages
 
@@ -187,7 +189,7 @@ def test_an_unresolved_placeholder_does_not_hide_other_preflight_findings():
     assert [each.code for each in found] == ["invalid-setting", "inter-broker-protocol", "unknown-value"]
 
 
-def test_the_preflight_reads_utf_16_and_says_that_kafka_does_not(capsys):
+def test_the_preflight_parses_a_utf_16_properties_file_but_warns_about_its_encoding(capsys):
     Path("broker").write_text(properties_text(BROKER), "utf-16")
     assert main(["migration", "preflight", "--properties", "broker", "--json"]) == 0
     assert [each["code"] for each in json.loads(capsys.readouterr().out)["findings"]] == ["encoding"]
@@ -233,7 +235,7 @@ def test_the_controller_listener_is_added_to_the_protocol_map_unless_already_pre
     assert (kraft["listener.security.protocol.map"], kraft["node.id"]) == (expected, "${env:ID}")
 
 
-def test_a_file_that_cannot_be_rewritten_safely_is_refused():
+def test_a_migration_refuses_to_edit_a_file_with_a_byte_order_mark_or_an_authorizer_placeholder():
     with pytest.raises(SettingsError, match=r"^authorizer\.class\.name: .* only the node itself"):
         move(properties_text(PROVIDERS | {"broker.id": "4", "authorizer.class.name": "${env:A}"}).encode(), Mode.KRAFT)
     for encoding in ("utf-16", "utf-8-sig"):
