@@ -58,7 +58,7 @@ def test_a_full_collection_does_not_break_a_tuple_that_another_thread_builds():
 
 
 @pytest.mark.parametrize(("count", "is_frozen"), [(10, False), (2 * collector.FROZEN_OBJECTS_MIN, True)])
-def test_paused_disables_gc_and_calls_gc_freeze_only_if_many_objects_were_created(freeze, count, is_frozen):
+def test_the_paused_context_disables_gc_and_freezes_objects_only_if_many_were_created(freeze, count, is_frozen):
     with collector.paused():
         loaded = [[] for _ in range(count)]
         with collector.paused():

@@ -72,12 +72,12 @@ def test_reading_a_journal_continues_after_a_malformed_line(line, reason):
     assert reason in gap
 
 
-def test_a_newer_format_is_refused_in_the_middle_of_a_journal_too():
+def test_a_header_with_a_newer_format_version_in_the_middle_of_a_journal_raises_journal_error():
     with pytest.raises(JournalError, match="has format 2"):
         list(read_journal(io.BytesIO(JOURNAL + JOURNAL.replace(b'"format":1', b'"format":2')), "j"))
 
 
-def test_decoded_znode_children_never_exceed_the_response_size():
+def test_a_damaged_get_children_response_never_decodes_to_more_data_than_it_contains():
     assert jute.decode_children(CHILDREN, 0).children == ["a", "bc"]
     for data in (struct.pack("!ii", 1_000, -4), *damaged(CHILDREN, 500)):
         with suppress(struct.error, ValueError):

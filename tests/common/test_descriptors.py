@@ -37,7 +37,7 @@ def test_simulated_brokers_start_under_a_low_file_descriptor_limit(option, count
     subprocess.run(limited(option, "-c", BROKERS.format(count=count)), check=True, timeout=TIMEOUT_S)
 
 
-def test_simulated_brokers_say_at_once_that_the_hard_limit_is_too_low():
+def test_simulated_brokers_fail_with_ulimit_advice_if_the_hard_descriptor_limit_is_too_low():
     done = subprocess.run(limited("-n", "-c", BROKERS.format(count=50)), capture_output=True, text=True)
     assert "50 simulated brokers need a limit of" in done.stderr
     assert "cannot raise its limit above 256: start it with `ulimit -n " in done.stderr

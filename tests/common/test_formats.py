@@ -7,7 +7,7 @@ def test_a_missing_format_version_defaults_to_1():
     assert [check_format_version(found, 2, "plan.toml") for found in (None, 1, 2)] == [1, 1, 2]
 
 
-def test_a_newer_version_is_rejected():
+def test_a_format_version_above_the_supported_one_is_rejected_with_advice_to_upgrade():
     with pytest.raises(FormatVersionError, match=r"plan\.toml has format version 3, .* up to version 2: upgrade"):
         check_format_version(3, 2, "plan.toml")
 
