@@ -79,7 +79,7 @@ def test_schema_names_are_converted_to_snake_case(name: str, expected: str) -> N
 
 
 @pytest.mark.parametrize("name", ["From", "bytes", "Tags", "unknownTaggedFields", "Encode"])
-def test_reserved_names_are_rejected_as_attributes(name: str) -> None:
+def test_a_schema_field_whose_python_name_is_reserved_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match="cannot be an attribute"):
         attribute(name)
 

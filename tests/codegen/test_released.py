@@ -84,7 +84,7 @@ def test_a_schema_that_drops_a_previously_released_struct_is_rejected(tmp_path):
         generate(checkout(tmp_path, schema(field("First"), field("Final"), field("Parts"))))
 
 
-def test_importing_keeps_a_struct_that_kafka_has_dropped(tmp_path, monkeypatch):
+def test_importing_new_schemas_keeps_the_class_of_a_struct_that_kafka_has_dropped(tmp_path, monkeypatch):
     before = schema(field("First"), field("Final"), field("Parts", "[]Part", fields=[field("A"), field("B")]))
     root = checkout(tmp_path, before)
     messages = {path.stem: load(path) for path in (root / "schemas").glob("*/*.json")}
