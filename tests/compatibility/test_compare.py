@@ -60,7 +60,7 @@ def test_a_change_that_only_widens_the_public_api_is_accepted(old, new):
     assert breaks({"name": old}, {"name": new, "added": ""}) == {}
 
 
-def test_a_class_is_listed_with_its_instance_attributes(tmp_path):
+def test_the_public_api_listing_of_a_class_includes_its_instance_attributes(tmp_path):
     class Thing:
         __module__ = "pykraft.thing"
 
@@ -79,7 +79,7 @@ def test_a_class_is_listed_with_its_instance_attributes(tmp_path):
     }
 
 
-def test_nested_json_keys_are_listed():
+def test_the_public_api_listing_of_json_output_includes_nested_keys():
     document = {"stages": [{"state": "done"}], "brokers": {"7": {"rack": None}}}
     assert set(keys("c", [document])) == {
         "c .stages",

@@ -75,13 +75,15 @@ def test_fault_types_can_be_imported_from_the_fake_zookeeper_module():
     FakeZooKeeper().inject(Fault(next(iter(FaultKind)), on=next(iter(On))))
 
 
-def test_a_string_for_racks_gives_one_letter_to_each_broker_with_a_warning(kraft_controller, simulated_brokers, caplog):
+def test_racks_given_as_a_string_logs_a_warning_and_uses_each_letter_as_a_rack(
+    kraft_controller, simulated_brokers, caplog
+):
     simulated_brokers(2, racks="abc")
     assert kraft_controller.read(lambda image: [image.brokers[each].rack for each in (2, 3)]) == ["a", "b"]
     assert any(each.levelno == logging.WARNING and "racks=" in each.message for each in caplog.records)
 
 
-def test_broker_properties_accepts_the_controllers_node_id_with_a_warning(kraft_controller, caplog):
+def test_broker_properties_only_warns_if_the_broker_id_equals_the_controllers_id(kraft_controller, caplog):
     assert kraft_controller.broker_properties(node_id=1)["node.id"] == "1"
     assert any(each.levelno == logging.WARNING and "id of a controller" in each.message for each in caplog.records)
 
@@ -97,14 +99,14 @@ def test_a_fixture_may_clear_a_fault_rule_that_never_fired(slow_controller):
     assert [rule.applied for rule in slow_controller.rules] == [0]
 
 
-def test_the_control_option_of_lab_up_takes_an_address_or_abbreviates_the_controllers_option():
+def test_lab_up_reads_the_control_flag_as_short_for_controllers_if_its_value_is_not_an_address():
     options = parse(["lab", "up", "--control", "kafka"])
     assert (options.controllers, options.control) == (("kafka",), None)
     options = parse(["lab", "up", "--control", "127.0.0.1:7"])
     assert (options.controllers, str(options.control)) == (("pykraft",), "127.0.0.1:7")
 
 
-def test_an_acl_missing_from_zookeeper_is_reported_as_log_only_acl_and_rollback_can_accept_it():
+def test_zk_diff_reports_an_acl_missing_from_zookeeper_and_a_rollback_can_accept_its_loss():
     authorizer = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:ANONYMOUS",

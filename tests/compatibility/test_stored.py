@@ -243,7 +243,7 @@ def test_stored_migration_znodes_are_decoded_and_encoded_without_loss(stored):
 
 
 @since("9c3c5b1")
-def test_an_exported_page_needs_no_other_file(stored):
+def test_a_stored_html_export_references_no_external_scripts_styles_or_images(stored):
     page = gzip.decompress((stored / "page.html.gz").read_bytes()).decode()
     assert "orders" in page
     assert not re.search(r'<(script|link|img)[^>]* (src|href)="(?!data:)', page)
@@ -363,7 +363,7 @@ def test_a_stored_chaos_schedule_loads_with_its_topic_and_partition_filter(store
 
 
 @since("0.6.0")
-def test_a_stored_conformance_report_with_client_blocking_failures_loads_without_loss(stored):
+def test_a_stored_conformance_report_keeps_its_fields_on_failures_that_stop_clients(stored):
     path = stored / "endpoint-stops.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     assert any(ability.get("works_for_some") for ability in written["abilities"])
@@ -426,7 +426,9 @@ def test_a_gcm_encrypted_secret_and_client_ids_made_of_dots_are_migrated(stored)
 
 @since("0.8.0")
 @pytest.mark.parametrize(("name", "has_numbers"), [("refusal", True), ("refusal-after-claim", False)])
-def test_a_stored_znode_of_refused_metadata_logs_blocks_the_listed_log_but_not_the_newest(stored, name, has_numbers):
+def test_a_stored_refused_logs_znode_rejects_the_metadata_log_that_it_lists_and_accepts_a_newer_one(
+    stored, name, has_numbers
+):
     contents = json.loads((stored / f"{name}.json").read_text())
     refusal = refused_logs.decode(contents[refused_logs.PATH].encode())
     migration = msgspec.json.decode(contents["/migration"], type=ZkMigrationLeadershipState)
@@ -449,7 +451,7 @@ def test_a_stored_disk_survey_reports_a_segment_shorter_than_its_index_as_trunca
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize(("name", "has_previous"), [("first-claim", False), ("second-claim", True)])
-def test_dual_write_resumes_on_stored_znodes_and_updates_a_quota_under_each_encoded_user_name(
+def test_dual_write_resumes_on_stored_znodes_and_updates_every_spelling_of_a_users_quota_znode(
     stored, name, has_previous
 ):
     with in_memory_zookeeper(stored / f"{name}.json") as (zookeeper, _):
@@ -466,7 +468,7 @@ def test_dual_write_resumes_on_stored_znodes_and_updates_a_quota_under_each_enco
 @pytest.mark.integration
 @since("0.9.0")
 @pytest.mark.parametrize("is_void", [False, True])
-def test_a_stored_znode_that_ties_zookeeper_to_another_log_blocks_dual_write_unless_it_is_stale(stored, is_void):
+def test_a_stored_claim_znode_of_another_metadata_log_blocks_dual_write_unless_it_is_stale(stored, is_void):
     with in_memory_zookeeper(stored / "second-claim.json") as (zookeeper, _):
         claim = json.loads(zookeeper.get(claim_record.PATH))
         claim["claimant"]["first_record"]["timestamp_ms"] += 1  # The record is now that of another log.
