@@ -46,7 +46,9 @@ def test_the_oldest_requests_are_evicted_and_links_stay_valid(monkeypatch: pytes
 
 
 @pytest.mark.integration
-def test_many_small_requests_stay_near_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_request_pages_memory_use_stays_near_its_limit_with_many_small_requests(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The request page's memory limit must count per-request overhead, since heartbeats accumulate for days."""
     memory_max = 2_000_000
     monkeypatch.setattr(conversation_page, "KEPT_BYTES_MAX", memory_max)
@@ -118,14 +120,14 @@ def test_the_request_search_matches_text_in_any_column(words, found):
     assert [api for _, api in rows(shown(requests, find=words))] == found
 
 
-def test_the_timeline_has_a_lane_per_broker_and_groups_excess_clients():
+def test_the_timeline_has_a_lane_per_broker_and_one_shared_lane_for_clients_that_do_not_fit():
     clients = [exchange("Metadata", 12, {}, client_id=f"app-{number}") for number in range(20) for _ in range(3)]
     brokers = [exchange("BrokerHeartbeat", 1, {"broker_id": number}) for number in (10, 9)]
     labels = re.findall(r'class="label" title="([^"]*)"', shown(clients + brokers))
     assert labels == ["broker 9", "broker 10", *(f"app-{number}" for number in range(5)), "15 others"]
 
 
-def test_a_brokers_client_has_its_own_timeline_lane_when_read_from_a_journal_file(tmp_path):
+def test_a_journals_timeline_labels_client_requests_by_client_id_and_replica_fetches_by_broker(tmp_path):
     requests = [
         exchange("Produce", 9, {}, client_id="checkout", broker_id=2),
         exchange("Fetch", 12, {"replica_id": 3}, client_id="broker-3-fetcher-0", broker_id=2),

@@ -71,7 +71,7 @@ def test_30_broker_columns_fit_a_laptop_screen_with_the_fenced_broker_first(tmp_
 
 
 @pytest.mark.parametrize("block_bytes", [1, 300, 1 << 18])
-def test_a_search_pages_through_the_whole_history(block_bytes, tmp_path, monkeypatch):
+def test_a_topic_search_lists_matching_changes_with_links_to_earlier_and_later_ones(block_bytes, tmp_path, monkeypatch):
     monkeypatch.setattr(change_index, "BLOCK_BYTES", block_bytes)
     monkeypatch.setattr(change_list, "AROUND", 3)
     log = Log(tmp_path)

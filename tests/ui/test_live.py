@@ -133,7 +133,7 @@ def test_the_ui_needs_a_token_unless_it_listens_on_loopback(host: str, has_token
             refused.value.close()
 
 
-def test_a_view_built_during_an_update_keeps_the_older_version_number(tmp_path, monkeypatch):
+def test_a_view_rendered_while_new_data_arrives_has_an_older_version_than_that_data(tmp_path, monkeypatch):
     pages = LivePages(page_process.Shown("controller 1", tmp_path), iter(()), lambda look: None)
     show = ClusterPage.show
 

@@ -73,7 +73,7 @@ def test_arrow_keys_step_between_changes(link: str, open_page: Open) -> None:
     assert page.get_by_label("Topic").input_value() == "c-3"
 
 
-def test_a_topic_lists_its_partitions(link: str, open_page: Open) -> None:
+def test_clicking_a_topic_shows_its_partitions(link: str, open_page: Open) -> None:
     page = open_page(link + "?at=86")
     page.get_by_title("topic-2", exact=True).click()
     row = page.locator(".opened tbody tr").first
