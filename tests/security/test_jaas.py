@@ -45,7 +45,7 @@ def test_each_valid_spelling_of_a_jaas_line_is_parsed(text, password):
         ("a.B required; tulip required;", "expected nothing after the one login module"),
     ],
 )
-def test_an_error_has_the_position_and_no_secret(text, reason):
+def test_a_jaas_syntax_error_gives_its_position_without_revealing_the_password(text, reason):
     with pytest.raises(SecurityError, match=reason) as refused:
         parse_jaas(text, "key")
     assert "tulip" not in str(refused.value)

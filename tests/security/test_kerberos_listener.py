@@ -94,7 +94,7 @@ def test_a_client_without_mutual_authentication_cannot_impersonate_another_user(
 
 
 @pytest.mark.parametrize("message", [b"", b"\0admin\0secret"])
-def test_a_message_without_a_ticket_is_rejected(keytabs, message):
+def test_a_sasl_message_that_is_not_a_gssapi_token_raises_login_error(keytabs, message):
     with pytest.raises(LoginError):
         new_server(listener(keytabs)).answer(message)
 

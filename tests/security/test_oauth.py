@@ -40,7 +40,7 @@ from tests.security.tls_listeners import reported
     ],
     ids=["empty", "without pairs", "cut off", "of another kind", "with many tokens"],
 )
-def test_a_message_without_a_token_is_refused_at_once(sent: bytes) -> None:
+def test_a_malformed_oauthbearer_message_is_rejected_quickly(sent: bytes) -> None:
     server = BearerServer(cast("Any", None))
     begun_s = process_time()
     with pytest.raises(LoginError, match="not valid OAUTHBEARER"):

@@ -125,7 +125,7 @@ def test_invalid_tls_settings_are_refused_without_revealing_passwords(changes, r
     assert not any(secret in str(refused.value) for secret in ("tulip", STORE_PASSWORD, KEY_PASSWORD))
 
 
-def test_a_damaged_jks_file_is_refused_or_gives_the_same_key():
+def test_a_damaged_jks_file_fails_its_integrity_check_and_never_yields_a_wrong_key():
     data = (STORES / "node.jks").read_bytes()
     key = jks.decrypt_key(jks.read_jks(data, STORE_PASSWORD).keys[0], KEY_PASSWORD)
     for seed in range(300):
