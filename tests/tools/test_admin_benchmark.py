@@ -65,7 +65,7 @@ def test_an_operation_is_done_when_every_broker_has_fetched_its_last_record() ->
     assert math.isnan(progress.rpcs_s)
 
 
-def test_rpcs_are_done_once_each_broker_has_all_partitions_via_leader_and_isr_and_update_metadata() -> None:
+def test_an_operation_ends_once_all_brokers_got_its_partitions_in_leader_and_isr_and_update_metadata() -> None:
     progress = Progress(2, brokers=(), rpc_brokers=(1, 2))
     for broker, at, key, data in [
         (1, 1.0, ApiKey.LEADER_AND_ISR, leader_and_isr(0, 1)),
@@ -89,7 +89,9 @@ def test_last_ms_is_the_latest_of_an_operations_measured_times() -> None:
 
 
 @pytest.mark.parametrize(("costs", "good"), [((10, 11, 11.9), True), ((10, 13, 9), False), ((10, 6, 5), True)])
-def test_costs_count_as_flat_only_if_they_barely_grow_with_the_cluster(costs: tuple[float, ...], good: bool) -> None:
+def test_the_scaling_goal_is_met_only_if_costs_barely_grow_with_the_cluster_size(
+    costs: tuple[float, ...], good: bool
+) -> None:
     sizes = admin.Sizes("KRaft", (1_000, 10_000, 100_000))
     for (load, size), figure in sizes.figures.items():
         figure.values["pykraft"] = [costs[sizes.sizes.index(size)] if load == admin.LOST else 5.0]

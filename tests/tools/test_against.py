@@ -17,6 +17,6 @@ def test_only_pykrafts_measurements_are_read_from_a_benchmark_report() -> None:
     assert figures({"figures": [figure.to_json()], "notes": {}}) == {"start, s": 0.3}
 
 
-def test_durations_in_the_notes_of_a_report_are_compared_too() -> None:
+def test_durations_are_also_extracted_from_the_free_text_notes_of_a_benchmark_report() -> None:
     notes = {"append": "0.07 s (crc 1%)", "growth": 1.06, "not counted before": "10 rounds", "kept": "3 segments"}
     assert figures({"figures": [], "notes": notes}) == {"append, s": 0.07}

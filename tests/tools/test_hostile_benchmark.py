@@ -11,7 +11,7 @@ from tools.benchmarks.hostile import BROKERS, PROBE_INTERVAL_S, ROWS, cluster, f
 VERSION = "3.9.1"
 
 
-def test_a_long_delay_counts_once_for_each_heartbeat_that_was_due_during_it() -> None:
+def test_latency_percentiles_include_the_heartbeats_that_were_due_during_a_long_delay() -> None:
     interval_ms = PROBE_INTERVAL_S * 1000
     delays = [1.0] * 90 + [10 * interval_ms]
     assert percentile(delays, 0.89) == 1.0

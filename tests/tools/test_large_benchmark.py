@@ -35,7 +35,7 @@ async def test_the_generated_znode_tree_yields_the_expected_number_of_records():
 
 
 @pytest.mark.parametrize("last", [ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR])
-def test_a_brokers_metadata_counts_as_complete_only_after_the_last_topic(last):
+def test_the_benchmark_counts_a_broker_as_up_to_date_only_once_it_has_received_every_topic(last):
     broker_id, hosted = large_tree.hosted_topics(SMALL).most_common(1)[0]
     received, name = ReceivedMetadata(SMALL), large_tree.topic_name(0).encode()
     for key, count in (ApiKey.UPDATE_METADATA, SMALL.topics), (ApiKey.LEADER_AND_ISR, hosted):

@@ -100,7 +100,9 @@ def test_a_job_that_exceeds_the_time_budget_counts_as_not_run_and_is_scheduled_l
     assert names(plan(entries, history)) == [["short"], ["endless"]]
 
 
-def test_a_test_that_fails_because_of_the_budget_interrupt_counts_as_not_run(history, monkeypatch, tmp_path):
+def test_a_test_interrupted_at_the_end_of_the_time_budget_counts_as_not_run_rather_than_failed(
+    history, monkeypatch, tmp_path
+):
     (instead_of_pytest := tmp_path / "python").write_text(CATCHES_THE_INTERRUPT)
     instead_of_pytest.chmod(0o700)
     monkeypatch.setattr(sys, "executable", str(instead_of_pytest))
@@ -140,7 +142,7 @@ def test_a_pass_outside_the_nightly_run_neither_clears_a_failure_nor_counts_as_a
 
 
 @pytest.mark.integration
-def test_the_seed_of_a_run_repeats_the_examples_of_a_property_test(tmp_path):
+def test_the_same_nightly_seed_gives_a_hypothesis_test_the_same_examples(tmp_path):
     (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_addoption, pytest_configure\n")
     (tmp_path / "test_property.py").write_text(PROPERTY_TEST)
 

@@ -62,7 +62,7 @@ async def test_the_benchmark_detects_which_brokers_the_orchestrator_treats_as_un
 
 
 @pytest.mark.integration
-def test_a_benchmarked_command_that_reports_a_problem_records_no_measurement(tmp_path):
+def test_the_benchmark_exits_2_without_a_measurement_if_its_validity_check_fails(tmp_path):
     command = orchestrator.Command("help", {"pykraft": ROOT})
     with pytest.raises(SystemExit, match="2"):
         command.measure(tmp_path, ["--help"], lambda: "has a problem")
