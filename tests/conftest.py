@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from pykraft.server.node import Node
 
 TIERS = ("fast", "integration", "oracle", "kafka")
+RUN_ORDER = ("fast", "integration", "kafka", "oracle")
+"""The order in which the tiers run. The short oracle tests keep the workers busy until the last cluster has stopped."""
 NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("ui", "docs/test_site.py")]
 """Test paths that import packages which `tools/setup fast` leaves out. They belong to the tier `integration`."""
 LONG_TIMEOUT_S = 900
@@ -123,7 +125,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = dict.fromkeys(item for item in items if tier_by_item[item] in tiers and item.nodeid in names)
     if left_out := [item for item in items if item not in wanted]:
         config.hook.pytest_deselected(items=left_out)
-    items[:] = sorted(wanted, key=lambda item: TIERS.index(tier_by_item[item]))
+    items[:] = sorted(wanted, key=lambda item: RUN_ORDER.index(tier_by_item[item]))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -52,8 +52,9 @@ class ReplicationOracle:
             _release_source(version),
         ]
         javac = shutil.which("javac") or str(Path(jars.java()).with_name("javac"))
+        quick_start = [f"-J{option}" for option in quick_java()[1:]]
         done = subprocess.run(
-            [javac, "-nowarn", "-proc:none", "-d", str(folder), "-cp", libs, *map(str, sources)],
+            [javac, *quick_start, "-nowarn", "-proc:none", "-d", str(folder), "-cp", libs, *map(str, sources)],
             capture_output=True,
             text=True,
             timeout=COMPILE_TIMEOUT_S,
