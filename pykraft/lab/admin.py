@@ -1,6 +1,6 @@
-"""Kafka's AdminClient and tools behind one JVM: many calls, one start.
+"""Runs Kafka's AdminClient and command-line tools in one long-lived JVM, to avoid a JVM start per call.
 
-The operations and their JSON are those of `java/AdminShell.java`.
+`java/AdminShell.java` defines the operations and their JSON format.
 """
 
 from __future__ import annotations

@@ -255,7 +255,7 @@ class Dashboard:
 
 
 def _box(width: int, title: str, content: Text, style: str) -> RenderableType:
-    """Draw a cluster component: its title, a rule whose colour shows its role, and its content."""
+    """Draw a cluster component as its title, a horizontal line in the colour `style`, and its content."""
     return Group(Text(title, "bold"), Text("━" * width, style), content)
 
 

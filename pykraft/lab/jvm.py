@@ -22,8 +22,8 @@ def jvm_command(
 ) -> list[str]:
     """Return the command line of a small JVM, and write its logging configuration into `folder`.
 
-    `log_target` is `System.out` or `System.err`. Several of these JVMs share a few cores, hence SerialGC and the first
-    compiler tier only.
+    `log_target` is `System.out` or `System.err`. The JVM uses SerialGC and only the first JIT compiler tier, because
+    several such JVMs share a few cores.
     """
     class_path = class_path or jars.class_path(version)
     folder.mkdir(parents=True, exist_ok=True)

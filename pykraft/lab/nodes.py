@@ -120,7 +120,8 @@ class PykraftNode(Node):
 class ZooKeeperNode(Node):
     """A ZooKeeper server, which accepts sessions only some time after its port has opened.
 
-    Brokers and controllers use `connect`, which has TLS if the lab does. The lab itself reads from `address`.
+    `connect` is the address for brokers and controllers, with the TLS port if there is one. The lab's own client uses
+    the plaintext `address`.
     """
 
     def __init__(
@@ -177,7 +178,7 @@ class ZooKeeperNode(Node):
             client.delete(path, recursive=recursive)
 
     def wait(self, condition: Callable[[ZooKeeperNode], object], timeout_s: float = 10.0) -> None:
-        """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
+        """Poll until `condition(self)` is true, for example to wait for a dual write. Raises TimeoutError."""
         if not poll(lambda: condition(self), timeout_s):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 

@@ -38,10 +38,10 @@ def prepare_all(versions: Collection[str], progress: jars.Progress, *, compiled:
 
 
 def prepare(version: str = jars.DEFAULT_VERSION, progress: jars.Progress = lambda _: None) -> None:
-    """Fetch the jars of a release and create its class archive, unless both exist.
+    """Fetch a Kafka release's jars and create its class data sharing archive, unless they already exist.
 
-    Safe to call from several processes at once. A JVM that cannot create an archive is no error. Raises LabError if the
-    jars cannot be fetched.
+    Safe to call from several processes at once. Raises LabError if the jars cannot be fetched, but not if the archive
+    cannot be created.
     """
     jars.ensure(version, progress)
     archive = jars.class_archive(version)
@@ -67,7 +67,10 @@ def _archive(version: str, archive: Path) -> None:
 
 
 def _record_classes(version: str, directory: Path, archive: Path) -> None:
-    """Run a combined broker and controller, which loads most of Kafka's classes. Raises LabError."""
+    """Start and stop Kafka once, so that its JVM writes the loaded classes to `archive`. Raises LabError.
+
+    The node is both broker and controller, so it loads most of Kafka's classes.
+    """
     port = free_port()
     listener = f"PLAINTEXT://{HOST}:{free_port()}"
     roles = {

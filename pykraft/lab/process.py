@@ -127,7 +127,7 @@ class Process:
         return process.returncode
 
     def _ended(self, process: subprocess.Popen[bytes]) -> None:
-        """Clean up after the process has exited; for subclasses."""
+        """Do nothing. Subclasses override this to clean up after the process has exited."""
 
     def pause(self) -> None:
         """Send SIGSTOP: the process freezes and its connections stay open."""

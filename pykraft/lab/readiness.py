@@ -1,7 +1,7 @@
 """Waits until clients can use a lab's brokers.
 
-A ZooKeeper-mode broker accepts requests before it has had its first UpdateMetadata. It then responds with no broker and
-no controller, and librdkafka's admin client does not send another request in time.
+An open port is not enough. Until a ZooKeeper-mode broker receives its first UpdateMetadata, its Metadata responses list
+no brokers and no controller. After such a response, librdkafka's admin client times out before it retries.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.transport import BlockingConnection, FrameError
 
 STARTED: Final = "started (kafka.server."
-"""The log line of a broker that has started, in both modes and all releases."""
+"""Text that a broker logs once it has started, in ZooKeeper and KRaft mode and in all releases."""
 FIRST_METADATA_TIMEOUT_S: Final = 60.0
 LATER_METADATA_TIMEOUT_S: Final = 20.0
 """The wait for metadata after a broker restart. It is short, since a test may withhold the metadata on purpose."""

@@ -45,7 +45,10 @@ _LEFT_OUT: Final = {
 
 
 def require_migratable(versions: Sequence[str], controllers: Sequence[str]) -> None:
-    """Raise LabError unless brokers of `versions` can migrate to Apache Kafka controllers of `controllers`."""
+    """Raise LabError unless the lab can run a migration with these Apache Kafka versions.
+
+    `versions` are the brokers' versions, and `controllers` are the controllers' versions.
+    """
     known = ", ".join(METADATA_VERSIONS)
     for version in versions:
         if jars.release(version) not in METADATA_VERSIONS:
@@ -74,7 +77,7 @@ def require_sasl(version: str, purpose: str) -> None:
 
 
 def newest(versions: Sequence[str]) -> str:
-    """Return the newest version, whose clients and controller support all the others."""
+    """Return the newest of these Kafka versions. Its clients and controller work with the older versions."""
     return max(versions, key=_order)
 
 

@@ -1,4 +1,4 @@
-"""The result of a migration run: its stages, the counts of messages, the checks."""
+"""The report of a lab migration, with its stages, message counts and check results."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Check:
 
 @dataclass(slots=True)
 class Report:
-    """The stages, measurements and checks of a run, filled in as the run proceeds."""
+    """The stages, measurements and check results of a lab migration, filled in as it proceeds."""
 
     controllers: tuple[str, ...]
     """The implementation of each controller: `pykraft`, or an Apache Kafka version."""

@@ -18,7 +18,7 @@ class View(Protocol):
     """Displays the progress of a lab migration. The methods may be called from any thread."""
 
     def start(self, report: Report) -> None:
-        """Show that a run begins. The run keeps filling in `report`."""
+        """Show that a migration is starting. The caller keeps updating `report` afterwards."""
 
     def begin(self, stage: str) -> None:
         """Show that a stage begins."""
@@ -42,7 +42,7 @@ class View(Protocol):
         """Show the completed report."""
 
     def close(self) -> None:
-        """Stop drawing, with or without a report."""
+        """Stop updating the display, whether or not the final report was shown."""
 
 
 class PlainView:
@@ -57,7 +57,7 @@ class PlainView:
         self._report: Report
 
     def start(self, report: Report) -> None:
-        """Print the headline."""
+        """Print a one-line description of the migration, and start measuring the elapsed time."""
         self._report, self._begun = report, real_time.monotonic()
         self._print(report.headline)
 
@@ -65,11 +65,11 @@ class PlainView:
         print(f"{real_time.monotonic() - self._begun:6.1f} s  {text}", file=self._stream, flush=True)
 
     def begin(self, stage: str) -> None:
-        """Print the name of the stage."""
+        """Print the name of the migration stage that is starting."""
         self._print(f"── {stage}")
 
     def end(self, stage: str, seconds: float, detail: str) -> None:
-        """Print the detail of the stage."""
+        """Print the `detail` text of a finished migration stage, unless it is empty."""
         if detail:
             self._print(f"   {detail}")
 
@@ -82,7 +82,7 @@ class PlainView:
         self._print(f"   {text}")
 
     def messages(self, counts: Mapping[str, Any]) -> None:
-        """Keep the counts for the next status line."""
+        """Store the workload's latest message counts, to print them in the next status line."""
         self._counts = counts
 
     def update(self, status: Status) -> None:
@@ -100,7 +100,7 @@ class PlainView:
 
 
 def status_line(status: Status, counts: Mapping[str, Any]) -> str:
-    """Return the status and the message counts as one line."""
+    """Format the migration's status and the workload's message counts as one line."""
     parts = [f"state {status.state}", f"{len(status.registered)} registered"]
     if status.copied_records is not None:
         parts.append(f"{status.copied_records} records copied")

@@ -145,7 +145,7 @@ class Watch:
             self._zookeeper.close()
 
     def poll(self) -> None:
-        """Bring `status` up to date."""
+        """Update `status` from the controllers' events and logs and from /migration, and call the listener."""
         for source in self._sources:
             if isinstance(source.node, PykraftNode):
                 events = source.node.process.events
@@ -180,7 +180,11 @@ class Watch:
             return before
 
     def _state(self) -> str:
-        """Return the migration state of the active controller; the others are INACTIVE."""
+        """Return the active controller's migration state.
+
+        Without an active controller, return the first running controller's state, or else NOT_BEGUN. A lone controller
+        counts even if it has stopped.
+        """
         states = [source.state for source in self._sources if source.node.is_running or len(self._sources) == 1]
         return next((state for state in states if state not in WAITING), states[0] if states else NOT_BEGUN)
 
