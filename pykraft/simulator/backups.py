@@ -36,12 +36,15 @@ RUN_S_MAX: Final = (0.05, 1.0, 3.0)
 The shortest stops the controllers before a leader has read ZooKeeper.
 """
 RUNS_MAX: Final = (1, 4)
-"""Upper limits for the number of quorum starts between two operator actions. Each simulation picks one.
+"""Limits on how many times the quorum is started between two actions of the simulated operator.
 
-With few starts, diverged logs often have the same leader epochs.
+Each simulation picks one limit. With few starts, diverged logs often have the same leader epochs.
 """
 LONG_RUN_S: Final = 4.0
-"""Extra running time that makes the lost or rolled-back log longer than the log that replaces it."""
+"""Extra time for which the quorum runs before its metadata log is lost or rolled back.
+
+This lets that log grow longer than its replacement.
+"""
 EARLIER_ATTEMPT_SHARE: Final = 0.3
 
 
@@ -110,7 +113,10 @@ class BackupSimulation(MigrationSimulation):
         self._start_all()
 
     async def _migrate_for_a_while(self) -> bool:
-        """Wait for the copy from ZooKeeper, and then keep running with restarts. Return whether the copy happened."""
+        """Wait until the metadata is copied from ZooKeeper, and then let the quorum run with random restarts.
+
+        Return whether the copy finished within COPY_S_MAX. If not, the second step is skipped.
+        """
         with trio.move_on_after(COPY_S_MAX) as waiting:
             await self._until(self._has_copy)
         if not waiting.cancelled_caught:
@@ -135,7 +141,10 @@ class BackupSimulation(MigrationSimulation):
         self._start_all()
 
     async def _go_on_without(self, lost: Backup) -> None:
-        """Accept the loss of the newest log and keep running. Sometimes start from the lost disks afterwards."""
+        """Act as an operator who gives up the newest metadata log, and run the quorum on the older disks.
+
+        Afterwards, sometimes restart the quorum on the `lost` disks, as if they had been found again.
+        """
         self._accept_the_loss()
         self._start_all()
         await self._run_for_a_while()
@@ -145,7 +154,10 @@ class BackupSimulation(MigrationSimulation):
             await self._try_wrong_disks(lost, "brings the lost disks after the acceptance")
 
     async def _go_back_to(self, newest: Backup) -> None:
-        """Restore the newest disks. Sometimes start from the rejected older disks again afterwards."""
+        """Run the quorum on the `newest` disks, after the migration has rejected an outdated metadata log.
+
+        In half of the cases, try the outdated disks once more afterwards.
+        """
         refused = self._back_up()
         await self._run_from(newest, "brings the newest disks")
         if self._random.random() < 0.5:
@@ -271,8 +283,10 @@ class BackupSimulation(MigrationSimulation):
         return zk_epoch == self._zk_epoch_at_restore
 
     def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
-        """Check a topic's removal from ZooKeeper, unless the loss was accepted or the outdated
-        backup is undetectable.
+        """Raise InvariantError if a controller removed a topic from ZooKeeper that the committed log never had.
+
+        The check is skipped if the operator has accepted the loss of the newest log, or has restored a backup that
+        cannot be recognized as outdated.
         """
         if not self._may_lose_topics:
             super().on_topic_replaced(node_id, name, topic_id)

@@ -33,7 +33,7 @@ SILENCE_S_MAX: Final = 6.0
 """A broker's longest pause in heartbeats. It exceeds the session timeout, so that leaders can move."""
 REQUEST_TIMEOUT_S: Final = 2.0
 INTERVALS_S_MAX: Final = (0.02, 1.0)
-"""The choices for a client's longest pause between two requests."""
+"""Upper limits for a client's random pause between two requests. One is picked at random for each pause."""
 LEVEL: Final = MetadataVersion.IBP_3_9_IV0.value
 
 T = TypeVar("T")

@@ -40,7 +40,10 @@ class MigrationWorld(World, Protocol):
     """The clock, network and ZooKeeper that a simulation provides to a migrating controller."""
 
     batches: dict[int, Batch | None]
-    """The record batches, keyed by the value of their last simulated record. Other records' values map to None."""
+    """Maps a simulated record's unique value to the real record batch that ends with that record.
+
+    A record that is not the last of its batch maps to None.
+    """
 
     def wall_ms(self) -> int:
         """The time in ms since 1970."""
@@ -105,8 +108,9 @@ class Controller(Process):
     kraft_version: ClassVar = 0
     is_voter: ClassVar = True
     has_others: ClassVar = True
-    """Whether the quorum has other voters. Always true here, so that a single voter also starts before it is
-    elected.
+    """Tells the server's `Node` that the quorum has other voters.
+
+    It is true even for a single voter, so that the node starts its standby and maintenance tasks before it is elected.
     """
 
     def __init__(
@@ -185,7 +189,7 @@ class Controller(Process):
         await self._progress.wait()
 
     def announcement(self) -> None:
-        """Return None: the voters of a static quorum have nothing to announce to the leader."""
+        """Return None: the simulated quorum is static, so no request is needed to update this node's voter entry."""
 
     async def announce(self, request: Message) -> int:
         """Send a request to the quorum's leader and return the response's error code."""
@@ -220,9 +224,10 @@ class Controller(Process):
         return (yield from self._append(records))
 
     def _append(self, records: Sequence[Record]) -> Waits:
-        """Append records to the disk.
+        """Append records to the simulated disk.
 
-        A record without a known batch is this leader's control record, and gets a control batch.
+        A record that is missing from `MigrationWorld.batches` is a control record of this leader, so a LeaderChange
+        batch is created for it first.
         """
         for offset, record in enumerate(records, self.disk.end_offset):
             if record.value not in self._migration_world.batches:

@@ -17,7 +17,7 @@ _RECORD: Final = struct.Struct(">iq")
 
 
 class Record(NamedTuple):
-    """A record: the epoch of the leader that wrote it, and a value that no other record has."""
+    """A simulated log record: the epoch of the leader that wrote it, and a unique number as its value."""
 
     epoch: int
     value: int

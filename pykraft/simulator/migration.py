@@ -139,7 +139,7 @@ class MigrationSimulation(Simulation):
         return round(trio.current_time() * 1000)
 
     def wall_ms(self) -> int:
-        """The time in ms since 1970."""
+        """Return the simulated wall-clock time, in ms since 1970."""
         return START_MS + self._trio_ms()
 
     # -- controllers ---------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""A simulated process of a controller: it drives the quorum's state machine as the server does."""
+"""Simulates a controller process that drives the Raft state machine in the same way as the real server."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class World(Protocol):
         """Carry a request to another node."""
 
     voter_sets: dict[int, VoterSet]
-    """The voter set of each simulated VotersRecord, by the record's value."""
+    """Maps the unique value of each simulated VotersRecord to the voter set that it stands for."""
 
     def new_value(self) -> int:
         """Return a unique value for a new record."""

@@ -91,7 +91,7 @@ class Faults:
 class Node:
     """A simulated machine, whose disk survives restarts.
 
-    `waiting` is the process's generator while it waits for the disk.
+    While its process waits for the disk, `waiting` holds the suspended generator of `Process.run`.
     """
 
     id: int

@@ -1,4 +1,4 @@
-"""The ZooKeeper of simulated migrations, and its invariants."""
+"""Simulates the controllers' ZooKeeper sessions in a migration, and checks invariants on their writes."""
 
 from __future__ import annotations
 
@@ -114,7 +114,10 @@ _PREPARED: Final = frozenset((*paths.PERSISTENT_PATHS, paths.MIGRATION))
 
 
 def _is_preparation(op: Op) -> bool:
-    """Tell whether an operation creates a znode that any controller may create."""
+    """Return whether `op` creates /migration or one of Kafka's standard persistent znodes.
+
+    A controller may do that without holding /controller.
+    """
     return isinstance(op, Create) and op.path in _PREPARED
 
 

@@ -1,1 +1,4 @@
-"""Brokers that replicate on a virtual clock, with the real code of partitions, logs, fetch sessions and controller."""
+"""Simulates partition replication between brokers on a virtual clock.
+
+It runs pykraft's real code for partitions, logs, fetch sessions and the controller.
+"""

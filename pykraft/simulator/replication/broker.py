@@ -1,4 +1,4 @@
-"""A broker of a simulated cluster: the real replicas and fetch sessions, with messages in place of sockets."""
+"""A simulated broker that runs the real replica and fetch session code over a simulated network."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ Reply: TypeAlias = Callable[[FetchResponseData | None], None]
 """Called with the response to a Fetch, or with None if its connection has broken."""
 
 TIMEOUT_MS: Final = 200
-"""How long it takes to notice that a message is lost."""
+"""How long a broker waits for an AlterPartition response before it treats the request as lost."""
 
 
 class Broker:
@@ -103,7 +103,7 @@ class Broker:
         self.fetch_metadata()
 
     def kill(self) -> None:
-        """Stop the broker and close its connections, without telling the controller."""
+        """Stop the broker and close its connections, without a controlled shutdown."""
         self.is_running = False
         for session in list(self._waiting):
             session.stop_waiting()

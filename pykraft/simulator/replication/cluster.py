@@ -1,4 +1,4 @@
-"""A simulated cluster with one topic: its faults, and the recovery from them."""
+"""Runs a simulated cluster with one topic, injects faults into it, and checks that it recovers."""
 
 from __future__ import annotations
 

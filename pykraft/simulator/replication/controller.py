@@ -1,4 +1,4 @@
-"""The controller of a simulated cluster: its real operations on one image, without a quorum."""
+"""A simulated controller that applies the real controller operations to a metadata image, without Raft."""
 
 from __future__ import annotations
 

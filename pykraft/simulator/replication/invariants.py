@@ -21,7 +21,9 @@ class PartitionInvariants:
 
     def __init__(self, name: str) -> None:
         self.may_lose = self.may_repeat = False
-        """Whether committed records may be lost, and whether the idempotent producer's retries may be stored twice."""
+        """Flags that relax the checks: `may_lose` allows the loss of committed records, and `may_repeat` allows
+        duplicates from the idempotent producer.
+        """
         self.is_compacted = False
         """Whether compaction may remove records from batches, which are then compared only by
         offsets and leader epoch.
@@ -79,7 +81,7 @@ class PartitionInvariants:
         self._acknowledged |= dict.fromkeys(range(base_offset, base_offset + read_header(batch).record_count), batch)
 
     def note_lost_records(self, replica: SimulatedPartition) -> None:
-        """Note that a fault has taken records from the end of a replica's log."""
+        """Record that a fault has truncated a replica's log, so that the lost offsets are checked again later."""
         self._checked_to[replica] = min(self._checked_to.get(replica, 0), replica.log.end_offset)
 
     def check_end(self, logs: Mapping[int, SimulatedLog], leader: int) -> None:

@@ -51,7 +51,7 @@ class World:
         return _BEGIN_MS + self.now_ms
 
     def note(self, node_id: int | None, text: str) -> None:
-        """Keep a line for the trace."""
+        """Add an entry to the simulation's trace, at the current virtual time."""
         self.notes.append(Note(self.now_ms, node_id, text))
 
     def after(self, wait_ms: int, happen: Callable[[], object]) -> None:
@@ -69,7 +69,7 @@ class World:
             self.after(wait_ms, lambda: self.start(task))
 
     def delay_ms(self) -> int:
-        """Return the time that the next message takes."""
+        """Return the network delay for the next message: random while faults are enabled, and otherwise 1 ms."""
         return 1 + int(self.random.random() ** 3 * self._delay_ms_max) if self.has_faults else 1
 
     def is_lost(self) -> bool:

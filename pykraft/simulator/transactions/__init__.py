@@ -1,1 +1,4 @@
-"""The simulation of transactions: the real coordinator and log cleaner on the cluster of `replication`."""
+"""Simulates transactions by running the real transaction coordinator and log cleaner on simulated brokers.
+
+The brokers come from `pykraft.simulator.replication`.
+"""

@@ -1,4 +1,4 @@
-"""The transactional producers and the readers with read_committed. Both follow the rules of Kafka's Java client."""
+"""Simulated transactional producers and read_committed consumers that behave like Kafka's Java client."""
 
 from __future__ import annotations
 

@@ -137,10 +137,11 @@ class TransactionSimulation:
     # -- the end -------------------------------------------------------------------------------------------------
 
     def _check_end(self) -> None:
-        """Check that no transaction hangs, that new producers commit, and that reads are complete before and after
-        compaction.
+        """Run the simulation's final checks.
 
-        The producers stop abruptly, so that only the coordinator can end their transactions.
+        No transaction may hang, new producers must be able to commit, and consumers must read the committed data both
+        before and after compaction. The producers are stopped abruptly, so that only the coordinator can end their
+        transactions.
         """
         cluster = self._cluster
         self._settle()

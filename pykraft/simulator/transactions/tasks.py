@@ -64,7 +64,7 @@ def sleep(world: World, duration_ms: int) -> Wait[None]:
 
 
 def lateness_ms(world: World) -> int:
-    """Return by how much the next message is held up; usually 0."""
+    """Return a random extra network delay for the next message. It is 0 for most messages."""
     rng = world.random
     return int(rng.random() ** 3 * LATE_MS_MAX) if world.has_faults and rng.random() < LATE_SHARE else 0
 
