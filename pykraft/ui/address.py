@@ -18,10 +18,10 @@ class LinkError(PykraftError, ValueError):
 
 
 class Address(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The query parameters that all pages share.
+    """The URL query parameters that all pages of the web UI share.
 
-    `at` is the selected position, or None for the latest. `step` gives it as an index on the timeline slider instead.
-    `page` selects one of a running controller's pages.
+    `at` is the selected log offset or request, or None for the latest. `step` is an alternative to `at`: a position of
+    the timeline slider. `page` chooses between the cluster page and the requests page.
     """
 
     page: Literal["", "requests"] = ""

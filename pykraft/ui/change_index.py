@@ -84,7 +84,7 @@ class ChangeIndex:
         self._positions.append(self._positions[-1] + self._write(_ENCODER.encode_lines(lines)))
 
     def add_series(self, series: Series) -> None:
-        """Add a series of history steps, each with one partition change, to the index. Raises OSError."""
+        """Write the partition changes collected by `note` to the index, one per timeline step. Raises OSError."""
         lines = [_ENCODER.encode(_line(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)]
         self._noted = []
         self._write(b"".join(lines))

@@ -21,7 +21,7 @@ AROUND: Final = 100
 CHANGES_MAX: Final = 30
 """The most changes that are listed for the selected timeline step."""
 MATCHES_MAX: Final = 3
-"""The most search matches that are listed for a timeline step that is not selected."""
+"""The most matching changes that search results show per timeline step, except for the selected step."""
 SHORT_MAX: Final = 120
 """The maximum length of a change's description in a timeline step that is not selected."""
 

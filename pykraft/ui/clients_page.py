@@ -1,4 +1,4 @@
-"""The clients' page of a cluster: the verdict of a chaos run, faults over time, groups and partitions."""
+"""Renders the web UI's clients page: a chaos run's result, a fault timeline, consumer groups and partitions."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ class Bar(NamedTuple):
 
 
 class FindingView(NamedTuple):
-    """A problem that a chaos run has found, with the number of the fault that led to it."""
+    """A problem found by a chaos run. `fault_number` identifies the injected fault that led to it, if any."""
 
     kind: str
     what: str
@@ -65,8 +65,9 @@ class FindingView(NamedTuple):
 class ClientsView(NamedTuple):
     """A snapshot of a cluster's clients, faults and partitions, for the clients page.
 
-    `verdict` is the headline of a chaos run, and `remarks` are its notes and figures. `rates` has, for each label, a
-    count for each second after `began_ms`. `partition_count` includes the partitions that `partitions` leaves out.
+    `verdict` is the headline of a chaos run, and `remarks` are its notes and figures. `rates` maps the label of each
+    throughput chart to its per-second counts, starting at `began_ms`. `partition_count` is the total number of
+    partitions, even if `partitions` lists only some.
     """
 
     began_ms: int
@@ -84,4 +85,4 @@ class ClientsView(NamedTuple):
     checks: Sequence[tuple[str, str]] = ()
     """The checks of a chaos run that passed or were skipped, as (result, description) pairs."""
     occurrences: Sequence[FindingView] = ()
-    """The individual findings, before those with the same remedy were merged. They also appear on the timeline."""
+    """Each occurrence of a problem, for the timeline. In `findings`, problems with the same remedy are merged."""

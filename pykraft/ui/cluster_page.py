@@ -64,7 +64,9 @@ class ClusterPage:
         self._index = ChangeIndex()
         self._list = ChangeList(self._history, self._index, cause)
         self._trackers: list[tuple[int, HealthTracker]] = []
-        """Checkpoints of the health tracker, each with the number of the last timeline step that it includes."""
+        """Saved copies of the `HealthTracker`, as (last timeline step applied, copy), from which a replay can
+        resume.
+        """
         self._preview: tuple[Step, HealthTracker] | None = None
         self._timeline: tuple[int, Element] | None = None
         self._reading = reading
@@ -183,10 +185,10 @@ class ClusterPage:
         return found
 
     def views(self, steps: Mapping[int, Sequence[ClusterAddress]]) -> Iterator[list[View]]:
-        """Render the page at consecutive steps of the log's history, and yield the views of each step.
+        """Render the page for an HTML export, and yield one list of views per timeline step.
 
-        The log is replayed once, and an element is rebuilt only when its part of the cluster has changed. Raises
-        LogError, OSError.
+        `steps` maps consecutive step numbers to the URL parameters to render. The log is replayed once, and elements
+        are reused while their part of the cluster is unchanged. Raises LogError, OSError.
         """
         size, kept, tabs = self._size, Kept(), dict[str, tuple[object, list[Node]]]()
         item = cache(partial(self._list.item, address=ClusterAddress(), is_chosen=False))

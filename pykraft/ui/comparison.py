@@ -26,12 +26,15 @@ def start(address: ClusterAddress, offset: int) -> Element:
 
 
 def end(address: ClusterAddress) -> Element:
-    """Return the link that ends the comparison."""
+    """Return the "Close" link, which leaves the comparison of two log offsets."""
     return e("a", "Close", href=address.link(since=None), class_="compare", title="End the comparison")
 
 
 def comparison(step: Step, earlier_ms: int, address: ClusterAddress) -> Element:
-    """Render the changes that `History.between` returned. `earlier_ms` is the earlier point's time since 1970."""
+    """Render the metadata differences between two points in the log.
+
+    `step` holds the differences, as returned by `History.between`. `earlier_ms` is the earlier point's timestamp.
+    """
     first, last = (
         clock(time_ms, with_ms=True) if time_ms else "the beginning" for time_ms in (earlier_ms, step.time_ms)
     )

@@ -57,7 +57,11 @@ class _Summary(NamedTuple):
 
 
 class _Parts(NamedTuple):
-    """Functions that find the indexes matching a filter, render a request's row, and render its details."""
+    """The callbacks from which the requests page is built.
+
+    `matching` returns the indexes of the requests that pass a URL's filters. `row` renders a request's row in the list,
+    and `side` renders its details.
+    """
 
     matching: Callable[[ConversationAddress], list[int]]
     row: Callable[[int, bool], Element]
@@ -294,7 +298,7 @@ def _is_client(name: str) -> bool:
 
 
 def _by_numbers(name: str) -> tuple[bool, str]:
-    """Sort nodes before clients, and `broker 2` before `broker 10`."""
+    """Return a sort key that puts cluster nodes before clients, and `broker 2` before `broker 10`."""
     return _is_client(name), re.sub(r"\d+", lambda number: number[0].zfill(10), name)
 
 

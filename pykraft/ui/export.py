@@ -25,11 +25,14 @@ class Exportable(Protocol[AddressT]):
     """A page that can be exported to one HTML file, once its log or journal has been read."""
 
     def addresses(self, steps_max: int) -> Mapping[int, Sequence[AddressT]]:
-        """Return the URL parameters of all views of the latest `steps_max` steps, by timeline position."""
+        """Map each of the last `steps_max` timeline positions to the URL parameters of the views to export for it."""
         ...
 
     def views(self, steps: Mapping[int, Sequence[AddressT]]) -> Iterator[list[View]]:
-        """Yield the views of each step. Views share the elements that they have in common. Raises LogError, OSError."""
+        """Render the page for each set of URL parameters in `steps`, and yield one list of views per timeline step.
+
+        The views reuse the same objects for their common elements. Raises LogError, OSError.
+        """
         ...
 
 
@@ -81,7 +84,7 @@ class _Nodes:
         """The table index of each element by `id()`. The element is kept alive, so that its id is not reused."""
 
     def add(self, node: Node) -> int:
-        """Add a node and its children to the table unless they are present, and return the node's index."""
+        """Return an HTML node's index in the table of distinct nodes, adding it and its children if they are new."""
         if isinstance(node, str):
             return self._number(node, node)
         if seen := self._seen.get(id(node)):

@@ -1,4 +1,4 @@
-"""A request and its response, field by field: name, value and bytes side by side."""
+"""Renders a request and its response as tables that show each field's name, value and raw bytes."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ TOPICS_MAX: Final = 30
 LISTED_MAX: Final = 200
 """The most partitions that are listed in an expanded topic's table."""
 PITCH: Final = 14
-"""Pixels from one square to the next."""
+"""The distance in pixels from the start of one replica's square in the grid to the start of the next."""
 SIDE: Final = 10
 MARK: Final = 3
 """The thickness in pixels of the underline that marks a changed replica."""
@@ -41,14 +41,17 @@ CELL_WIDTH_MIN: Final = 15
 WIDE_BROKERS_MAX: Final = 8
 """With more brokers than this, the columns are narrow and show only the broker id and vertical bars."""
 UPRIGHT_ID_MAX: Final = 99
-"""If a broker id is higher than this, the ids are rotated to fit narrow columns."""
+"""The highest broker id that fits a narrow column's heading. If any id is higher, all headings are rotated."""
 BAR_HEIGHT: Final = 18
 SQUARES_PARTITIONS_MAX: Final = 300
 """If the selected topics have more partitions than this, cells show bars instead of one square per replica."""
 
 
 class Cluster(NamedTuple):
-    """The cluster state for the partition grid. The changes in `delta` are underlined, and `states` is by broker id."""
+    """The cluster state that the partition grid shows.
+
+    The grid underlines the replicas that `delta` changed. `states` maps each broker id to a state such as fenced.
+    """
 
     image: MetadataImage
     delta: MetadataDelta

@@ -16,13 +16,16 @@ NAME_PERCENT_MIN: Final = 9.0
 BAD_PERCENT_MIN: Final = 0.2
 """The minimum width of an error or warning span, in percent, so that a short outage stays visible in a long log."""
 _KEPT: Final = ("bad", "warn")
-"""The styles whose spans are always drawn, however short they are, and in front of their neighbours."""
+"""The CSS classes of error and warning spans. Such spans are drawn even if very short, and on top of others."""
 DAY: Final = len("2024-05-01")
 MINUTE: Final = len("2024-05-01 12:00")
 
 
 class Span(NamedTuple):
-    """A state in a timeline row, from step `start` until the next span. An empty text is not drawn."""
+    """A segment of a timeline row, which shows the state `text` from step `start` until the next segment.
+
+    A segment with an empty text is not drawn.
+    """
 
     start: int
     text: str

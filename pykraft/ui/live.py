@@ -30,10 +30,10 @@ PAGES: Final = MappingProxyType({"Cluster": "?", "Requests": "?page=requests"})
 
 
 class LivePages:
-    """Serves a running controller's cluster, requests and clients pages under one URL.
+    """Serves a running controller's three UI pages (cluster, requests and clients) under one URL.
 
-    `requests` yields the completed requests, None when there are no more for now, and with `has_clients` also the data
-    of the clients page. `ask` queries the controller's live state.
+    `requests` yields the completed requests, and None whenever it has caught up. With `has_clients`, it also yields
+    updates for the clients page. `ask` queries the controller's live state.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class LivePages:
 
     @property
     def reads(self) -> tuple[Read, ...]:
-        """The reader functions that fill the pages. Each runs in its own thread."""
+        """The functions that read the controller's log, requests and live state. Each runs in its own thread."""
         return self.read_log, self.read_requests, self._watch.read
 
 
@@ -137,7 +137,10 @@ async def _serve(requests: Connection, looks: Connection, sockets: tuple[int, ..
 
 
 def _received(pipe: Connection) -> Iterator[Request | ClientsView | None]:
-    """Yield the client data and requests from the controller's pipe until it closes, with None after each message."""
+    """Yield the requests and clients page updates that the controller sends through `pipe`, until it closes.
+
+    None is yielded after each batch of requests and after each update.
+    """
     with suppress(EOFError):
         while True:
             received = pipe.recv()

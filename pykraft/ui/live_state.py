@@ -31,7 +31,10 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 INTERVAL_S: Final = 1.0
 IDLE_S: Final = 5.0
-"""When no page has shown the live state for this long, only ZooKeeper's lag is polled."""
+"""How long after the last page view the controller's full state is still polled.
+
+After that, only ZooKeeper's lag behind the metadata log is polled.
+"""
 ZOOKEEPER_SHARE: Final = 0.1
 """The largest share of time spent on reading ZooKeeper, which takes seconds for a large cluster."""
 ZOOKEEPER_TIMEOUT_S: Final = 10.0
@@ -67,7 +70,7 @@ class ZooKeeperView(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """How many records ZooKeeper was behind the log."""
+    """A sample of the dual-write lag: how many records ZooKeeper was behind the metadata log at `time_ms`."""
 
     time_ms: int
     records: int
@@ -107,9 +110,9 @@ class Watch:
         self._zookeeper_due_s = 0.0
 
     def present(self) -> LiveState | None:
-        """Return the controller's latest live state, or None if it has yet to be polled.
+        """Return the controller's state from the latest poll, or None if the full state is not being polled yet.
 
-        The call also records that a page is showing the state.
+        Each call starts or extends the polling of the full state for IDLE_S.
         """
         self._shown_s = real_time.monotonic()
         return self._present
@@ -142,7 +145,11 @@ class Watch:
 
 
 async def look(node: Node, *, is_shown: bool, reads_zookeeper: bool) -> LiveState:
-    """Return a node's live state. Without `is_shown`, skip the quorum; without `reads_zookeeper`, skip the znodes."""
+    """Query a controller for its live state, such as how far ZooKeeper lags behind during a migration.
+
+    The quorum is described only if `is_shown` is set. The znodes are compared with the log only if `reads_zookeeper` is
+    set.
+    """
     migration = node.migration
     lags = [] if migration is None else [Lag(node.services.now_ms(), migration.metrics.zk_write_behind_lag)]
     quorum = await _quorum(node) if is_shown else None
@@ -190,7 +197,10 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
 
 
 def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:
-    """Return the data that the metadata log expects for the first differing znodes, by path; None for a deletion."""
+    """Map each znode path to the data that `operations` would write there, or to None for a deletion.
+
+    At most COMPARED_MAX znodes are included. Change notification znodes are skipped.
+    """
     found: dict[str, str | None] = {}
     for operation in operations[:COMPARED_MAX]:
         for op in operation.ops:

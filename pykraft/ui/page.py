@@ -62,7 +62,10 @@ class Reading:
     """
 
     def __init__(self, name: str, others: Mapping[str, str] = MappingProxyType({})) -> None:
-        """`name` is the source's display name. `others` maps the titles of the navigation tabs to their URLs."""
+        """Start tracking the progress of reading a log or journal, whose display name is `name`.
+
+        `others` maps the titles of the navigation tabs to their URLs.
+        """
         self.name = name.encode(errors="replace").decode()  # a file name can be any bytes
         self.others = others
         self.version = 0
@@ -172,8 +175,8 @@ def hidden(address: Address, *left_out: str) -> Iterator[Element]:
 def time_line(lanes: Element, address: Address, place: int, size: int, second: int | None = None) -> Element:
     """Render the timeline with its slider at position `place`.
 
-    The slider has one extra position at the end, where the page follows new entries. The range between the slider and
-    `second` is shaded.
+    The slider's last position, `size`, makes the page follow new entries. If a `second` position is given, the range
+    between it and `place` is shaded.
     """
     slider = e(
         "input",

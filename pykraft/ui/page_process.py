@@ -42,7 +42,10 @@ Clients: TypeAlias = Callable[[], ClientsView | None]
 
 
 class Shown(NamedTuple):
-    """The controller that the UI shows. `address` is a test controller's plaintext listener, for resending requests."""
+    """Identifies the controller whose data the UI shows.
+
+    `address` is the plaintext listener to which the UI can resend requests. Only a test controller provides one.
+    """
 
     name: str
     data_directory: Path
@@ -80,7 +83,7 @@ def _send(
 ) -> None:
     """Send completed requests to the UI process until it exits.
 
-    The clients' data goes first, since it has the topic names.
+    Any data for the clients page is sent before each batch, because the UI takes the topic names from it.
     """
     try:
         for requests in completed_requests(journal):

@@ -23,7 +23,7 @@ _LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
 
 
 def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
-    """Return the problems, the worst first, with links to the histories of their partitions and brokers."""
+    """Render a cluster's diagnosed problems, worst first, with links to partition and broker histories."""
     problems = found.of_level(PROBLEM)
     title = found.verdict
     if found.lacks:

@@ -1,4 +1,4 @@
-"""Keys and values of records as text for a page."""
+"""Formats the keys and values of Kafka records for display in the web UI."""
 
 from __future__ import annotations
 

@@ -22,19 +22,22 @@ from pykraft.ui.lanes import percent
 NO_RESPONSE: Final = "no response"
 UNREADABLE: Final = "invalid request"
 FENCED: Final = "fenced"
-"""The outcome of a heartbeat whose broker stays fenced although it did not ask for that.
+"""The outcome shown for a BrokerHeartbeat that leaves the broker fenced although it did not request fencing.
 
-If this outcome repeats, the broker is not catching up.
+If this outcome repeats, the broker is not catching up with the metadata log.
 """
 TEXT_CLASSES: Final = {"error": "bad", NO_RESPONSE: "warn", FENCED: "warn", "ok": "quiet"}
 """The CSS class for each outcome of a request."""
 SUBJECT_LENGTH: Final = 200
 BAR_FROM_S: Final = 0.0001
 BAR_DECADES: Final = 5
-"""The powers of ten that the logarithmic duration bar spans: it is empty at 0.1 ms and full at 10 s."""
+"""The orders of magnitude covered by the logarithmic response time bar: from 0.1 ms (empty) to 10 s (full)."""
 UNPAIRED_KEPT: Final = 1_000
 RENAMED_MAX: Final = 100
-"""The limit on peers whose names are corrected in earlier rows. Each correction costs a pass over all rows."""
+"""Once more than this many senders have been renamed, their names in earlier rows are no longer updated.
+
+Each update costs a pass over all rows.
+"""
 _TERM: Final = re.compile(r"(-?)((?:broker|controller|group|user) \S+|\S+)")
 
 

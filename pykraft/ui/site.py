@@ -21,7 +21,7 @@ from pykraft.ui.elements import Element, e, to_html
 from pykraft.ui.page import Page, View
 
 FIRST_WAIT_S: Final = 0.03
-"""How long the first request waits for the file to be read, before it gets a placeholder."""
+"""How long a page load waits for the log or journal to be read, before a placeholder page is served."""
 MORE_WAIT_S_MAX: Final = 30.0
 """The timeout of the browser's long poll for new content."""
 MORE_PAUSE_S: Final = 0.25

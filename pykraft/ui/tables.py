@@ -37,9 +37,9 @@ class Moment(NamedTuple):
 
 
 class Table(NamedTuple):
-    """The definition of a metadata tab.
+    """The definition of a UI tab that lists one kind of metadata, such as ACLs.
 
-    `count` gives the number in the tab's title and must be fast; `rows` gives all rows.
+    `count` returns the number of entries shown in the tab's title, and must be fast. `rows` returns all rows.
     """
 
     title: str

@@ -20,7 +20,10 @@ SHUT_DOWN: Final = "shut down"
 It is not red, so that rolling restarts do not hide failures.
 """
 STOPPED: Final = "stopped, or lost its session"
-"""The state of a broker fenced while it led no partition, where the log cannot tell a shutdown from a lost session."""
+"""The state shown for a broker that led no partition when it was fenced.
+
+In that case, the metadata log does not reveal whether the broker shut down or its session expired.
+"""
 _LEGEND: Final = {
     "calm": UNFENCED,
     "pale": "starting",
@@ -39,7 +42,7 @@ _TONES: Final = {
 
 
 def timeline(history: History, tracks: Tracks, size: int) -> Element:
-    """Render the cluster's timeline for the first `size` steps, without the slider."""
+    """Render the timeline's rows, chart and time axis for the first `size` steps of the metadata log's history."""
     lanes = [lane("Controller", tracks.leaders, size)]
     if tracks.migration:
         lanes.append(lane("Migration", tracks.migration, size))

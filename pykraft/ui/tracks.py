@@ -47,7 +47,10 @@ class Tracks:
         self.offline = array("l")
 
     def add(self, step: Step, health: HealthTracker) -> None:
-        """Add a step to the timeline's data. `health` must already include the step."""
+        """Record the elections, broker and migration states, and partition counts of one step of the log's history.
+
+        The step must already have been applied to `health`.
+        """
         image, delta, number = step.image, step.delta, step.number
         if step.election is not None:
             leader = step.election.leader_id
