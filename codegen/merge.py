@@ -87,7 +87,11 @@ class _Span:
         self.union = union
 
     def join(self, one: Versions, other: Versions, name: str) -> Versions:
-        """Merge two version ranges, using `one` for the versions of the first schema and `other` for the rest."""
+        """Merge the version ranges that the first schema (`one`) and the second (`other`) give for `name`.
+
+        `one` applies to the versions that the first schema defines, and `other` to the rest. Raises SchemaError if the
+        result has a gap.
+        """
         held = [
             version
             for version in range(self.union.lowest, self.union.highest + 1)

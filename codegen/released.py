@@ -49,7 +49,10 @@ class ReleasedClasses:
         return [*released, *(each for each in attributes if each not in released)]
 
     def former_order(self, name: str) -> list[str] | None:
-        """Return a class's field order in an earlier pykraft release if a later one inserted fields, or else None."""
+        """Return a class's field order from an earlier pykraft release, if its fields have moved since then.
+
+        Return None if later releases at most appended fields.
+        """
         latest = self._latest(name)
         for order in self._orders.get(name, ()):
             if order != latest[: len(order)]:

@@ -129,7 +129,7 @@ class Message:
 
     @property
     def class_name(self) -> str:
-        """The name of Kafka's class: requests, responses and headers end in Data."""
+        """The name of Kafka's Java class: the schema's name, plus `Data` for a request, response or header."""
         return self.name if self.type in ("data", "metadata") else self.name + "Data"
 
     def structs(self) -> Iterator[Struct]:
