@@ -48,7 +48,10 @@ QUICK_SIZES: Final = (1_000, 10_000)
 SIZE_RUNS_MIN: Final = 3
 SIZE_RUNS_MAX: Final = 7
 SIZE_PARTITIONS: Final = 30_000
-"""Divided by a cluster size, this gives the number of runs at that size, from SIZE_RUNS_MIN to SIZE_RUNS_MAX."""
+"""The total number of partitions to aim for across the runs at one cluster size.
+
+The number of runs is this value divided by the size, clamped between SIZE_RUNS_MIN and SIZE_RUNS_MAX.
+"""
 GROWTH_MAX: Final = 1.2
 SETTLE_S: Final = 4.0
 

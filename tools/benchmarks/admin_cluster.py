@@ -92,7 +92,7 @@ class Times:
 
     @property
     def last_ms(self) -> float:
-        """The longest of the measured times."""
+        """The time from the request until its last measured effect: the response, records, broker RPCs or znodes."""
         ends = (self.answer_ms, self.records_ms, self.rpcs_ms, self.znodes_ms)
         return max(end for end in ends if not math.isnan(end))
 

@@ -80,7 +80,7 @@ CLIENT: Final = {"retry.backoff.ms": 5, "reconnect.backoff.ms": 5, "log_level": 
 
 
 class Started(NamedTuple):
-    """A cluster that is ready, and the time.monotonic() at which its first process started."""
+    """A running cluster's addresses and process ids, and the time.monotonic() at which it was launched."""
 
     bootstrap_servers: str
     pids: list[int]
@@ -128,7 +128,7 @@ def start_kafka(version: str, settings: Mapping[str, str] = MappingProxyType({})
 
 
 def build_kfake(folder: Path) -> Path:
-    """Build the program that runs kfake."""
+    """Build kfake, franz-go's fake Kafka cluster, in `folder`, and return the executable's path."""
     if shutil.which("go") is None:
         raise LabError("kfake is built with Go: install it, or give --only pykraft")
     subprocess.run(["go", "build", "-o", folder / "kfake", "."], cwd=Path(__file__).with_name("kfake"), check=True)

@@ -23,7 +23,10 @@ _PRODUCE_VERSION: Final = 9
 
 
 class Costs(NamedTuple):
-    """The CPU time to create topics, bring a broker back in sync and produce, and the count of unwanted fencings."""
+    """The CPU time of three workloads: creating topics, resyncing a restarted broker, and producing.
+
+    `fenced` counts the broker fencings other than the one that the restart causes.
+    """
 
     creation_s: float
     return_s: float

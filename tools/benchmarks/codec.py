@@ -289,7 +289,10 @@ def question(impl: str, case: Case) -> str:
 
 
 def asked(impl: str, every: list[Case]) -> list[Case]:
-    """Return the cases to run with an implementation. Java skips the `bound` cases, since it has no codec lookup."""
+    """Return the benchmark cases that apply to the implementation `impl`.
+
+    Java skips the cases that look up a version's codec in advance (`bound`), since it has no such lookup.
+    """
     return [case for case in every if impl != "java" or not case.bound]
 
 
@@ -327,7 +330,10 @@ def measure(impl: str, every: list[Case], kafka: str) -> None:
 
 
 def turns(impls: list[str], rounds: int) -> list[str]:
-    """Return the order in which the implementations run. Java, with its long warm-up and no goal, runs only once."""
+    """Return the codec implementations in running order, each once per round.
+
+    Java runs only in the first round, because it needs a long warm-up and no speed goal depends on it.
+    """
     return [impl for number in range(rounds) for impl in impls if number == 0 or impl != "java"]
 
 

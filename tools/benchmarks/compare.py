@@ -48,7 +48,7 @@ class Figure:
 
     @property
     def both(self) -> bool:
-        """Whether both implementations were measured."""
+        """Whether there are measurements for both pykraft and the baseline that it is compared with."""
         return bool(self.values["pykraft"] and self.values[self.baseline])
 
     @property

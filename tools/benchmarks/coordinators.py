@@ -1,4 +1,4 @@
-"""The workloads of the part `coordinators` of `tools/bench cluster`: small transactions, and a large group."""
+"""Times small transactions and a large consumer group's rebalance, for `tools/bench cluster`."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ SETTINGS: Final = {
 }
 """The broker settings for both pykraft and Kafka.
 
-With the default heartbeat interval of 5 s, a rebalance takes a multiple of that on any broker. librdkafka gives a
-heartbeat one interval for its response, so a much shorter one can keep the members reconnecting.
+The consumer heartbeat interval is lowered, because a rebalance takes several intervals and the default is 5 s. A much
+lower value can keep consumers reconnecting, since librdkafka also uses it as the heartbeat's timeout.
 """
 TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.01

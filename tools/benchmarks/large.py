@@ -26,9 +26,12 @@ FIRST_COMMIT: Final = "failover until the next commit"
 FIRST_COMMIT_RATIO_MAX: Final = 1.25
 TURN_MS_MAX: Final = 500
 GROWTH_MAX: Final = 12
-"""The highest acceptable ratio of the large cluster's cost to that of a cluster a tenth of its size."""
+"""The factor by which CPU time and peak memory may grow when the cluster is ten times as large."""
 FOR_EACH_BROKER: Final = "all brokers have metadata"
-"""Marks the report rows that send full metadata to every broker. Their growth is computed per broker."""
+"""Text in the names of the measurements that include sending the full metadata to every broker.
+
+These measurements are divided by the broker count before the two cluster sizes are compared.
+"""
 WARM_UP_CHANGES: Final = 5
 
 

@@ -97,9 +97,9 @@ class ReceivedMetadata:
 
 
 class LargeCluster:
-    """A migrating quorum with simulated brokers.
+    """A controller quorum that migrates a cluster of simulated brokers from ZooKeeper.
 
-    Its measuring methods return times by report row, and raise LabError.
+    The methods that time a step return their results keyed by the label in the report. They raise LabError on failure.
     """
 
     def __init__(self, size: Size, quorum: Quorum, zookeeper: str, client: KazooClient) -> None:
@@ -208,7 +208,7 @@ class LargeCluster:
 
     @property
     def terms(self) -> int:
-        """How often a controller has become active."""
+        """The number of times that any controller has become the active one so far."""
         self._watch.poll()
         return sum(state == "WAIT_FOR_CONTROLLER_QUORUM" for state, _ in self._watch.states)
 

@@ -171,4 +171,4 @@ LARGE_REQUESTS: Final[dict[str, tuple[int, Callable[[int], Message]]]] = {
     "AlterUserScramCredentials": (0, _alter_credentials),
     "UpdateFeatures": (1, _update_features),
 }
-"""By name, the API version and a function that builds the request from the epoch of broker 0."""
+"""Maps each request's name to its API version and a builder function, which takes broker 0's epoch."""

@@ -62,7 +62,7 @@ def _assignments(size: Size) -> list[list[list[int]]]:
 
 
 def hosted_topics(size: Size) -> Counter[int]:
-    """By broker id, the number of topics of which the broker has a replica."""
+    """Return how many topics have a replica on each broker, by broker id."""
     return Counter(broker for topic in _assignments(size) for broker in set[int]().union(*topic))
 
 

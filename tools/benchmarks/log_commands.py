@@ -31,16 +31,19 @@ RATIOS_MAX: Final = {
 }
 """The highest acceptable run time of each `log` command, as a fraction of the time of kafka-dump-log."""
 GROWTH_MAX: Final = 11.0
-"""The limit on a command's time for the whole log, divided by its time for a tenth of the log."""
+"""The factor by which a `log` command's run time may grow when the log is ten times as long."""
 MEMORY_GROWTH_MAX: Final = 1.5
 """The highest acceptable ratio of a command's peak memory on the whole log to that on a tenth of the log.
 
 It is above 1 because the shorter log does not fill the bounded caches.
 """
 SNAPSHOT_RATIO_MAX: Final = 2.0
-"""The highest acceptable ratio of `log image`'s time on a log with snapshots to that on the newest snapshot."""
+"""The factor by which `log image` may be slower on a whole log with snapshots than on its newest snapshot."""
 IDLE_REPLAY_RATIO_MAX: Final = 3.0
-"""The highest acceptable ratio of `advance()`'s time to `log verify`'s on a week of NoOpRecords, in one process."""
+"""The factor by which `Replay.advance()` may be slower than `log verify` on a week of NoOpRecords.
+
+Both are timed in the same process.
+"""
 SNAPSHOT_RUNS: Final = 3
 
 

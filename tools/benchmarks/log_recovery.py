@@ -32,9 +32,9 @@ BATCHES: Final = 1000
 SURVEY_SECONDS_MAX: Final = 30.0
 SURVEY_MB_MAX: Final = 200.0
 SURVEY_GROWTH_MAX: Final = 1.5
-"""The most by which the time or memory of `log survey` may multiply when segments are ten times as large."""
+"""The factor by which the time and memory of `log survey` may grow when segments are ten times as large."""
 DECISION_GROWTH_MAX: Final = 12.0
-"""The most by which the time of `log recover` may multiply with ten times as many partitions."""
+"""The factor by which the run time of `log recover` may grow with ten times as many partitions."""
 _BROKERS: Final = [1, 2, 3]
 _TOPIC_ID: Final = b"t" * 16
 _TIME_MS: Final = 1_700_000_000_000
@@ -42,9 +42,9 @@ _BATCHES_PER_INDEX_ENTRY: Final = 4
 
 
 def measure_recovery(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
-    """Measure `log survey` and `log recover`.
+    """Benchmark `log survey` and `log recover`, unless only Kafka is measured.
 
-    Return an empty list of figures, the notes, and whether the goals are met.
+    Return (figures, notes, whether the goals are met). The results are text in `notes`, so `figures` is empty.
     """
     if args.only == "kafka":
         return [], {}, True

@@ -134,7 +134,7 @@ def _migrate(impl: str, directory: Path, version: str, cluster_id: str) -> tuple
 
 
 def _logged_ms(data: Path) -> float:
-    """Milliseconds from the record that begins the copy's transaction to the one that ends it."""
+    """Return how long the metadata copy from ZooKeeper took, from the log timestamps of its transaction."""
     begun = None
     for segment in sorted((data / "__cluster_metadata-0").glob("*.log")):
         for batch in iter_batches(segment.read_bytes()):

@@ -38,7 +38,7 @@ from tools.benchmarks.large_tree import Size
 from tools.release_history.commits import ROOT, unpack
 
 BASELINE: Final = "f14c3a7a"
-"""The commit to which the CPU and memory goals are relative."""
+"""The earlier commit whose CPU time and memory this checkout is compared with by default."""
 PROCESSOR_RATIO_MAX: Final = 0.4
 MEMORY_RATIO_MAX: Final = 1 / 3
 PARTS: Final = ("poll", "rehearsal")

@@ -73,7 +73,7 @@ def nodes(partitions: int, cluster_id: str) -> Nodes:
 
 
 def registration(port: int) -> bytes:
-    """The znode of a broker that listens at this port."""
+    """Return the data of the registration znode for a broker that listens on this port."""
     return compact(
         {
             "version": 5,

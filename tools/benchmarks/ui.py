@@ -40,9 +40,9 @@ PAINT_MS_MAX: Final = 300.0
 STEP_MS_MAX: Final = 200.0
 MEMORY_MB_MAX: Final = 200.0
 OPEN_RATIO_MAX: Final = 1.25
-"""The allowed ratio of p99 heartbeat latency with an open page to that without. Runs differ by about this much."""
+"""The factor by which an open UI page may raise the p99 heartbeat latency. It is about the noise between runs."""
 SIZES: Final = (100_000, 200_000, 2_000_000)
-"""The sizes of the two sample logs: (partitions of the first, records of the first, records of the second)."""
+"""The smaller sample log's partition count and record count, followed by the larger log's record count."""
 STEPS: Final = 50
 HEARTBEATS_S: Final = 10.0
 READ_TIMEOUT_MS: Final = 300_000
