@@ -1,1 +1,4 @@
-"""Generates the files that need no JVM. `__main__` has the table of them, and `tools/generate` runs it."""
+"""Generates the message classes and parts of the manual, without a JVM.
+
+`__main__` lists the generators, and `tools/generate` runs them.
+"""

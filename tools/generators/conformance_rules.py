@@ -1,4 +1,7 @@
-"""Writes docs/conformance/rules/: the rules of all conformance cases, by the topics of conformance_topics.toml."""
+"""Writes the rule that each conformance case tests into docs/conformance/rules/.
+
+conformance_topics.toml defines the pages and their sections.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,10 @@ class Page(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def pages() -> dict[str, str]:
-    """Return the text of each page by its file name. Exits unless every group of cases has exactly one topic."""
+    """Return the Markdown of each page of conformance rules, by file name.
+
+    Exits unless conformance_topics.toml lists every group of cases exactly once, and no unknown group.
+    """
     planned = msgspec.toml.decode(TOPICS.read_bytes(), type=dict[str, list[Page]])["page"]
     cases = {group.id: group.cases for group in all_groups()}
     listed = [topic.id for page in planned for topic in page.group]

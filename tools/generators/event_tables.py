@@ -1,4 +1,4 @@
-"""Writes the events of a controller into docs/reference/events.md."""
+"""Generates the table of the event types that a controller emits, in docs/reference/events.md."""
 
 from __future__ import annotations
 

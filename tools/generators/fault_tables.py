@@ -1,4 +1,4 @@
-"""Writes the options of fault rules, the faults by name, the shipped schedules and the HTTP routes into the manual."""
+"""Generates the manual's tables of fault rule options, named faults, built-in schedules and HTTP routes."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def render_routes(page: str) -> str:
 
 
 def render_more_routes(routes: Iterable[Route], page: str) -> str:
-    """Return `page` with a regenerated table of `routes`, which a command serves in addition to a controller's."""
+    """Return `page` with a regenerated table of the given HTTP routes, except those under /inject/."""
     own = (each for each in routes if not each.path.startswith("/inject/"))  # faults.md has those.
     return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, own)))
 
@@ -62,7 +62,7 @@ def render_chaos(page: str) -> str:
 
 
 def render_faults(page: str) -> str:
-    """Return `page` with regenerated tables of the rules' options, and of the named faults with their own options."""
+    """Return `page` with regenerated tables of the fault rule options and of the injectable faults."""
     return page_parts.put(
         render_options(page), "faults", table("fault | options | effect", map(_fault, faults.FAULTS.values()))
     )

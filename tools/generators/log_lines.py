@@ -1,4 +1,4 @@
-"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/launcher.md."""
+"""Generates two tables in docs/launcher.md: log lines to wait for, and Kafka's names for pykraft's loggers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares generated texts with the files of the checkout, and writes them."""
+"""Compares a generator's output with the files in the checkout, and updates the files that differ."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ REFUSED_FOR_SECURITY: Final[Mapping[str, str]] = {
     **{key: accepted(builtin.values) for key, builtin in support.JAVA_CODE.items()},
     **support.REFUSED,
 }
-"""The condition under which each security setting is refused. tests/docs/test_supported.py checks each one."""
+"""Maps a security setting to text that says when pykraft rejects it. Checked by tests/docs/test_supported.py."""
 
 
 def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
@@ -119,7 +119,10 @@ def topic_and_group_defaults() -> set[str]:
 
 
 def probe(keys: Iterable[str]) -> tuple[set[str], set[str]]:
-    """Set each key to true in a configuration. Return the keys that are refused, and those that get a warning."""
+    """Try each key with the value "true" in an otherwise empty controller config.
+
+    Return the keys that raise ConfigError, and the keys that log a "has no effect" warning.
+    """
     refused, warned = set(), set()
     log, warnings = logging.getLogger("pykraft"), BufferingHandler(sys.maxsize)
     log.addHandler(warnings)
@@ -156,7 +159,10 @@ def broker_settings() -> str:
 
 
 def render(page: str) -> str:
-    """Return `page` with regenerated lists of APIs, features and settings. Each known setting is in exactly one."""
+    """Return `page` with regenerated lists of APIs, features and settings.
+
+    The controller's settings are grouped by how pykraft treats them, such as obeyed, refused or ignored.
+    """
     obeyed = {*SETTINGS, *COMPOSED, *support.OBEYED, *named_in_source()} - REFUSED_FOR_SECURITY.keys()
     always, warned = probe(KNOWN - obeyed)
     refused = {**dict.fromkeys(always, "always"), **REFUSED_FOR_SECURITY}
