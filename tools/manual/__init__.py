@@ -1,1 +1,1 @@
-"""Builds the site of the manual, its screenshots and its conformance results."""
+"""Builds the documentation website, and the screenshots and conformance results that it shows."""

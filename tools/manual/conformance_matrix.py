@@ -85,8 +85,9 @@ class Table(NamedTuple):
     started: Callable[[Column, Path], AbstractContextManager[list[str]]]
 
     def parts_of(self, column: Column) -> list[Sequence[str]]:
-        """Return the case groups of each run for an implementation, without the migration if it lacks ZooKeeper
-        support.
+        """Return the groups of conformance cases for each separate run against an implementation.
+
+        The run with the migration cases is left out for a release without ZooKeeper support.
         """
         return [each for each in self.parts if each != MIGRATION or Release.from_text(column.version).has_zookeeper]
 
@@ -113,7 +114,10 @@ def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
 
 
 def migrating_controller(lab: Lab, column: Column) -> list[str]:
-    """Start an empty ZooKeeper and a controller that migrates from it. Returns the arguments that test them."""
+    """Start an empty ZooKeeper and a controller that migrates from it.
+
+    Return the `pykraft conformance` arguments for testing that controller.
+    """
     cluster_id, zookeeper = new_cluster_id(), lab.zookeeper().address
 
     async def write_cluster_id() -> None:
@@ -214,7 +218,10 @@ pykraft conformance matrix docs/conformance/controllers/*.json.gz --against all 
 
 
 def main() -> int:
-    """Test the targets that have no report yet, and publish the results."""
+    """Run the conformance cases on each implementation that lacks a current report, and publish the results.
+
+    With --repeat, rerun the cases instead, and return 1 if a verdict differs from the published one.
+    """
     names = [f"{directory}/{column.name}" for directory, table in TABLES.items() for column in table.columns]
     parser = argparse.ArgumentParser(
         prog="tools/conformance",
@@ -291,9 +298,9 @@ def _write_report(table: Table, column: Column, groups: Sequence[str], report: P
 def _started(
     table: Table, column: Column, without: Option | None = None
 ) -> Iterator[Callable[[Sequence[str], Path], None]]:
-    """Start a column's implementation, and yield a function that runs groups of cases and writes their report.
+    """Start the Kafka or pykraft version in `column`, and yield a function that runs conformance cases on it.
 
-    That function exits if the cases cannot be run.
+    That function takes the case groups and the report's path. It exits if the cases cannot be run.
     """
     if column.is_kafka:
         prepare(column.version, _print_progress)
@@ -375,9 +382,9 @@ def _run(report: Report) -> str:
 
 
 def _latest(directory: str, table: Table, column: Column) -> Report | None:
-    """Merge an implementation's new partial reports into one.
+    """Return an implementation's latest conformance report, merged from the reports of its separate runs.
 
-    If any is missing, return the published report, or None.
+    If a run has no report, fall back to the published report, or to None if none is published.
     """
     parts = _reports(table, column)
     if not all(each.exists() for each in parts):
@@ -393,9 +400,9 @@ def _latest(directory: str, table: Table, column: Column) -> Report | None:
 
 
 def _reports(table: Table, column: Column) -> list[Path]:
-    """Return each part's report path.
+    """Return the paths of an implementation's cached reports, one for each separate run of the suite.
 
-    The directory name is a hash of pykraft's source, excluding other tables' cases.
+    Their directory is named after a hash of pykraft's source, without the conformance cases that `table` does not use.
     """
     others = {ROOT / "pykraft" / "conformance" / each.cases for each in TABLES.values()}
     if table.cases == "zk_broker":

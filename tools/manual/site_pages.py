@@ -38,7 +38,7 @@ SEARCH_BOOSTS: Final = {
     "CHANGELOG.md": 0.1,
     "conformance": 0.01,
 }
-"""The search weights of the directories and pages outside the user guide."""
+"""The weight in the site's search ranking, by top-level directory or page. Other pages get GUIDE_BOOST."""
 _RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
 """Classes that the lab's methods return. Their members are public, but their names and constructors are not."""
 
@@ -146,7 +146,7 @@ PYTHON_PAGES: Final = {
         [f"{module.__name__}.{name}" for module in (api, message, fields, layout) for name in module.__all__],
     ),
 }
-"""The names that docs/reference/stability.md calls public, by the file name of their page."""
+"""The pages of the Python API reference, by file name. They cover the public API of docs/reference/stability.md."""
 _PYTHON_INTRODUCTION: Final = """# Python API
 
 These pages describe the public functions and classes. Import them from `pykraft.testing`, unless a heading names
@@ -240,9 +240,10 @@ def _python_page(page: PythonPage) -> str:
 
 
 def _entry(path: str) -> str:
-    """Return the instruction for mkdocstrings to describe a name. Only public constructors are shown.
+    """Return the mkdocstrings directive that documents the object with the dotted name `path`.
 
-    A class links to a base class that is described too, instead of repeating its members.
+    Only public constructors are shown. If a class has a public base class in `pykraft.testing`, it links to that class
+    instead of repeating the inherited members.
     """
     module, _, name = path.rpartition(".")
     is_of_testing = module == "pykraft.testing"
