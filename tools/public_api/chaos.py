@@ -30,8 +30,9 @@ while len(producer.list_topics("orders", 60).topics["orders"].partitions) < 2 an
     time.sleep(0.05)
 sys.exit(3)
 """
-"""A sample application that produces until the schedule's last step and then fails, so that the
-report has a finding.
+"""The source of a sample application for `pykraft chaos` to run.
+
+It produces until the fault schedule adds a partition. It then exits with 3, so that the report has a finding.
 """
 
 
@@ -67,7 +68,10 @@ def _chaos() -> Listing:
 
 
 def _input_placeholders() -> Listing:
-    """List the formats of the values that replace `{id}` and `{uuid}` in chaos input, with each digit shown as 9."""
+    """List the formats to which `pykraft chaos` expands the input placeholders `{id}` and `{uuid}`.
+
+    A format is a sample value with each digit replaced by 9.
+    """
     if "pykraft chaos --input-key" not in commands.listing():
         return {}
     tokens = find("pykraft.chaos.tokens:Tokens")(20_000_000)

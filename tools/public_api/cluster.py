@@ -39,7 +39,7 @@ def listing() -> Listing:
 
 
 def _records(control: str) -> Listing:
-    """List the keys of a record that is written and read over HTTP, if the release has these routes."""
+    """List the JSON keys in the responses to POST /records and GET /records, if the release has these routes."""
     record = {"topic": "orders", "key": "7", "value": "tea", "headers": {"trace": "1"}, "wait_s": TIMEOUT_S}
     status, written = send(control, "POST", "/records", record)
     if status == HTTPStatus.NOT_FOUND:
@@ -56,7 +56,10 @@ def _defaults() -> Listing:
 
 
 def routes(document: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield each route with its required arguments, then its parameters, and the fields of its body and response."""
+    """Yield the API listing entries for the routes of an OpenAPI document.
+
+    A route has one entry with its required arguments, and one for each parameter, body field and response field.
+    """
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             route = f"{method.upper()} {path}"

@@ -1,4 +1,4 @@
-"""Commands with their flags and positional arguments, from the parsers that `--help` prints."""
+"""Lists pykraft's commands with their flags and positional arguments, by inspecting their argparse parsers."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from tools.public_api import Listing
 
 
 def breaks(released: Listing, current: Listing) -> dict[str, str]:
-    """Return each name that a program written against `released` cannot use as before, with the reason."""
+    """Return the names in the API listing `released` that `current` removes or restricts, each with the reason."""
     found = {}
     for name, old in released.items():
         if name not in current:

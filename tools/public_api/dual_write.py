@@ -1,4 +1,4 @@
-"""Makes a checkout write compatibility samples of the znodes that only a controller in dual write creates."""
+"""Runs simulated migrations to dual write, and saves their znodes and logs as samples for compatibility tests."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ def store_unusual_configs() -> None:
 
 
 def store_refusals() -> None:
-    """Store compatibility samples of an outdated metadata log that a migration rejects, and of the newest log.
+    """Save compatibility samples from a migration that rejects a metadata log restored from an old backup.
 
-    Also store the migration's znodes after a controller has started on each log.
+    The samples are the rejected log, the newest log, and the migration's znodes after a start on each of them.
     """
     from pykraft.testing import kafka_migration
 
@@ -68,9 +68,9 @@ def store_refusals() -> None:
 
 
 def store_claims() -> None:
-    """Store the metadata log and all znodes in dual write, after a first and a second leader take over ZooKeeper.
+    """Save a dual-write cluster's metadata log and znodes as samples, before and after a controller restart.
 
-    The sample includes a user with two config znodes, whose names are encoded differently.
+    The samples include a user with two config znodes, whose names are encoded differently.
     """
     from pykraft.testing import kafka_migration
 

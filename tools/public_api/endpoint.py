@@ -1,4 +1,7 @@
-"""Lists the public parts of a `pykraft conformance endpoint` report: JSON keys, ability names and failure ids."""
+"""Lists the public parts of a `pykraft conformance endpoint` report.
+
+These are its JSON keys, the names of the tested features ("abilities"), and the ids of the failed cases.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def listing() -> Listing:
 
 
 def names_stopped_clients() -> bool:
-    """Return whether the checkout's reports say which client libraries a failure stops."""
+    """Return whether this checkout's conformance reports list the client libraries that a failure would break."""
     return find("pykraft.conformance.report:CONNECT") is not None
 
 

@@ -1,4 +1,4 @@
-"""The objects that a running controller hands to a test: rules, requests, the journal, the image, the node."""
+"""Lists the public members of the objects that tests get from a controller, such as fault rules and requests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tools.public_api.members import members
 from tools.public_api.samples import RECORDED_LOG
 
 NODE: Final = ("address", "cluster_id", "finalized_features", "leader_id", "log", "migration", "services", "writer")
-"""The public members of the node. Its other members wire internal parts together."""
+"""The public members of the `Node` that `serve_controller()` returns. Its other members are internal."""
 
 
 def listing() -> Listing:

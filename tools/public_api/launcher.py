@@ -80,7 +80,7 @@ def _with_system_property() -> Listing:
 
 
 def _with_kafkas_loggers() -> Listing:
-    """Start the controller with Kafka's logger names enabled, and list the logger of `Kafka Server started`."""
+    """Start the controller with pykraft.kafka.loggers=true, and list which logger writes `Kafka Server started`."""
     passed = "".join(f"pykraft.argument.{index}={word}\n" for index, word in enumerate(ARGUMENTS))
     with _launched(system_properties=f"pykraft.kafka.loggers=true\n{passed}", arguments=()) as (_, _, log):
         line = next(line for line in log if "Kafka Server started" in line)
@@ -94,8 +94,9 @@ def _log_lines() -> Listing:
 
 
 def _defaults() -> Listing:
-    """List the settings' defaults for an empty properties file, without starting a controller on the fixed default
-    port.
+    """List the default settings that the launcher uses for an empty properties file.
+
+    No controller is started, because it would need the fixed default port.
     """
     config, _ = find(f"{MODULE}:_configure")(find("pykraft.cli.main:parse")(["controller", "--data", "data"]), {})
     settings = find("pykraft.controller.configs.controller_config:SETTINGS")

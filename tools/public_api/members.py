@@ -15,7 +15,7 @@ from tools.public_api import Listing
 
 
 class _Computed:
-    """Stands for a default value that is not a literal."""
+    """A placeholder, printed as `...`, for a parameter default that is not a literal."""
 
     def __repr__(self) -> str:
         return "..."

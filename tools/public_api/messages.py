@@ -1,4 +1,4 @@
-"""The generated classes with their fields in positional order."""
+"""Lists the generated message and record classes, with their fields in positional order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Python names with their signatures and members, and the fixtures and marks of the pytest plugin."""
+"""Lists the public Python names with their signatures and members, and the pytest plugin's fixtures and marks."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ RETURNED: Final = {
     "PykraftNode.process": "pykraft.lab.process:EventProcess",
     "Workload.finish()": "pykraft.lab.clients:Accounts",
 }
-"""Maps a call or attribute to the class of its result, where getting an instance would need a real Kafka.
+"""Maps public calls and attributes that need a real Kafka to the classes that they return.
 
-Only the members of these classes are public.
+The API listing inspects these classes instead of instances. Their members are public, but their names are not.
 """
 
 NOT_CONSTRUCTED: Final = frozenset({
@@ -77,7 +77,7 @@ DOCUMENTED: Final = {
 """The public members of partly public classes, as documented in docs/library.md and docs/reference/stability.md."""
 
 FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")
-"""Members without `_` that only pykraft's own commands use."""
+"""Members that are not public despite having no leading underscore. Only pykraft's own commands use them."""
 
 
 def listing() -> Listing:

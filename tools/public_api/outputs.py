@@ -1,4 +1,4 @@
-"""The exit codes and JSON keys of commands, and the ids of conformance cases and scenarios."""
+"""Lists the exit codes and JSON keys of pykraft's commands, and the ids of conformance cases and scenarios."""
 
 from __future__ import annotations
 
@@ -179,7 +179,7 @@ def _seed() -> Listing:
 
 
 def _container() -> Listing:
-    """List the environment variables that the container image names."""
+    """List the environment variables that appear in the source of `pykraft.server.container`."""
     package = find("pykraft.server.container")
     texts = [path.read_text() for path in Path(package.__file__).parent.glob("*.py")] if package else []
     return {f"variable {name}": "" for text in texts for name in re.findall(r'"((?:PYKRAFT|KAFKA|CLUSTER)_\w+)"', text)}

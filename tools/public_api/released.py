@@ -1,4 +1,4 @@
-"""The listings of the releases. Each part is stored as its differences from the same part of the previous release."""
+"""Reads and writes the public API listings of pykraft's releases, stored as differences between releases."""
 
 from __future__ import annotations
 

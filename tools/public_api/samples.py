@@ -165,7 +165,10 @@ def rehearsal_arguments(dump: Path, directory: Path) -> list[object]:
 
 
 def broker_disk(data: Path, disk: Path) -> Path:
-    """Write the directory of broker 7, with the sample log in `data` and one message in each partition of `orders`."""
+    """Create a sample data directory for broker 7 at `disk`, and return its path.
+
+    It has a copy of the metadata log in `data`, and one message each in orders-0 and orders-1.
+    """
     from pykraft import open_log
     from pykraft.log.batch import encode_batch
     from pykraft.protocol.uuids import uuid_to_text

@@ -72,9 +72,9 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         ],
     ),
 }
-"""Maps each kind of fault rule to (base options, the overrides of each sample rule).
+"""Sample fault rules by kind, as (options shared by the samples, a list of each sample's own options).
 
-An override of None removes the option. None of the sample rules ever fires.
+A sample removes a shared option by setting it to None. None of the sample rules ever fires.
 """
 
 LINKS: Final = (
@@ -107,14 +107,17 @@ def listing() -> Listing:
 
 
 def _events() -> Iterator[str]:
-    """Yield the events with their fields. A controller checks each event that it emits against this table."""
+    """Yield an API listing entry for each field of each event type that a controller can emit."""
     table = find("pykraft.server.events:EVENTS")
     pairs = _emitted() if table is None else [(name, event.fields) for name, event in table.items()]
     return (f"event {name} .{field}" for name, fields in pairs for field in fields)
 
 
 def _emitted() -> Iterator[tuple[str, list[str | None]]]:
-    """Yield the events and their fields from the source's `emit` calls, for a checkout without an event table."""
+    """Find event names and fields by scanning the server's source for `emit` calls.
+
+    This is the fallback for releases that lack `pykraft.server.events.EVENTS`.
+    """
     for path in Path(find("pykraft.server").__file__).parent.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             match node:

@@ -208,9 +208,9 @@ def _conformance() -> None:
 
 
 async def _migration(port: Any) -> None:
-    """Store the files and znodes that exist while broker 0 is being restarted in migration mode.
+    """Save samples of the files and znodes that pykraft writes while it restarts a broker in migration mode.
 
-    No command stops at that point, so this calls internal code, whose names differ between releases.
+    No command leaves this intermediate state behind, so this calls internal code, whose names differ between releases.
     """
     files, agents, lock = (
         find(f"pykraft.client.{old}") or _migration_tool(f"orchestrator.{new}")
@@ -251,15 +251,16 @@ def _logs_of_a_quorum() -> None:
 
 
 def _survey_and_pseudonyms() -> None:
-    """Store the files of `log survey` for broker 7, and of `log edit --anonymise` for the directory `data`."""
+    """Save sample output of `log survey` and of `log edit --anonymise`, including the pseudonyms file."""
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         _must("log", "survey", broker_disk(Path("data"), Path(name, "broker")), "--to", "broker.survey")
     _must("log", "edit", "--anonymise", "--pseudonyms", "pseudonyms.jsonl", "data", "anonymous")
 
 
 def _surveys_with_config() -> None:
-    """Store the output of `log survey` with a properties file that matches the broker fully, by id
-    only, or not at all.
+    """Save sample output of `log survey --config` for three properties files.
+
+    The first has the broker's node.id and log.dirs, the second only its node.id, and the third neither.
     """
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         disk, config = broker_disk(Path("data"), Path(name, "broker")), Path(name, "server.properties")
@@ -333,7 +334,7 @@ def _voter_with_two_listeners() -> None:
 
 
 def _schedules_and_text() -> None:
-    """Store three fault schedules (handwritten, seeded, and derived from a log), and the `log dump` of `data`."""
+    """Save sample output of `log dump`, and three fault schedules: handwritten, random, and derived from a log."""
     seeded = find("pykraft.chaos.seeded:seeded_schedule")(
         1, 300, brokers=[1, 2, 3], log_dirs=2, controllers=3, session_timeout_s=3, recreate_topics=True
     )
@@ -351,14 +352,17 @@ def _endpoint_report() -> None:
 
 
 def _saved_schedule(name: str, text: str) -> None:
-    """Load the fault schedule in `text`, and store it as this release serializes it."""
+    """Parse the fault schedule in `text`, and write it to schedule-NAME.toml with this release's serializer."""
     path = Path(f"schedule-{name}.toml")
     path.write_text(text)
     path.write_text(find("pykraft.chaos.schedule:load_schedule")(path).to_toml())
 
 
 def _generated_files(server: Any, zookeeper: str) -> None:
-    """Store the files that `migration plan` generates, and sample znodes of a recorded pre-migration baseline."""
+    """Save samples of the files that `migration plan` generates, and of the znodes that hold a baseline.
+
+    A baseline records the cluster's behaviour before a migration, for later comparison.
+    """
     brokers = [Path(f"broker-{each}.properties") for each in BROKER_IDS]
     for broker_id, path in zip(BROKER_IDS, brokers, strict=True):
         path.write_text(BROKER_PROPERTIES.format(id=broker_id))

@@ -29,7 +29,7 @@ def listing() -> Listing:
 
 
 def _abilities() -> list[str]:
-    """Return the names of the abilities that a conformance report lists when all cases pass."""
+    """Return the names of the features, such as "register a broker", in a conformance report without failures."""
     if (abilities := find("pykraft.conformance.abilities:abilities")) is None:
         return []
     passed = find("pykraft.conformance.report:Verdict").PASS
@@ -39,7 +39,7 @@ def _abilities() -> list[str]:
 
 
 def _avoided_problems() -> list[str]:
-    """Return the names that the event `kafka_problem_avoided` can have."""
+    """Return the labels of the Kafka problems that a `kafka_problem_avoided` event can report."""
     differences = (
         find("pykraft.controller.migration_differences:Difference")
         or find("pykraft.migration.differences:Difference")
