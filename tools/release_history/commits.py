@@ -1,4 +1,4 @@
-"""Takes the files of an earlier commit from git."""
+"""Extracts the files of an earlier git commit into a directory."""
 
 from __future__ import annotations
 
