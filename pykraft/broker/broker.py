@@ -53,9 +53,9 @@ from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
 DESCRIPTORS_PER_CONNECTION: Final = 2
-"""File descriptors per connection: both ends count, since the controller is usually in the same process.
+"""The file descriptors that one connection from a broker to the controller needs.
 
-A broker has a listener and two connections.
+Both ends count, since the controller is usually in the same process.
 """
 RESTART_TIMEOUT_S: Final = 30.0
 """The default timeout of a restart. It is long, since a killed broker registers only after its old session expires."""
@@ -98,7 +98,7 @@ class SimulatedBroker(Explained):
     """
 
     _state: BrokerState = field(init=False, default_factory=lambda: BrokerState(-1, "", (HOST, 0)), repr=False)
-    """The state behind the public fields. It is declared first, because the constructor stores them in it."""
+    """Stores the values of the public fields. It is declared first, so that it exists when `__init__` sets them."""
     broker_id: int
     cluster_id: str
     controller: tuple[str, int]
@@ -252,9 +252,9 @@ class SimulatedBroker(Explained):
         self._server.in_thread().call(self._server.channel.reconnect)
 
     def pause_replication(self) -> None:
-        """Stop fetching from leaders until `resume_replication`, as a follower that lags.
+        """Simulate a lagging follower: stop fetching from partition leaders until `resume_replication`.
 
-        The broker leaves an ISR once it has lacked a record for replica.lag.time.max.ms.
+        The broker leaves a partition's ISR once it has been behind the leader for replica.lag.time.max.ms.
         """
         self._set_replication(is_enabled=False)
 
@@ -420,7 +420,7 @@ class SimulatedBroker(Explained):
 
 
 def server_of(broker: SimulatedBroker) -> BrokerServer:
-    """Return the components behind a broker's handle, for pykraft's own code."""
+    """Return the `BrokerServer` that implements a `SimulatedBroker`. For use inside pykraft only."""
     return broker._server  # noqa: SLF001 - hidden from users, not from this module
 
 
@@ -458,7 +458,10 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
 
 
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
-    """Start a broker in the thread of `peer`. It stops with the peer's `running` block. Raises SimulatedBrokerError."""
+    """Start `broker` in the thread of the broker `peer`. Raises SimulatedBrokerError.
+
+    The new broker stops at the end of the `with running(...)` block that started that thread.
+    """
     server, other = server_of(broker), server_of(peer)
     server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001 - hidden from users, not from this module
     broker._peers.append(broker)  # noqa: SLF001 - hidden from users, not from this module

@@ -29,7 +29,7 @@ PRODUCED: Final = "producer_byte_rate"
 FETCHED: Final = "consumer_byte_rate"
 REQUEST_TIME: Final = "request_percentage"
 SWEEP_FROM_ENTRIES: Final = 1_000
-"""The number of tracked rates and throttled connections at which the expired ones are first removed."""
+"""The minimum total of tracked client rates and throttled connections that triggers a cleanup of expired entries."""
 _THROTTLE_MS_MAX: Final = 2**31 - 1
 _LENGTH_BYTES: Final = 4
 

@@ -38,7 +38,7 @@ from pykraft.protocol.messages.api_versions_response import (
 from pykraft.server.handlers.api_versions import is_valid
 
 IDLE_METADATA_WAIT_MS: Final = 5_000
-"""Extra wait time for metadata Fetch requests in a cluster without NoOp records, so that it can become idle."""
+"""Added to the MaxWaitMs of metadata Fetch requests if metadata.max.idle.interval.ms is 0, to reduce idle traffic."""
 _FEATURES_FROM_LEVEL_0_SINCE: Final = 4
 """The first ApiVersions version that lists features with minimum level 0, which older clients reject.
 
@@ -138,9 +138,9 @@ class ClientService:
     def lose_unflushed(self, records_max: int | None) -> None:
         """Simulate data loss in a killed broker by truncating the records that it has appended since its start.
 
-        With `records_max`, each log loses only the batches that hold that many of its last records. With its default
-        settings, Kafka flushes a log only when it rolls a segment, shuts down, or has recovered it. Compacted records
-        stay, since the records that they replaced are gone.
+        Those records count as unflushed, because by default Kafka flushes a log only on a segment roll, shutdown or
+        recovery. `records_max` limits the loss per log, rounded up to whole batches. The compacted part of a log is
+        kept, since the older values of its keys are gone.
         """
         for key, replica in self.replicas.partitions.items():
             log = replica.log
@@ -150,7 +150,7 @@ class ClientService:
                 log.truncate(offset)
 
     async def _api_versions(self, request: ApiVersionsRequestData, version: int) -> Message:
-        """Handle ApiVersions, with the features that admin clients describe."""
+        """Handle ApiVersions, adding the supported and finalized features to the response."""
         if not is_valid(request, version):
             return ApiVersionsResponseData(ErrorCode.INVALID_REQUEST)
         response, log = await self.listener.api_versions(request, version), self._broker.metadata_log

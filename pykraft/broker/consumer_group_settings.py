@@ -16,7 +16,7 @@ from pykraft.controller.releases import Release
 PROTOCOLS: Final = "group.coordinator.rebalance.protocols"
 _PREFIX: Final = "group.consumer."
 _TIMES: Final = ("session.timeout.ms", "heartbeat.interval.ms", "assignment.interval.ms")
-"""The names of the time settings, without their prefix. Each also has a `min.` and a `max.` variant."""
+"""The unprefixed names of the timeout and interval settings. Each also has a `min.` and a `max.` variant."""
 _NUMBERS: Final = (
     *(f"{_PREFIX}{bound}{name}" for name in _TIMES for bound in ("", "min.", "max.")),
     f"{_PREFIX}max.size",

@@ -1,6 +1,8 @@
 """Validates a change of dynamic broker configs before the broker forwards it; no IO.
 
-It loads no Java class, and compares neither listeners nor the retention of tiered storage with other settings.
+Unlike Kafka, it does not load configured Java classes, or check that listeners and tiered storage retention are
+consistent with other settings.
+
 Sources: DynamicBrokerConfig.scala, and the validators of KafkaConfig's definitions.
 """
 

@@ -12,11 +12,12 @@ if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
 
 NODE_LISTENER: Final = "PYKRAFT_BROKERS"
-"""The inter-broker listener that a cluster adds on the loopback address, if its settings name none."""
+"""The name of the loopback listener that a test cluster adds if its settings specify no inter-broker listener."""
 NODE_PRINCIPAL: Final = "Node:pykraft"
-"""The principal of peers on NODE_LISTENER, and on the controllers of a cluster with TLS or SASL.
+"""The principal given to a test cluster's internal plaintext connections.
 
-No client can authenticate as it, because logins only yield `User:` principals.
+These are the connections to NODE_LISTENER and, if the brokers use TLS or SASL, to the controllers. No client can
+authenticate as this principal, because authentication only yields `User:` principals.
 """
 
 

@@ -11,7 +11,10 @@ _LEADER_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEAD
 
 
 class LeaderHints:
-    """Collects the leaders for one response. `endpoints` has the id, host, port and rack of each."""
+    """Looks up the current partition leaders to report in one Produce or Fetch response (KIP-951).
+
+    `endpoints` collects (id, host, port, rack) of those leaders that are unfenced and have the client's listener.
+    """
 
     def __init__(self, context: ClientContext) -> None:
         self.endpoints: set[tuple[int, str, int, str | None]] = set()

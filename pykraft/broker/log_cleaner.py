@@ -36,9 +36,9 @@ _OTHER_SETTINGS: Final = ("log.cleaner.enable", "log.segment.bytes", "offsets.to
 def may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
     """Return whether `other` has, or may yet append, batches of an earlier leader epoch that `replica` lacks.
 
-    While this is true, an internal topic is not compacted earlier than Kafka would compact it. As in Kafka, a new
-    replica learns the leader epochs from the batches that it copies. After compaction it would not know where an epoch
-    began, so as leader it would fail to make `other` truncate the diverging batches.
+    If so, the cleaner does not compact an internal topic sooner than Kafka would. Compaction can remove the first
+    batches of an epoch, from which a new replica learns the epoch's start offset. If that new replica became leader, it
+    would fail to make `other` truncate the diverging batches.
     """
     epoch, end_offset = replica.log.end_of_epoch(own_epoch := other.log.last_epoch)
     is_behind = 0 <= own_epoch < replica.log.last_epoch

@@ -27,7 +27,10 @@ def _follows(peer: BrokerServices) -> bool:
 
 @part()
 class MetadataBarrier:
-    """Waits for metadata to reach the running brokers of this event loop, except those that are cut off or paused."""
+    """Waits until a cluster's running brokers in this event loop have replayed the committed metadata.
+
+    It skips brokers that are cut off from the controller or whose metadata fetching is paused.
+    """
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services
@@ -55,7 +58,10 @@ class MetadataBarrier:
                     await peer.metadata_changed.wait()
 
     async def _high_watermark(self) -> int:
-        """Get the controller's high watermark with a Fetch without a replica id; retry if it has a newer epoch."""
+        """Return the high watermark of the controller's metadata log, by sending a Fetch without a replica id.
+
+        The Fetch is repeated if the response reports a newer leader epoch.
+        """
         log = self._services.broker.metadata_log
         leader_epoch = log.last_epoch
         while True:

@@ -1,4 +1,4 @@
-"""The spellings of a broker's mode, for every argument, mark and flag that takes one."""
+"""The names by which users select a broker's mode: `kraft`, or `zk` or `zookeeper` for ZooKeeper mode."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ import trio
 from trio.lowlevel import Abort, Task
 
 TICK_S: Final = 0.02
-"""How long a wait uses the shared timer. After that it gets its own timer and can be interrupted."""
+"""How long a delayed operation waits on the shared timer before it gets its own timer and becomes interruptible."""
 
 _PARKED: Final = trio.lowlevel.RunVar[dict["Delayed", Task] | None]("purgatory", None)
 """The delayed operations that share one timer, oldest first; None while that timer is not running."""

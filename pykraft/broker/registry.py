@@ -54,7 +54,10 @@ _PART_MODULES: Final = (
     "metadata_barrier",
     "topic_creation",
 )
-"""The modules whose components start with the broker, since they do background work or obey common settings."""
+"""The modules whose components are created at broker startup instead of on first use.
+
+These components run background tasks or implement commonly used settings.
+"""
 
 
 class ClientHandler(NamedTuple):

@@ -1,7 +1,7 @@
-"""One listener that poses as all brokers of a replayed log, so that admin clients can describe its metadata.
+"""Lets admin clients inspect a replayed metadata log, through one listener that poses as all its brokers.
 
-It uses the handlers of pykraft's brokers. They read the replay's own image, so responses always reflect the replay's
-current position.
+It runs the in-memory broker's request handlers on the replayed metadata image, so responses reflect the offset that the
+replay has reached.
 """
 
 from __future__ import annotations
@@ -60,7 +60,11 @@ class _ReadOnlyServices(NamedTuple):
 
 
 def services_for_clients(controller: Services, endpoint: Endpoint) -> Services:
-    """Derive the services for the admin clients' listener at `endpoint` from the replay's `controller` services."""
+    """Build the `Services` for a listener at `endpoint` that serves a replayed metadata log to admin clients.
+
+    The result is a copy of the `controller` services that uses the brokers' handlers for Metadata and the describe
+    APIs.
+    """
     specs = release_apis(known_release(str(controller.config.release)))
     apis = {key: (specs[key].min_version, specs[key].max_version) for key in _BY_BROKERS}
     apis |= {key: controller.apis[key] for key in _BY_THE_CONTROLLER}

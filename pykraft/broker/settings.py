@@ -204,7 +204,10 @@ def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> Control
 
 
 def with_layout(config: ControllerConfig, broker: BrokerState, log_dirs: int, voters: str) -> ControllerConfig:
-    """Return the configuration of a broker that has bound its ports, with its addresses, directories and quorum."""
+    """Return `config` with the broker's listener addresses, log.dirs and controller quorum settings filled in.
+
+    The broker must have bound its ports already.
+    """
     bound = (f"{own.listener_name}://{HostPort(own.host, own.port)}" for own in broker.listener_addresses())
     advertised = (f"{own.name}://{HostPort(own.host, own.port)}" for own in broker.endpoints())
     layout = {

@@ -17,8 +17,8 @@ _read, _write = partial(os.read), partial(os.write)  # pyfakefs would replace th
 class LeanSocketStream(trio.abc.Stream):
     """A socket stream that yields to the event loop only once for a read and the send that follows it.
 
-    It waits for readability before it reads, since most frames have not arrived yet. One write with acks=all is five
-    frames on three connections, and trio's stream takes an extra turn of the loop for each.
+    It waits for readability before it reads, since the data has usually not arrived yet. trio's own stream needs an
+    extra event loop iteration per frame, and one Produce with acks=all involves five frames on three connections.
     """
 
     def __init__(self, stream: trio.SocketStream) -> None:

@@ -93,20 +93,24 @@ class BrokerState:
     has_missed_metadata: bool = field(init=False, default=False)
     """Whether the broker was cut off, and has not fetched up to the controller's high watermark since."""
     has_been_away: bool = field(init=False, default=False)
-    """Whether the broker was cut off or silent, and has had no response to a heartbeat since."""
+    """Whether the broker was cut off from the controller or skipped heartbeats since it last had a successful one."""
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
     before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
     """Hooks that are awaited with the transactional id after PrepareCommit, before the markers are sent."""
     draw_controller: Callable[[Collection[int]], int | None] | None = field(init=False, default=None, repr=False)
-    """Picks the unfenced broker to report as the controller. The cluster sets this, as it knows which brokers run."""
+    """Picks which unfenced broker is reported to clients as the controller.
+
+    The test cluster supplies this function, because it knows which brokers are running.
+    """
     read_controller: Callable[[Callable[[MetadataImage], Any]], Any] | None = field(
         init=False, default=None, repr=False
     )
-    """A function that reads the controller's image directly, because a request could trigger a test's fault rules.
+    """Runs a function on the controller's metadata image and returns its result, or None while no controller serves.
 
-    It returns None while no controller serves. A broker that was constructed with an address has no such function.
+    This avoids sending a request, which could trigger a test's fault rules. The field itself is None if the broker was
+    given only the controller's address.
     """
 
     @property

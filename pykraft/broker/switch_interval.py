@@ -17,7 +17,7 @@ would take tens of milliseconds while the test or the controller is busy.
 
 
 class _SwitchInterval:
-    """Counts the users of the short interval, which may end in any order and in any thread."""
+    """Shortens Python's thread switch interval while any `shortened` block is active, in any thread."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -26,7 +26,10 @@ class _SwitchInterval:
 
     @contextmanager
     def shortened(self) -> Iterator[None]:
-        """Keep the interval short during the block. An interval that someone else sets meanwhile stays."""
+        """Shorten Python's thread switch interval during the block.
+
+        The last block to exit restores the original interval, unless other code has changed the interval meanwhile.
+        """
         with self._lock:
             if not self._users:
                 self._original_s = sys.getswitchinterval()

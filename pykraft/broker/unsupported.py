@@ -30,14 +30,14 @@ REJECTED_APIS: Final = {
 
 NEW_HEARTBEATS: Final = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT)
 HEARTBEAT_VERSIONS: Final = range(2)
-"""The versions of the NEW_HEARTBEATS APIs to advertise to librdkafka in releases that lack version 1.
+"""The ConsumerGroupHeartbeat and ShareGroupHeartbeat versions advertised to librdkafka if the release lacks v1.
 
-This makes librdkafka fail when its request is rejected, instead of retrying silently.
+librdkafka then sends the request and fails when it is rejected, instead of retrying silently.
 """
 
 
 def missing_feature(key: ApiKey, version: int) -> str | None:
-    """Return the feature that a request needs and the brokers lack, if any."""
+    """Return the name of the unimplemented Kafka feature that this API version needs, or None if there is none."""
     first_served, feature = _SERVED_SINCE.get(key, (0, None))
     return feature if version < first_served else REJECTED_APIS.get(key)
 

@@ -91,7 +91,11 @@ async def handle_describe(context: ClientContext, request: Any) -> Message:
 
 
 def _is_described(context: ClientContext, token: DelegationToken, owners: set[str] | None) -> bool:
-    """Return whether a token concerns one of the requested owners, and the client may see it."""
+    """Return whether a DescribeDelegationToken response should include a token.
+
+    The client must be allowed to see the token. Unless `owners` is None, it must contain the token's owner, its
+    requester or one of its renewers.
+    """
     parties = {token.owner, token.requester, *token.renewers}
     if owners is not None and owners.isdisjoint(parties):
         return False

@@ -1,6 +1,7 @@
-"""DescribeConfigs (32): the configs of topics and of this broker, with the controller's rules and limits.
+"""DescribeConfigs (32): describes the configs of topics and of this broker, reusing the controller's handler code.
 
-The documentation texts are pykraft's own: each links to Kafka's, and says whether the config has an effect here.
+pykraft generates its own documentation texts, which refer to Kafka's documentation and say, where known, whether the
+config affects pykraft's brokers.
 """
 
 from __future__ import annotations

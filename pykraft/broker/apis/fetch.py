@@ -2,7 +2,7 @@
 
 - Waits up to MaxWaitMs for MinBytes. The first batch is whole, however large it is; the last one may be cut off.
 - v4 adds the isolation level, v5 the log start offset, v9 the leader epoch, v10 zstd, and v13 topic ids.
-- v7 adds fetch sessions. A request that a fault rule applies to concerns all partitions of its session.
+- v7 adds fetch sessions. If a fault rule fires on a request, the response covers all partitions of its session.
 - v11 lets a consumer read from a follower, which the leader suggests if replica.selector.class is set.
 - v12 adds the diverging epoch, v15 a follower's broker epoch, and v16 the address of a new leader.
 - The fields of v17 and v18 concern the metadata log, and are ignored.
@@ -73,7 +73,10 @@ class Fetches:
             self.acl_changes += 1
 
     def completion(self, frame: bytes, head: RequestHead) -> Callable[[FetchRequestData], None] | None:
-        """Return a function that adds the session's partitions to an incremental Fetch; None for any other frame."""
+        """Return a function that expands the decoded Fetch request to list all partitions of its fetch session.
+
+        Returns None unless `frame` is an incremental Fetch with the expected epoch of a cached session.
+        """
         if not self.cache.sessions or not frame.startswith(_API_KEY):
             return None
         try:

@@ -22,9 +22,9 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.server.services import RequestError
 
 _MOVED_NAME_CHARACTERS_MAX: Final = 215
-"""The longest `topic-partition` name of a replica that can be moved to another log directory.
+"""The maximum length of the `topic-partition` name of a replica that is moved to another log directory.
 
-Kafka needs the other 40 of a directory name's 255 characters.
+During the move, Kafka adds a 40-character suffix to the directory name, which is limited to 255 characters.
 """
 
 

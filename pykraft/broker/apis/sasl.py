@@ -1,4 +1,4 @@
-"""SaslHandshake (17) and SaslAuthenticate (36): authenticates clients with the controller's code."""
+"""SaslHandshake (17) and SaslAuthenticate (36): authenticates clients, reusing the controller's SASL handlers."""
 
 from __future__ import annotations
 

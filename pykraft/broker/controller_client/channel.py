@@ -22,7 +22,7 @@ from pykraft.transport import Connection, FrameError, connect
 REQUEST_TIMEOUT_S: Final = 30.0
 BACKOFF_S_MIN: Final = 0.01
 BACKOFF_S_MAX: Final = 0.2
-"""The backoff doubles with each error in a row, from the minimum to the maximum."""
+"""The maximum delay before reconnecting to the controller. The delay doubles with each consecutive error."""
 
 
 class NoCommonVersionError(SimulatedBrokerError):
@@ -68,7 +68,7 @@ class ControllerChannel:
             connection.cancel()
 
     def reconnect(self) -> None:
-        """Undo `cut_off`."""
+        """Allow connections to the controller again after `cut_off`."""
         self._broker.is_cut_off = False
         self._reconnected.notify()
 

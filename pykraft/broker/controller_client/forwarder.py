@@ -35,7 +35,7 @@ FORWARDABLE: Final = frozenset({
     ApiKey.ALTER_USER_SCRAM_CREDENTIALS, ApiKey.DESCRIBE_QUORUM, ApiKey.UPDATE_FEATURES, ApiKey.UNREGISTER_BROKER,
     ApiKey.ALLOCATE_PRODUCER_IDS, ApiKey.ADD_RAFT_VOTER, ApiKey.REMOVE_RAFT_VOTER, ApiKey.UNREGISTER_CONTROLLER,
 })  # fmt: skip
-"""The APIs that brokers forward. Deriving them from the controller's handlers would import all of those at startup."""
+"""The APIs that brokers forward to the controller. They are listed here to avoid importing its handlers at startup."""
 
 
 class Forwarder:

@@ -19,15 +19,15 @@ from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 from pykraft.transport import Connection
 
 WAITS_IN_TIMEOUT: Final = 4
-"""The ratio of Kafka's request timeout to its fetch wait."""
+"""The request timeout is divided by this number to cap a metadata Fetch's normal wait. Kafka has the same ratio."""
 
 
 class MetadataFetcher:
     """Keeps a broker's copy of the metadata log up to date.
 
-    `voters` maps controller ids to addresses. Unless it is None, the broker switches to the leader given in a Fetch
-    response. It may be empty if the responses include the endpoints. `extra_wait_ms` extends the wait and the timeout
-    of each Fetch.
+    The broker switches to the leader reported in a Fetch response, unless `voters` is None. `voters` maps controller
+    ids to addresses, and may be empty if the responses include the leader's endpoint. `extra_wait_ms` is added to the
+    MaxWaitMs and the timeout of each Fetch.
     """
 
     def __init__(self, broker: BrokerState, channel: ControllerChannel, lifecycle: BrokerLifecycle) -> None:
@@ -36,7 +36,7 @@ class MetadataFetcher:
         self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
         self._followed_epoch = -1
         self._elected_epoch = -1
-        """The highest epoch for which a response has named a leader. The log can still lack that epoch."""
+        """The highest epoch in which a Fetch response has reported a leader. It can be ahead of the local log."""
         self._resumed = Wakeup()
 
     def pause(self, *, is_paused: bool) -> None:

@@ -13,7 +13,7 @@ from pykraft.protocol.errors import ErrorCode
 
 
 class Unloadable(Protocol):
-    """A shard: the state in one partition of a coordinator's topic."""
+    """The interface of a coordinator shard, which holds the state of one partition of the coordinator's topic."""
 
     def unload(self) -> None:
         """Fail the pending requests, so that their clients look for the new coordinator."""

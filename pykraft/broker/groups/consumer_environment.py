@@ -58,7 +58,10 @@ class BrokerEnvironment:
 
 
 def enabled_environment(context: ClientContext) -> BrokerEnvironment:
-    """Return the broker's environment. Raises ApiError UNSUPPORTED_VERSION if the cluster has only classic groups."""
+    """Return the broker's `BrokerEnvironment`, which supplies KIP-848 consumer groups with settings and metadata.
+
+    Raises ApiError UNSUPPORTED_VERSION if the cluster supports only classic groups.
+    """
     if not (release := context.services.config.release).has_new_group_coordinator:
         reason = f"it behaves like Kafka {release}; start it with release 4.0 or later"
     elif not context.part(BrokerEnvironment).settings(None).is_enabled:

@@ -21,7 +21,7 @@ from pykraft.protocol.errors import ErrorCode
 
 @part(settings=(*SETTINGS, "offsets.retention.minutes", "offsets.retention.check.interval.ms"))
 class GroupCoordinator:
-    """The groups of the partitions that this broker leads."""
+    """Coordinates the groups stored in the `__consumer_offsets` partitions that this broker leads."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._services = services

@@ -14,10 +14,10 @@ from pykraft.controller.errors import ApiError
 
 
 def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:
-    """Delete the offsets of deleted topics. As in Kafka, they are dropped even if the tombstones cannot be written.
+    """Delete the committed offsets of the topics whose names satisfy `is_deleted`.
 
-    `is_certain` means that a topic is known to have been deleted. Kafka 3 then also deletes all empty groups without
-    offsets.
+    As in Kafka, the offsets are dropped even if their tombstones cannot be written. Set `is_certain` if the metadata
+    change is known to include a topic deletion: Kafka 3's coordinator then also deletes empty groups without offsets.
     """
     for group in shard.groups():
         names = {name for name in shard.offsets.current.names(group.id) if is_deleted(name[0])}

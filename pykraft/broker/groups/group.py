@@ -111,14 +111,17 @@ class Join(NamedTuple):
 
 
 class Respond(NamedTuple):
-    """Send the response to a JoinGroup or SyncGroup request."""
+    """An instruction from the group state machine to its caller: respond to a JoinGroup or SyncGroup request."""
 
     waiter: object
     response: Message
 
 
 class Store(NamedTuple):
-    """Write the group to `__consumer_offsets`, and then call `on_stored` with the result and the time."""
+    """An instruction from the group state machine to its caller: write `value` to `__consumer_offsets`.
+
+    The caller then calls `on_stored`, if it is set, with the write's error code and the current time.
+    """
 
     value: GroupMetadataValue
     on_stored: Callable[[ErrorCode, float], None] | None
@@ -132,7 +135,7 @@ def join_error(error: ErrorCode, member_id: str = "") -> JoinGroupResponseData:
 
 
 class Group:
-    """The members of a group, and its rebalances."""
+    """The state machine of a classic group: tracks its members and runs its rebalances."""
 
     type = "classic"
 
@@ -288,7 +291,11 @@ class Group:
         return ErrorCode.NONE
 
     def check_transactional_commit(self, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
-        """Return the error of a TxnOffsetCommit, in any state. A producer need not name a member (before KIP-447)."""
+        """Validate the member and generation of a TxnOffsetCommit, and return the error code.
+
+        Commits are allowed during a rebalance. Producers that predate KIP-447 send no member or generation, and are
+        accepted.
+        """
         if generation < 0 and (self.state is EMPTY or (not member_id and instance_id is None)):
             return ErrorCode.NONE
         return self._generation_error(member_id, instance_id, generation)

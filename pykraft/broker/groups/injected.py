@@ -1,4 +1,4 @@
-"""Raises injected errors for group requests, and changes the group to match the error, as it would be in Kafka."""
+"""Raises the errors that fault rules inject into group requests, and makes the group's state consistent with them."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from pykraft.protocol.errors import ErrorCode
 
 
 def raise_injected(context: ClientContext, request: Any) -> None:
-    """Raise the injected ApiError of a member's whole request, if there is one.
+    """Raise the ApiError that a fault rule has injected into a group request, unless it targets a single topic.
 
-    Before that, UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH remove the member, so that it can join again, and
-    REBALANCE_IN_PROGRESS begins a rebalance.
+    The group is first changed to match the error. For UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH the member is removed,
+    so that it can join again. For REBALANCE_IN_PROGRESS a rebalance begins.
     """
     injected = context.injected
     if injected is None or injected.topic is not None:

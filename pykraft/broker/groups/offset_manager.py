@@ -31,7 +31,7 @@ class OffsetManager:
 
     @property
     def current(self) -> Offsets:
-        """The offsets as of the high watermark, without the deleted ones."""
+        """The groups' committed offsets as of the high watermark. Deletions apply even before they are replicated."""
         self._advance(self._writer.partition.log.high_watermark)
         return self._offsets
 
@@ -85,10 +85,11 @@ class OffsetManager:
     async def commit(
         self, group_id: str, offsets: Mapping[PartitionName, OffsetCommitValue], producer: tuple[int, int] | None
     ) -> None:
-        """Write offsets, and wait until the ISR has them. Raises ApiError.
+        """Write a group's offset commits, and wait until the ISR has them. Raises ApiError.
 
-        With a producer's id and epoch, they count only once that producer's transaction commits. Kafka 3 ignores a
-        commit that has failed, although the next coordinator may load it.
+        If `producer` (id, epoch) is given, the offsets take effect only when its transaction commits. If replication
+        fails, Kafka 3's coordinator discards the commit from memory, although the next coordinator may load it from the
+        log.
         """
         if not offsets:
             await self._writer.wait_stored()

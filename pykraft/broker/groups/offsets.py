@@ -82,7 +82,7 @@ class Offsets:
             offsets[commit.name] = commit
 
     def withdraw(self, positions: range) -> None:
-        """Discard the entries at these log offsets, unless they have been applied already."""
+        """Discard the queued offset commits and other entries at these log offsets. Entries already applied stay."""
         self._unreplicated = deque(each for each in self._unreplicated if each.position not in positions)
 
     def forget(self, group_id: str, names: Collection[PartitionName]) -> None:
@@ -135,9 +135,10 @@ class Offsets:
     def expired(
         self, group_id: str, now_ms: int, retention_ms: int, empty_since_ms: int | None, subscribed: Collection[str]
     ) -> set[PartitionName]:
-        """Return the partitions whose offsets are past their retention (KIP-211), unless `subscribed` has their topic.
+        """Return the partitions for which a group's committed offset has expired (KIP-211).
 
-        The retention begins at `empty_since_ms`, or without that at each offset's commit.
+        Retention starts at `empty_since_ms`, or at the commit time if that is None. An offset's own expire timestamp
+        takes precedence. Topics in `subscribed` and partitions with a pending commit are skipped.
         """
 
         def end_ms(value: OffsetCommitValue) -> int:

@@ -20,9 +20,9 @@ _VERSIONS: Final[Mapping[type[Message], int]] = {
     OffsetCommitValue: 3,
     GroupMetadataValue: 3,
 }
-"""The versions that Kafka 3.9 writes. The version of a key also tells its type."""
+"""The schema version in which Kafka 3.9 writes each key and value. A key's version identifies the record type."""
 _WITH_EXPIRE_TIMESTAMP: Final = 1
-"""The only version of OffsetCommitValue with an expire timestamp, which a client's own retention time needs."""
+"""The only version of OffsetCommitValue with an expire timestamp. It is used if a commit specifies a retention time."""
 
 
 class OffsetRecord(NamedTuple):

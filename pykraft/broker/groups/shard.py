@@ -1,4 +1,4 @@
-"""The groups of one partition of `__consumer_offsets`: their timers, their records, and the members that wait."""
+"""Runs the groups of one `__consumer_offsets` partition: stores their changes, sets timers and sends responses."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Shard:
         self.writer = Writer(partition, number(config, "offsets.commit.timeout.ms") / 1000, self.is_new_coordinator)
         self.offsets = OffsetManager(self.writer)
         self._groups: dict[str, AnyGroup] = {}
-        """The groups, except those that were loaded with only offsets."""
+        """The groups by id. A group that had committed offsets but no group record is not added when loading."""
         self.stored_ms: dict[str, int] = {}
         """The time at which each group's record was last written; for an empty group, the time it became empty."""
         self._history: History[AnyGroup] = History()
@@ -140,9 +140,10 @@ class Shard:
         return [each for each in groups.values() if each is not None]
 
     def _note_change(self, group_id: str, *, is_written: bool = True) -> None:
-        """Keep showing readers a group's previous state until the latest write is replicated (Kafka 4 only).
+        """Save a group's state before a change, so that read requests see that state until the change is replicated.
 
-        If the change was not written, it becomes visible with the next write.
+        This applies only to Kafka 4's coordinator. Pass `is_written=False` for a change without a log record, which
+        becomes visible once the next write is replicated.
         """
         if self.is_new_coordinator:
             group, log = self.group(group_id), self.partition.log
@@ -158,14 +159,15 @@ class Shard:
         self._set_timer(group, math.inf)
 
     def group(self, group_id: str) -> AnyGroup:
-        """Return a group for reading; an unknown one is empty."""
+        """Return the group with this id. For an unknown id, return an empty classic group without storing it."""
         return self._groups.get(group_id) or Group(group_id, self._settings)
 
     @contextmanager
     def changing(self, group_id: str) -> Iterator[tuple[AnyGroup, float]]:
-        """Yield a group and the current time, so that the block can change the group; then carry out the effects.
+        """Yield a group and the current time, so that the `with` block can change the group.
 
-        Raises ApiError if the change of a consumer group cannot be stored.
+        Afterwards, write the resulting records and send the resulting responses. Raises ApiError if the change of a
+        consumer group cannot be stored.
         """
         group = self.group(group_id)
         if not isinstance(group, Group):
@@ -211,8 +213,9 @@ class Shard:
     async def respond(self, group_id: str, event: Callable[[AnyGroup, object, float], None]) -> Any:
         """Apply a request that may have to wait, such as JoinGroup, to a group, and return its response.
 
-        `event` is called with the group, a waiter that receives the response, and the time. In Kafka 4, a member of a
-        classic group stops waiting if the partition's last write times out. Raises ApiError.
+        The request is applied by calling `event(group, waiter, now_s)`, where `waiter` receives the response. Raises
+        ApiError. With Kafka 4's coordinator, a waiting request to a classic group fails if the last write to this
+        `__consumer_offsets` partition is not replicated in time.
         """
         waiter = _Waiter()
         with self.changing(group_id) as (group, now_s):

@@ -1,4 +1,4 @@
-"""Writes to a partition of `__consumer_offsets`, and the errors that clients get when one fails."""
+"""Appends records to a partition of `__consumer_offsets`, and maps write failures to error codes for clients."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CLASSIC_GROUP_ERRORS: Final = {
     ErrorCode.REQUEST_TIMED_OUT: ErrorCode.REBALANCE_IN_PROGRESS,
     ErrorCode.INVALID_COMMIT_OFFSET_SIZE: ErrorCode.UNKNOWN_SERVER_ERROR,
 }
-"""Further error translations for a failed write of a classic group's metadata."""
+"""Maps errors from writing a classic group's metadata to client errors, in addition to `_WRITE_ERRORS`."""
 CONSUMER_GROUP_ERRORS: Final = _WRITE_ERRORS | {
     ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.MESSAGE_TOO_LARGE: ErrorCode.UNKNOWN_SERVER_ERROR,

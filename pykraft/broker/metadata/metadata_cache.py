@@ -35,7 +35,8 @@ def controller_id(
 ) -> int:
     """Return the broker id to report to clients as the controller, to which they send admin requests.
 
-    That is the choice of `draw`, else this broker if it is alive, else the lowest live id or -1.
+    The optional function `draw` picks it from `alive`. The fallback is `own_id` if that broker is alive, else the
+    lowest id in `alive`, else -1.
     """
     if draw is not None and (drawn := draw(alive)) is not None:
         return drawn

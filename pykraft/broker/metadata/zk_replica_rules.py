@@ -20,7 +20,10 @@ UNKNOWN_BROKER_EPOCH: Final = -1
 
 @dataclass(slots=True)
 class ReplicaRules:
-    """Validates control requests for one broker incarnation. `knows_full_requests` is true from Kafka 3.6.1 on."""
+    """Validates LeaderAndIsr, UpdateMetadata and StopReplica requests for one incarnation of a broker.
+
+    With `knows_full_requests`, as from Kafka 3.6.1 on, a request of type FULL replaces the broker's earlier state.
+    """
 
     broker_id: int
     knows_full_requests: bool = True

@@ -52,8 +52,9 @@ def follower_of(client_id: str | None) -> int | None:
 class Conditions:
     """The faults that are currently injected into a broker's listener.
 
-    `unreachable` has broker ids, and `loading` the partitions of `__consumer_offsets` that appear to be still loading.
-    `session_s` limits new SASL sessions, as connections.max.reauth.ms does.
+    `unreachable` has the ids of the brokers whose requests are held back. `loading` has the partitions of
+    `__consumer_offsets` that appear to be still loading. `session_s` limits the lifetime of new SASL sessions, as
+    connections.max.reauth.ms does.
     """
 
     is_frozen: bool = False
@@ -83,7 +84,7 @@ HEALTHY: Final = Conditions()
 
 
 class ListenerFaults:
-    """Applies a listener's `current` faults to its requests. The listener skips this while they are HEALTHY."""
+    """Applies the injected faults in `current` to a listener's requests. It is bypassed while there are no faults."""
 
     def __init__(self, broker: BrokerState, on_change: Callable[[], None]) -> None:
         self.current = HEALTHY
@@ -97,7 +98,7 @@ class ListenerFaults:
         self._broker, self._on_change = broker, on_change
 
     def set(self, conditions: Conditions) -> None:
-        """Change the conditions, also for the requests that are being held."""
+        """Replace the listener's active faults. Blocked requests continue if no fault blocks them any more."""
         self.current = HEALTHY if conditions == HEALTHY else conditions
         self.has_held_fetch &= conditions.holds_fetches
         self.has_sent_empty_metadata &= conditions.has_empty_metadata

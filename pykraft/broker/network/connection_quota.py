@@ -18,7 +18,10 @@ from pykraft.server.network.connection import Connection
 
 CONNECTION_RATE: Final = "connection_creation_rate"
 FIRST_BYTE_WAIT_S: Final = 0.1
-"""How long to wait for a connection's first byte. By then, a connecting broker has listed it in OWN_CONNECTIONS."""
+"""How long to wait for a new connection's first byte before checking whether it is exempt from the quota.
+
+Brokers add their connections to the exempt OWN_CONNECTIONS before they send anything.
+"""
 
 
 class ConnectionQuota:

@@ -47,7 +47,7 @@ class Dispatcher:
         return self._services.replicas.topic_ids
 
     def forwards(self, key: ApiKey) -> bool:
-        """Return whether requests of an API may go to the controller."""
+        """Return whether an API may be forwarded to the controller: it is forwardable or has no broker handler."""
         return key not in registry.handled_apis() or key in self._services.forwarder.forwardable
 
     def versions(self, api: ApiSpec, *, for_librdkafka: bool) -> range:
@@ -70,7 +70,7 @@ class Dispatcher:
         return range(lowest, highest + 1)
 
     async def admit(self, connection: Connection) -> bool:
-        """Return True if a new connection is within its address's quota, or False after the throttle time."""
+        """Return whether a new connection is within the per-IP quota. If not, first sleep for the throttle time."""
         if not self._quotas.is_active:
             return True
         return await self._services.part(ConnectionQuota).admit(connection)

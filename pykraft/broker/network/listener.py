@@ -52,11 +52,11 @@ class _UnsupportedRequestError(ProtocolError):
 
 
 class BrokerListener:
-    """Serves the APIs in `handlers`, and otherwise those of the `dispatcher`; every request passes `gate`.
+    """Accepts a broker's connections, and routes each request to its entry in `handlers`, or else to `dispatcher`.
 
-    A new connection is not read until `wait_ready` returns. As in Kafka, a request that is unreadable or has an
-    unsupported API or version closes its connection. `versions_max` caps the versions of some APIs, and the `observer`
-    gets each request that has ended.
+    `gate` applies fault injection rules to the requests. A new connection is not read until `wait_ready` returns. As in
+    Kafka, a request that is unreadable or has an unsupported API or version closes its connection. `versions_max` caps
+    the versions of some APIs, and `observer` is called with each finished request.
     """
 
     def __init__(self, broker: BrokerState) -> None:
@@ -68,7 +68,7 @@ class BrokerListener:
         self.idle_s_max = math.inf
         self.versions_max: Mapping[ApiKey, int] = {}
         self.securities: Mapping[str, ListenerSecurity] = {}
-        """The TLS and SASL of the listeners that have any, by name."""
+        """Maps the name of each listener that uses TLS or SASL to its security configuration."""
         self.principals = {NODE_LISTENER: NODE_PRINCIPAL}
         """Maps a PLAINTEXT listener's name to the principal of all its peers, where that is not ANONYMOUS."""
         self.faults = ListenerFaults(broker, self._limit_idle_time)
@@ -82,7 +82,7 @@ class BrokerListener:
         self._bound: list[BoundListener] = []
 
     async def bind(self, stack: ExitStack) -> None:
-        """Open the sockets of all listeners until the end of `stack`, and note their ports. Raises OSError."""
+        """Bind the sockets of all listeners, and record their ports. `stack` closes the sockets. Raises OSError."""
         self._served.clear()
         sockets = []
         for address in self._broker.listener_addresses():

@@ -1,4 +1,4 @@
-"""Matches names by following all paths through a pattern's program at once, so that nothing backtracks."""
+"""Matches names against a regular expression without backtracking, by simulating its nondeterministic automaton."""
 
 from __future__ import annotations
 
@@ -27,7 +27,11 @@ async def matched(pattern: str, names: Iterable[str]) -> list[str]:
 
 
 def matching(pattern: str, names: Iterable[str]) -> Iterator[list[str]]:
-    """Yield the names that fully match a pattern, in lists that each take little time to find. Raises ApiError."""
+    """Yield the names that fully match a regular expression, in chunks. Raises ApiError.
+
+    A chunk, possibly empty, is yielded about every STEPS_IN_PART matching steps, so that the caller can let other tasks
+    run.
+    """
     program = compile_pattern(pattern)
     moves: dict[tuple[frozenset[int], str, str], frozenset[int]] = {}
     part: list[str] = []
@@ -53,7 +57,7 @@ def matching(pattern: str, names: Iterable[str]) -> Iterator[list[str]]:
 
 
 def _anchors(before: str, after: str) -> Collection[Anchor]:
-    """Return the anchors that hold between two characters; "" stands for an end of the name."""
+    """Return the regex anchors that match between two characters; "" stands for the start or end of the text."""
     holds = {
         Anchor.TEXT_START: not before,
         Anchor.TEXT_END: not after,
@@ -80,7 +84,10 @@ def _reachable(program: Program, positions: Collection[int], anchors: Collection
 
 
 def _take(program: Program, positions: set[int], character: str) -> frozenset[int]:
-    """Return the program positions after consuming a character. For "", the end of the name, only a match remains."""
+    """Return the positions in the compiled pattern that are reached from `positions` by consuming `character`.
+
+    An empty `character` means the end of the text. Only the accepting position is then kept, if it is in `positions`.
+    """
     end = {len(program)}
     if not character:
         return frozenset(positions & end)

@@ -1,6 +1,6 @@
-"""Compiles a pattern to the program of a nondeterministic automaton (Thompson's construction).
+"""Compiles a regular expression to instructions for a nondeterministic automaton (Thompson's construction).
 
-Only whole names are matched, so captures and greediness mean nothing here.
+Callers only test whether a whole string matches, so capture groups and greediness make no difference.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 PATTERN_INSTRUCTIONS_MAX: Final = 10_000
-"""The limit on the size of a compiled pattern, in instructions beyond one for each character of the pattern.
+"""How many more instructions a compiled regular expression may have than its pattern has characters.
 
-Only repetitions add such instructions. The time of a match is proportional to the number of instructions.
+Only repetitions such as `a{100}` cause an excess. Matching time is proportional to the number of instructions.
 """
 REPETITIONS_MAX: Final = 1000
 _SHOWN_MAX: Final = 1000
@@ -68,7 +68,7 @@ _REPETITION: Final = r"(?:([*+?])|\{(0|[1-9][0-9]*)(,(0|[1-9][0-9]*)?)?\})\??"
 
 @lru_cache(_COMPILED_MAX)
 def compile_pattern(pattern: str) -> Program:
-    """Return the program of a pattern. Raises ApiError INVALID_REGULAR_EXPRESSION."""
+    """Compile a regular expression to matching instructions. Raises ApiError INVALID_REGULAR_EXPRESSION."""
     return _Parser(pattern).parse()
 
 

@@ -25,21 +25,21 @@ Result: TypeAlias = tuple[PartitionRead, m.PartitionData]
 
 _LISTINGS_KEPT_MIN: Final = 100
 _EMPTY_RESPONSE_BYTES: Final = 16
-"""The bytes that Kafka charges to the leader's throttle for every response to a follower, even an empty one.
+"""The bytes that Kafka counts against the leader's replication quota for each Fetch response, even an empty one.
 
-This is why a throttle rate of 1 stops reassignments.
+A quota of 1 byte per second therefore stays exceeded, which stops reassignments.
 """
 _POSITION: Final = attrgetter("position")
 
 
 class SessionContent(NamedTuple):
-    """A lazy snapshot of a session's partitions: the result of applying the first `length` of `requests`."""
+    """A snapshot of a fetch session's partitions, computed on demand by replaying `requests[:length]`."""
 
     requests: list[FetchRequestData]
     length: int
 
     def complete(self, request: FetchRequestData) -> None:
-        """Add the partitions that an incremental request does not list to its `topics`."""
+        """Expand an incremental Fetch request in place, so that its `topics` list all partitions of the session."""
         wanted: dict[_Key, FetchPartition] = {}
         for fetch in (*self.requests[: self.length], request):
             for topic in fetch.topics:

@@ -45,7 +45,7 @@ class FetchSettings(NamedTuple):
 
     @classmethod
     def of(cls, config: ControllerConfig) -> FetchSettings:
-        """Read the settings."""
+        """Read the `replica.fetch.*` settings from a broker's configuration."""
         wait_ms = number(config, _WAIT)
         return cls(
             wait_ms,
@@ -81,9 +81,15 @@ class FollowerSession:
         self._listed: set[TopicPartition] = set()
         """The partitions that have already been added to the fetch session at the leader."""
         self._changed: dict[TopicPartition, None] = {}
-        """The partitions that the next request must list or forget. Their results in a pending response are ignored."""
+        """The partitions that the next Fetch must add to, update in or remove from the session.
+
+        Results for them in the response to the Fetch in flight are ignored.
+        """
         self._busy: set[TopicPartition] = set()
-        """The partitions that still await a high watermark or ISR membership, and so need the short fetch wait."""
+        """The replicas that are outside the ISR or have records above their high watermark.
+
+        While there are any, Fetch requests use the normal MaxWaitMs instead of the one for idle followers.
+        """
         self._delayed_until_s: dict[TopicPartition, float] = {}
         self._backoffs_s: dict[TopicPartition, float] = {}
         self.retry_s = math.inf

@@ -45,7 +45,10 @@ def expand_isrs(
 def isr_expansions(
     image: MetadataImage, broker_id: int, versions: Mapping[int, int]
 ) -> dict[int, m.AlterPartitionRequestData]:
-    """Build the requests of `expand_isrs` for several leaders. `versions` has each leader's AlterPartition version."""
+    """Build AlterPartition requests, keyed by leader id, that add a broker to the ISRs it is missing from.
+
+    `versions` maps leader ids to their AlterPartition versions. Partitions with other leaders are skipped.
+    """
     epochs = {each.id: each.epoch for each in image.brokers.values()}
     changes: dict[int, dict[TopicPartition, tuple[PartitionRegistration, dict[int, int]]]] = {}
     for topic in image.topics_by_name.values():

@@ -104,10 +104,11 @@ class Appended(NamedTuple):
 
 
 class SimulatedPartition:
-    """A replica. `state` is from the metadata, or from a later AlterPartition response.
+    """A partition's replica on an in-memory broker, acting as leader or follower.
 
-    `proposed` is the ISR that the leader requests from the controller, with the broker epoch in which it has seen each
-    member. `watchers` are called after each change of the log or the state.
+    `state` is the latest partition state from the metadata or an AlterPartition response. `proposed` is the ISR that
+    the leader is requesting from the controller, as a map from broker id to broker epoch. `watchers` are called after
+    each change of the log or the state.
     """
 
     def __init__(self, host: ReplicaHost, topic: str, index: int, state: PartitionRegistration) -> None:
@@ -117,12 +118,18 @@ class SimulatedPartition:
         self.followers: dict[int, Follower] = {}
         self.proposed: dict[int, int] | None = None
         self.awaits_metadata = False
-        """Whether the controller has rejected `proposed` as outdated; the request may still have had its effect."""
+        """Whether the leader waits for new metadata, because the AlterPartition response did not settle its proposal.
+
+        Even a proposal that the controller has rejected as outdated may have taken effect.
+        """
         self.watchers: dict[Callable[[], None], None] = {}
         self.is_leader_throttled = self.is_follower_throttled = False
         self.is_leader = False
         self._is_lagging = True
-        """Whether this follower's log ended below the leader's high watermark at its last fetch; True until then."""
+        """Whether this follower's log ended below the leader's high watermark at its last fetch.
+
+        It is True until the first fetch in each leader epoch.
+        """
         self._host = host
         self._epoch_start_offset = 0
         self.stop()
@@ -132,7 +139,7 @@ class SimulatedPartition:
 
     @property
     def is_committing(self) -> bool:
-        """Whether the leader's high watermark is still behind the start of its epoch, and so may be outdated."""
+        """Whether a new leader's high watermark is still below its epoch's start offset, and so may be outdated."""
         return self.log.high_watermark < self._epoch_start_offset
 
     def configure(self, config: LogConfig) -> None:
@@ -210,9 +217,9 @@ class SimulatedPartition:
         return Appended(log.end_offset, self._store(batch), append_time_ms)
 
     def append_marker(self, marker: Marker, *, bumps_epoch: bool = False) -> int:
-        """Append a transaction's marker, even if the broker is full, and return its end offset. Raises ApiError.
+        """Append a transaction marker, ignoring the broker's storage limit, and return its end offset. Raises ApiError.
 
-        A coordinator `bumps_epoch` at the end of each transaction in version 2 of the protocol (KIP-890).
+        Set `bumps_epoch` for transaction version 2, in which ending a transaction bumps the producer epoch (KIP-890).
         """
         self._check_writable(needs_min_isr=True)
         self.log.producers.check_marker(marker, str(self), bumps_epoch=bumps_epoch)
@@ -422,9 +429,10 @@ class SimulatedPartition:
         return self.is_follower_throttled and self._is_lagging and self._host.follower_throttle.is_exceeded(now_s)
 
     def append_fetched(self, response: PartitionData, leaders_log: SimulatedLog | None = None) -> bool:
-        """Apply the leader's Fetch response, which has no error, and return whether `next_fetch` has changed.
+        """Append the batches of a successful Fetch response, or truncate the log if the response reports a divergence.
 
-        Batches share their memory with `leaders_log`. Raises CorruptBatchError.
+        Returns whether the offsets or epoch in this follower's next Fetch need updating. To save memory, identical
+        batches in `leaders_log` are reused. Raises CorruptBatchError.
         """
         log, diverging = self.log, response.diverging_epoch
         before = log.start_offset, log.end_offset

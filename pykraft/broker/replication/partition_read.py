@@ -28,7 +28,10 @@ _BEFORE_READING: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
 )
-"""The errors that Kafka detects before reading. They do not end a consumer's wait, and come last in the response."""
+"""The partition errors that Kafka detects in a Fetch before it reads the log.
+
+They do not make a consumer's Fetch return early, and the affected partitions come last in the response.
+"""
 _NO_ERROR: Final = ErrorCode.NONE
 
 
@@ -58,9 +61,9 @@ def rejected(index: int, code: int) -> m.PartitionData:
 
 
 class PartitionRead:
-    """A partition in a fetch session. `topic` and `topic_id` are as in the request, which has one of them.
+    """The state of one partition in a fetch session. The request supplies either `topic` or `topic_id`.
 
-    After `begin` it has a `replica` or an `error`. `position` is its place in the order of the session.
+    `begin` sets `replica`, or `error` if it fails. `position` orders the partitions within the session.
     """
 
     __slots__ = (
@@ -138,7 +141,8 @@ class PartitionRead:
     def _check_deleted(self, replicas: ReplicaManager, check: Callable[[str | None, int], None]) -> None:
         """For an unknown topic id, raise a more specific ApiError than UNKNOWN_TOPIC_ID if one applies.
 
-        That is an injected error or, as in Kafka, the error for the name under which the session knew the topic.
+        Errors from `check` come first. Then, as in Kafka, the topic name that the fetch session remembers, if any, is
+        looked up. That raises the lookup's error, or INCONSISTENT_TOPIC_ID if the topic has been recreated.
         """
         check(self.name or None, self.wanted.partition)  # An injected error also hits a topic whose id is unknown.
         if self.name:

@@ -28,7 +28,10 @@ INTERRUPTED_WAIT_S: Final = 1.0
 The limit is needed because a fault rule may hold the response back.
 """
 METADATA_WAIT_S: Final = 0.5
-"""The longest wait for pending metadata before new partitions are fetched, so that they can start together."""
+"""How long a broker that lags in the metadata log waits for more metadata before it replicates new partitions.
+
+The wait lets the new partitions start replicating together.
+"""
 _EARLIEST_TIMESTAMP: Final = -2
 
 
@@ -92,7 +95,7 @@ class _Link:
         self._backoff_s = 0.0
         self._timeout = trio.CancelScope()
         self._waiting: PeerConnection | None = None
-        """The connection on which a Fetch waits for its response."""
+        """The connection of the Fetch in flight; None if there is no such Fetch or it has been interrupted."""
         self._has_news, self._woken = False, trio.Event()
         session.reset()
         session.on_news = partial(setattr, self, "_has_news", True)

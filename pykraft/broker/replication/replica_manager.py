@@ -41,11 +41,11 @@ LeadershipWatcher: TypeAlias = Callable[[str, int, int | None], None]
 
 
 class ReplicaManager:
-    """Holds the replicas, whose records outlive a restart of the broker.
+    """Manages a broker's replicas, and keeps their records across restarts of the broker.
 
-    In KRaft mode they follow the metadata log. In ZooKeeper mode the handlers of the controller's requests have to
-    call `update` and `remove`, and change `topic_ids`. A follower that has not caught up for `lag_time_max_s` leaves
-    the ISR. `changed` is notified after each change of the metadata.
+    In KRaft mode, changes in the metadata log create, update and remove the replicas. In ZooKeeper mode, the handlers
+    of the controller's requests must call `update` and `remove`, and maintain `topic_ids`. A follower that has not
+    caught up for `lag_time_max_s` leaves the ISR. `changed` is notified after each change of the metadata.
     """
 
     def __init__(
@@ -57,8 +57,9 @@ class ReplicaManager:
         self.sessions: dict[int, FollowerSession] = {}
         """This broker's fetch sessions as a follower, by the leader's id."""
         self.held: set[TopicPartition] = set()
-        """The replicas that are kept out of sync by not fetching. A replica leaves the set if it leads or is
-        removed.
+        """The follower replicas that are stopped from fetching, to keep them out of sync.
+
+        A replica leaves this set when it is released, becomes the leader or is removed.
         """
         self.topic_ids: dict[str, Uuid] = {}
         self.changed = Wakeup()
@@ -208,7 +209,10 @@ class ReplicaManager:
     def update(
         self, key: TopicPartition, topic: str, state: PartitionRegistration, config: LogConfig | None = None
     ) -> SimulatedPartition:
-        """Lead or follow a partition, as its state says; the replica is created if necessary."""
+        """Create a partition's replica if necessary, make it leader or follower according to `state`, and return it.
+
+        A replica whose log directory has failed stays offline.
+        """
         replica = self.partitions.get(key)
         if replica is None:
             replica = self.partitions[key] = SimulatedPartition(self, topic, key.partition, state)
@@ -336,7 +340,10 @@ class ReplicaManager:
         return self.storage.wall_time_ms()
 
     def check_room(self, topic: str, size: int) -> None:
-        """Raise ApiError POLICY_VIOLATION, which clients do not retry, if that many more bytes exceed the limit."""
+        """Raise ApiError if storing `size` more bytes would exceed the broker's storage limit.
+
+        The error is POLICY_VIOLATION, which clients do not retry. Internal topics may use RESERVED_BYTES more.
+        """
         reserved = RESERVED_BYTES if topic in INTERNAL_TOPICS else 0
         if self.storage.used_bytes + size > self.stored_bytes_max + reserved:
             raise ApiError(
@@ -346,7 +353,11 @@ class ReplicaManager:
             )
 
     def is_isr_eligible(self, broker_id: int, broker_epoch: int) -> bool:
-        """Return whether a broker is active, and fetches as its current incarnation (KIP-841, KIP-903)."""
+        """Return whether a follower that fetches with `broker_epoch` may join an ISR (KIP-841, KIP-903).
+
+        In KRaft mode, its broker must be unfenced and not shutting down, and the epoch must be current or -1. In
+        ZooKeeper mode, the broker only has to be live.
+        """
         if self._broker.is_zk_broker:
             return broker_id in self._broker.live_brokers
         known = self._broker.metadata_log.image.brokers.get(broker_id)

@@ -30,7 +30,7 @@ class IsrChanges:
         self.sent = {key: (each.state, each.proposed or {}) for key, each in self._leaders.items()}
 
     def complete(self, response: AlterPartitionResponseData) -> bool:
-        """Apply the controller's response, and return whether all the partitions have a new state."""
+        """Apply the AlterPartition response. Return whether every partition's state has changed since the request."""
         for topic in response.topics:
             topic_id = self._replicas.topic_ids.get(topic.topic_name, topic.topic_id)
             for result in topic.partitions:

@@ -20,7 +20,7 @@ class ReplicationThrottle:
         self._bytes_per_s = math.inf
 
     def configure(self, broker_configs: Mapping[str, str]) -> None:
-        """Take the rate from the broker's configs."""
+        """Read the replication throttle rate from the broker's configs. A missing or invalid value means no limit."""
         value = trim(broker_configs.get(f"{self._prefix}.rate", ""))
         self._bytes_per_s = int(value) if value.removeprefix("+").isdecimal() else math.inf
 

@@ -73,8 +73,9 @@ def compact(
 ) -> Generator[None, None, bool]:
     """Compact a log up to `end_offset`, a stable offset at a segment boundary, yielding between steps.
 
-    The log changes only in the last step. Returns False, and changes nothing, if batches were removed or segments moved
-    in the meantime. New batches share their memory with those in the logs of `others`.
+    The log changes only in the last step. Returns False, and changes nothing, if the segments were changed in the
+    meantime other than by appends. `others` are the logs of other replicas: to save memory, a rewritten batch is
+    replaced by an identical batch from those logs, if there is one.
     """
     version, batches = log.segments.version, list(log.batches(log.start_offset, end_offset))
     cleaning = _Round(log, config, end_offset, now_ms)
@@ -125,7 +126,7 @@ def _merged(old: Sequence[Segment], batches: Sequence[BatchHeader], end_offset: 
 
 
 class _Round:
-    """One compaction. It sees all batches twice, in order: in `note_keys`, and then in `cleaned`."""
+    """The state of one compaction, which makes two passes over the batches: first `note_keys`, then `cleaned`."""
 
     def __init__(self, log: SimulatedLog, config: LogConfig, end_offset: int, now_ms: int) -> None:
         self.lone_markers: set[int] = set()
@@ -193,14 +194,18 @@ class _Round:
         return index < len(aborted) and aborted[index][1] < batch.next_offset
 
     def _is_last(self, batch: BatchHeader) -> bool:
-        """Return whether a batch is the last of this compaction.
+        """Return whether a batch is the last one in the range being compacted.
 
-        As in Kafka 4.0 and later, that batch is kept even if empty, or readers might never reach the end.
+        As in Kafka 4.0 and later, that batch is kept even if it is empty. Otherwise consumers might never reach the log
+        end offset.
         """
         return batch.next_offset == self._end_offset
 
     def _is_last_of_producer(self, batch: BatchHeader) -> bool:
-        """Return whether a new replica needs a batch for its producer's sequence number or epoch."""
+        """Return whether this is its producer's last data batch or, if there is none, a marker in the current epoch.
+
+        New replicas learn the producer's sequence number or epoch from such a batch.
+        """
         if (last := self._producers.get(batch.producer_id)) is None:
             return False
         epoch, next_offset = last

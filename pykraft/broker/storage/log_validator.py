@@ -123,7 +123,7 @@ def is_transactional(records: bytes) -> bool:
 
 
 def only_batch(records: bytes, version: int) -> bytes:
-    """Return the one batch that a partition has in a Produce request. Raises ApiError."""
+    """Return the batch in a partition's Produce data. Raises ApiError unless there is exactly one acceptable batch."""
     requests = f"Produce requests with version {version}"
     if (size := _batch_size(records)) is None:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{requests} must have at least one record batch per partition")

@@ -46,11 +46,12 @@ class ProducerState:
 
 @dataclass(slots=True, eq=False)
 class Verification:
-    """A pending verification of a transaction with its coordinator (KIP-890). The next marker invalidates it.
+    """A pending verification of a transaction with its coordinator (KIP-890).
 
-    `sequence` is the lowest sequence number that has waited in this `epoch`; later batches must not overtake it.
-    `bumps_epoch` is true in transaction version 2. With `begins_at_0`, a new producer must start at sequence 0, as some
-    releases require in that version.
+    The producer's next marker normally invalidates it. `sequence` is the lowest sequence number among the batches that
+    have awaited verification in `epoch`. Later batches must not be appended first. `bumps_epoch` is true in transaction
+    version 2. With `begins_at_0`, a new producer must start at sequence 0, as some Kafka releases require in
+    transaction version 2.
     """
 
     epoch: int
@@ -149,7 +150,10 @@ class ProducerStates:
         return waiting
 
     def is_current(self, producer_id: int, verification: Verification) -> bool:
-        """Return whether a verification is still valid. The producer's next marker or batch normally ends it."""
+        """Return whether `verification` is still the producer's pending transaction verification.
+
+        Appending the producer's next marker or transactional batch normally clears the pending verification.
+        """
         return self._verifications.get(producer_id) is verification
 
     # -- following the log ---------------------------------------------------------------------------------------
@@ -183,9 +187,10 @@ class ProducerStates:
         return marker
 
     def truncate(self, end_offset: int, remaining: Iterable[bytes]) -> None:
-        """Rebuild the state of the producers that have lost batches from the `remaining` batches of the log.
+        """Rebuild the state of the producers that lost batches when the log was truncated to `end_offset`.
 
-        Their remembered batches before `end_offset` count too, because cleaning may have removed those from the log.
+        The state comes from the log's `remaining` batches, and from cached headers of batches before `end_offset`,
+        which log cleaning may have removed from the log.
         """
         self.transactions.truncate(end_offset)
         self._verifications.clear()

@@ -62,10 +62,10 @@ class SimulatedLog:
 
     @property
     def last_epoch(self) -> int:
-        """The latest leader epoch, or -1. The epoch may be empty, if this replica was leader and wrote nothing.
+        """The latest leader epoch, or -1. The epoch has no records if this replica was leader and wrote nothing.
 
-        A follower must report even an empty epoch in its Fetch, so that the leader makes it truncate that epoch. If the
-        entry stayed, it would move the start of the epoch before it.
+        A follower must report even such an epoch in its Fetch, so that the leader's response makes it truncate the
+        epoch. Otherwise the follower could record a wrong start offset for the preceding epoch.
         """
         return self._epochs[-1].epoch if self._epochs else -1
 
@@ -170,7 +170,7 @@ class SimulatedLog:
             self._epochs.append(EpochStart(epoch, offset))
 
     def append(self, batch: bytes, header: BatchHeader | None = None) -> None:
-        """Append a batch that has its offsets and leader epoch; `header` saves reading it again."""
+        """Append a batch whose offsets and leader epoch are already set. Pass `header` to avoid parsing it again."""
         header = header or read_header(batch)
         self.begin_epoch(header.leader_epoch, header.base_offset)
         self.segments.add(header, len(batch))
@@ -203,7 +203,7 @@ class SimulatedLog:
         segments.cleaned_offset = min(segments.cleaned_offset, active[0].base_offset if active else 0)
 
     def restart_at(self, offset: int) -> None:
-        """Remove everything, and continue at an offset."""
+        """Empty the log, and set its start offset, end offset and high watermark to `offset`."""
         self.truncate(0)
         self.start_offset = self.end_offset = self.high_watermark = offset
 

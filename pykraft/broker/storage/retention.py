@@ -20,13 +20,16 @@ def retained_offset_by_batch(log: SimulatedLog, config: LogConfig, now_ms: int) 
 
 
 def batch_segments(log: SimulatedLog, offset: int, end_offset: int) -> Iterator[Segment]:
-    """Yield a segment for each batch between two offsets."""
+    """Yield a `Segment` for each batch from `offset` to `end_offset`, as if the log had rolled after every batch."""
     for each in log.headers(offset, end_offset):
         yield Segment.of(each.base_offset, [each], log.segments.all[log.segments.index(each.base_offset)])
 
 
 def _retained_offset(log: SimulatedLog, segments: Sequence[Segment], config: LogConfig, now_ms: int) -> int:
-    """Return the start offset after retention, which deletes only whole, committed segments, even the active one."""
+    """Return the log start offset that results from applying retention.bytes and retention.ms to `segments`.
+
+    Only whole segments below the high watermark are deleted. That can include the active segment.
+    """
     ends = [*(each.base_offset for each in segments[1:]), log.end_offset]
     committed = sum(end <= log.high_watermark for end in ends) if segments else 0
     deleted = 0

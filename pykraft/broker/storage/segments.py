@@ -14,7 +14,7 @@ from pykraft.log.batch import BatchHeader
 
 
 class Segment(msgspec.Struct, gc=False):
-    """The batches from `base_offset` to the next segment. Times are since 1970, and -1 for none."""
+    """The size and timestamps of the log segment starting at `base_offset`. Times are Unix ms, or -1 if unset."""
 
     base_offset: int
     size_bytes: int = 0
@@ -23,7 +23,7 @@ class Segment(msgspec.Struct, gc=False):
     largest_ms: int = -1
     created_ms: int = -1
     modified_ms: int = -1
-    """Stands in for the file's modification time: the last batch's timestamp, or else the time of its append."""
+    """The simulated modification time of the segment file: the last batch's timestamp, or else its append time."""
 
     @classmethod
     def of(cls, base_offset: int, batches: Iterable[BatchHeader], like: Segment) -> Segment:
@@ -38,7 +38,7 @@ class Segment(msgspec.Struct, gc=False):
 
     @property
     def latest_ms(self) -> int:
-        """The time from which the segment's age counts."""
+        """The time from which retention measures the segment's age: its largest timestamp, or else `modified_ms`."""
         return self.largest_ms if self.largest_ms >= 0 else self.modified_ms
 
 

@@ -75,7 +75,10 @@ class TransactionIndex:
         del self._ended[: self._position(offset)]
 
     def forget(self, is_cleaned: Callable[[EndedTransaction], bool]) -> None:
-        """Drop the ended transactions that `is_cleaned` selects: compacted ones below the last stable offset."""
+        """Remove the ended transactions for which `is_cleaned` returns true.
+
+        It must select only transactions below the last stable offset whose records have been compacted away.
+        """
         self._ended = [each for each in self._ended if not is_cleaned(each)]
 
     def _position(self, offset: int) -> int:

@@ -1,5 +1,6 @@
-"""The transaction coordinator, and the verification of transactions by the leaders of partitions.
+"""The transaction coordinator, and the verification of transactions by partition leaders.
 
-The pure core is a `transaction` with its state machine, and the `transaction_table` of one partition of
-`__transaction_state`. A `shard` writes the table's `records` and has its `markers` sent.
+The modules `transaction` (the state machine) and `transaction_table` (the states in one partition of
+`__transaction_state`) do no IO. `shard` writes state changes to the log, `records` encodes them, and `markers` sends
+the commit and abort markers.
 """

@@ -28,7 +28,7 @@ SETTINGS: Final = (
 
 @part(settings=SETTINGS)
 class TransactionCoordinator:
-    """The transactional ids of the partitions that this broker leads."""
+    """Coordinates the transactional ids stored in the `__transaction_state` partitions that this broker leads."""
 
     def __init__(self, services: BrokerServices) -> None:
         self._shards = CoordinatorRuntime(services, TRANSACTIONS_TOPIC, partial(_load, services))

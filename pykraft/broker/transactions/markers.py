@@ -41,7 +41,11 @@ class MarkerSender:
         partitions: Collection[PartitionName],
         on_written: Callable[[Collection[PartitionName]], None],
     ) -> None:
-        """Send a marker until each partition has it or is deleted. `version` is the transaction protocol's version."""
+        """Send a transaction marker to the partitions' leaders, retrying until no partition needs it any more.
+
+        `on_written` is called with the partitions that need no retry, including deleted ones. `version` is the
+        transaction protocol version.
+        """
 
         async def deliver(leader: int, wanted: list[PartitionName], backoff_s: float) -> None:
             written = await self._send(leader, marker(), version, wanted)

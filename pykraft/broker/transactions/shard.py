@@ -25,9 +25,9 @@ from pykraft.protocol.errors import ErrorCode
 RETRY_S: Final = 0.1
 """The backoff before the coordinator retries a failed write that no client request waits for."""
 WRITE_TIMEOUT_S_MIN: Final = 1.0
-"""The minimum time that a write waits for the ISR.
+"""The minimum timeout for replicating a write to `__transaction_state`.
 
-The wait is normally the transaction's timeout, but with a very short timeout the transaction could never end.
+Writes normally use the transaction's timeout, which may be too short for any write to succeed.
 """
 _WRITE_ERRORS: Final = {
     ErrorCode.NOT_ENOUGH_REPLICAS: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -138,9 +138,10 @@ class Shard:
         self._follow(transactional_id)
 
     async def _end_write_later(self, transactional_id: str, end_offset: int) -> None:
-        """Keep waiting for an appended record to replicate after its request has failed, and then apply it.
+        """Keep waiting for an appended record to replicate after its request has failed, and then apply the record.
 
-        The next coordinator may act on the record, so no other write may undo it.
+        Other writes for the transactional id stay blocked meanwhile, because the next coordinator may act on the
+        record.
         """
         is_replicated = False
         try:
@@ -153,7 +154,10 @@ class Shard:
     # -- background tasks ----------------------------------------------------------------------------------------
 
     def _follow(self, transactional_id: str) -> None:
-        """Start the background work that an id's replicated state needs: timeout checks, markers and expiry checks."""
+        """Start the background tasks that a transactional id needs after its state has been replicated.
+
+        They time out an ongoing transaction, send the markers of a prepared one, and expire idle ids.
+        """
         if (transaction := self.table.by_id.get(transactional_id)) is None:
             return
         if transaction.state is State.Ongoing:

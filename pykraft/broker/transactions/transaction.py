@@ -34,7 +34,7 @@ class Producer(NamedTuple):
 
 
 class State(IntEnum):
-    """The states, with the names and the numbers that Kafka has for them."""
+    """The states of a transaction, with Kafka's names and numeric ids."""
 
     Empty = 0
     Ongoing = 1
@@ -79,9 +79,10 @@ TRANSITIONS: Final[Mapping[State, Mapping[Event, State]]] = {
     _S.CompleteCommit: {**_AT_REST, _E.RETRY_COMMIT: _S.CompleteCommit},
     _S.CompleteAbort: {**_AT_REST, _E.RETRY_ABORT: _S.CompleteAbort},
 }
-"""The next state for each state and event.
+"""Maps each transaction state to its allowed events, and each event to the next state.
 
-Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and otherwise INVALID_TXN_STATE.
+An unlisted event fails with CONCURRENT_TRANSACTIONS in PrepareCommit and PrepareAbort, and otherwise with
+INVALID_TXN_STATE.
 """
 
 
@@ -132,9 +133,10 @@ class Transaction(msgspec.Struct, frozen=True):
         return replace(self, state=self._next_state(event), update_ms=now_ms, **changes)
 
     def _check_not_prepared(self) -> None:
-        """Raise ApiError CONCURRENT_TRANSACTIONS while the markers are being written.
+        """Raise ApiError CONCURRENT_TRANSACTIONS while the transaction's markers are being written.
 
-        Call this before checking the producer, which may have its next id or epoch already.
+        Call this before validating the request's producer id and epoch, since the client may already be using the next
+        ones.
         """
         if self.is_prepared:
             raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, "The markers of the last transaction are being written.")
@@ -150,8 +152,8 @@ class Transaction(msgspec.Struct, frozen=True):
     ) -> Transaction:
         """Handle InitProducerId: return the state with the producer's next epoch.
 
-        `expected` has the current id and epoch of a producer that recovers from an error. An ongoing transaction is
-        aborted instead, and the producer has to try again.
+        If a transaction is ongoing, return the state PrepareAbort instead, and the producer has to retry. `expected` is
+        the id and epoch sent by a producer that is recovering from an error, or None.
         """
         self._check_not_prepared()
         if expected is not None and self.epoch >= 0:
@@ -228,9 +230,10 @@ class Transaction(msgspec.Struct, frozen=True):
         return replace(prepared, epoch=epoch, last_epoch=-1) if version < VERSION_2 else prepared
 
     def after_rejection_of(self, following: Transaction) -> Transaction:
-        """Return the state to keep when writing `following` has failed.
+        """Return the state to keep after the next state, `following`, could not be written to the log.
 
-        As in Kafka before transaction version 2, an epoch bump that fences the producer still holds.
+        This is normally the current state. As in Kafka before transaction version 2, an epoch bump that fences the
+        producer is kept despite the failure.
         """
         is_fence = following.state is State.PrepareAbort and following.version < VERSION_2
         return (

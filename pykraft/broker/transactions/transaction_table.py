@@ -1,8 +1,8 @@
 """The transactional ids of one partition of `__transaction_state`; no IO. Source: TransactionStateManager.scala.
 
-A change goes through three steps: `current` and an event of `Transaction` give the next state, `begin_write` returns
-its record, and once the ISR has that record `end_write` makes it the state. A prepared transaction then needs its
-`marker` in each of its partitions, and after that `Transaction.complete` is written in the same way.
+To change an id's state, the caller computes the next state with a method of `Transaction`, appends the record that
+`begin_write` returns, and calls `end_write` once that record is replicated. For a prepared transaction, the caller then
+sends the markers, and writes the result of `Transaction.complete` in the same way.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ from pykraft.protocol.errors import ErrorCode
 
 
 class TransactionTable:
-    """The state of each transactional id in one partition (`by_id`), and the writes in progress.
+    """The state of each transactional id in one `__transaction_state` partition, and the writes in progress.
 
-    The ids in `loading` have their last record above the high watermark. The coordinator must not act on such a record,
-    above all not send markers, since the next coordinator may not have it. `end_loading` lifts that restriction.
+    `loading` has the ids whose last record was not yet replicated when the partition was loaded. Until `end_loading`,
+    the coordinator must not send markers or otherwise act for these ids, since the next coordinator may lack the
+    record.
     """
 
     def __init__(self, records: Iterable[Record], high_watermark: int) -> None:
@@ -43,7 +44,7 @@ class TransactionTable:
                 self.loading.add(transactional_id)
 
     def end_loading(self) -> set[str]:
-        """Mark the loaded records as replicated, and return the transactional ids that were blocked until now."""
+        """Unblock and return the transactional ids whose last record was unreplicated when the table was loaded."""
         loaded, self.loading = self.loading, set()
         return loaded
 
@@ -82,7 +83,7 @@ class TransactionTable:
         return transactional_id not in self._pending and transactional_id not in self.loading
 
     def expired(self, before_ms: int) -> list[str]:
-        """Return the ids without a transaction whose last change was at `before_ms` or earlier."""
+        """Return the transactional ids that are unchanged since `before_ms`, with no transaction or write pending."""
         return [
             name
             for name, each in self.by_id.items()
@@ -119,6 +120,6 @@ class TransactionTable:
         )
 
     def on_markers_written(self, transactional_id: str, partitions: Collection[PartitionName]) -> None:
-        """Remove the partitions that have their marker from a prepared transaction."""
+        """Remove `partitions` from a prepared transaction, because they no longer need its marker."""
         transaction = self.by_id[transactional_id]
         self.by_id[transactional_id] = replace(transaction, partitions=transaction.partitions.difference(partitions))

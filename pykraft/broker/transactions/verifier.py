@@ -1,7 +1,9 @@
-"""A leader has the coordinator confirm a transaction before its first batch in a partition (KIP-890).
+"""Verifies a transaction with its coordinator before a partition leader appends its first batch (KIP-890).
 
-Without that, a late batch would open a transaction that no marker ends. In version 2 of the protocol the same request
-adds the partition. Sources: ReplicaManager.handleProduceAppend, AddPartitionsToTxnManager.scala.
+Otherwise a late batch would open a transaction that no marker ends. In transaction version 2, the verification request
+also adds the partition to the transaction.
+
+Sources: ReplicaManager.handleProduceAppend, AddPartitionsToTxnManager.scala.
 """
 
 from __future__ import annotations

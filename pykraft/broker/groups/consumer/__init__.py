@@ -1,6 +1,6 @@
 """Consumer groups of KIP-848, in which the coordinator assigns the partitions.
 
-`group` is the state machine, without IO or a clock. It keeps a `state`, which `records` stores, takes the target
-assignment from the `assignors`, and moves each member towards it by `reconciliation`. `classic` translates for members
-of the classic protocol. `pykraft.broker.patterns` has the regular expressions.
+The module `group` is the state machine, without IO or a clock. `state` defines a group's persistent state, and
+`records` encodes it. `assignors` computes the target assignment, and `reconciliation` moves each member towards it.
+`classic` supports members that use the classic protocol. Regex subscriptions use `pykraft.broker.patterns`.
 """

@@ -27,7 +27,7 @@ class Subscriber(NamedTuple):
 
 
 Shares: TypeAlias = dict[str, list[TopicPartition]]
-"""The partitions of each member."""
+"""An assignment: maps each member id to the partitions assigned to that member."""
 Assignor: TypeAlias = Callable[[Sequence[Subscriber], Mapping[Uuid, int]], Shares]
 """An assignment function. It takes the members and the partition count of each subscribed topic."""
 
@@ -137,7 +137,7 @@ class _Balancer:
         return moved
 
     def _takers(self, readers: Sequence[str]) -> Iterator[str]:
-        """Keep yielding the least loaded subscriber. The caller must give it one partition each time."""
+        """Repeatedly yield the least loaded member of `readers`. The caller must assign it one partition each time."""
         heap = [(self._loads[each], rank) for rank, each in enumerate(readers)]
         while True:
             load, rank = heap[0]
@@ -145,7 +145,10 @@ class _Balancer:
             heapq.heapreplace(heap, (load + 1, rank))
 
     def _givers(self, readers: Sequence[str], owned: Mapping[str, Sequence[int]]) -> Iterator[str]:
-        """Keep yielding the most loaded subscriber with partitions in `owned`. The caller must take one each time."""
+        """Repeatedly yield the most loaded member of `readers` that still has partitions in `owned`.
+
+        The caller must remove one partition from each yielded member.
+        """
         waiting, fullest = list(readers), list[str]()
         while waiting or fullest:
             load = self._loads[fullest[0] if fullest else waiting[-1]]

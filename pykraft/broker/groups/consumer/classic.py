@@ -1,4 +1,4 @@
-"""Translates between the two protocols: the metadata of classic consumers, and whole groups.
+"""Converts subscriptions, assignments and whole groups between the classic and the KIP-848 group protocol.
 
 Sources: ConsumerProtocol.java, ConsumerGroup.fromClassicGroup, ClassicGroup.fromConsumerGroup.
 """

@@ -226,7 +226,10 @@ class ConsumerGroup:
 
     @property
     def stale_patterns(self) -> set[str]:
-        """The regular expressions to match again: all of them if any is new or outdated, otherwise none."""
+        """The subscribed regular expressions that need to be matched against the topic names again.
+
+        If any stored result is missing or outdated, all are returned. The set is empty while matching is in progress.
+        """
         patterns, environment = self.state.patterns, self._environment
         if not patterns or self.is_matching:
             return set()
@@ -243,7 +246,10 @@ class ConsumerGroup:
         return ErrorCode.NON_EMPTY_GROUP if operation is Operation.DELETE and self.members else ErrorCode.NONE
 
     def records(self, *, deletes: bool = False) -> list[KeyAndValue]:
-        """Return the records of the changes since the last `commit`, or those that delete the group."""
+        """Return the `__consumer_offsets` records that store the group's changes since the last `commit`.
+
+        With `deletes`, or after a downgrade to a classic group, return the tombstones that delete the group instead.
+        """
         state = None if deletes or self.successor is not None else self.state
         return [] if state == self.stored else list(changes(self.id, self.stored, state))
 
@@ -264,7 +270,7 @@ class ConsumerGroup:
         return responses
 
     def roll_back(self) -> None:
-        """Undo the events since the last `commit`. A group that was never stored is not used again."""
+        """Undo the changes since the last `commit`. If the group was never stored, the caller must discard it."""
         self.state = State() if self.stored is None else self.stored.copy()
         self.successor, self._responses, self._have_topics_changed = None, [], True
         self._drop_timers_of_former_members()
@@ -360,13 +366,19 @@ class ConsumerGroup:
     def check_transactional_commit(
         self, member_id: str, instance_id: str | None, epoch: int, names: Iterable[PartitionName]
     ) -> ErrorCode:
-        """Return the error of a TxnOffsetCommit. A producer need not name a member (before KIP-447)."""
+        """Validate the member and epoch of a TxnOffsetCommit, and return the error code.
+
+        Producers that predate KIP-447 send no member or epoch, and are accepted.
+        """
         if (member_id, instance_id, epoch) == ("", None, -1):
             return ErrorCode.NONE
         return self.check_commit(member_id, epoch, names)
 
     def check_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
-        """Return the error of an OffsetFetch. An admin client gives neither a member nor an epoch."""
+        """Validate the member id and epoch of an OffsetFetch, and return the error code.
+
+        A request with neither, as an admin client sends, is accepted.
+        """
         if member_id is None and epoch < 0:
             return ErrorCode.NONE
         if member_id is None or member_id not in self.members:
@@ -448,7 +460,7 @@ class ConsumerGroup:
         self._responses.append(Respond(waiter, response))
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now_s: float) -> ErrorCode:
-        """Handle Heartbeat: the member is told to join again whenever that would change its partitions."""
+        """Handle a classic member's Heartbeat. Ask it to rejoin if its epoch or its partitions need to change."""
         self._check_generation(member_id, instance_id, generation)
         self._renew_session(member_id, now_s)
         member = self.state.ownerships[member_id]
@@ -540,7 +552,7 @@ class ConsumerGroup:
         return known
 
     def _replace(self, old_id: str, new_id: str) -> None:
-        """Give a static member that has returned its former subscription and partitions."""
+        """Transfer a rejoining static member's subscription and partitions from its old member id to the new one."""
         state = self.state
         if new_id != old_id and new_id in self.members:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Another member has the id {new_id}.")
