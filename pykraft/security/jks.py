@@ -74,7 +74,10 @@ class _Reader:
 
 
 def read_jks(data: bytes, password: str | None) -> Jks:
-    """Return the entries. Without a password the digest is not checked, as in Java. Raises JksError."""
+    """Parse a JKS key store, and return its private keys and trusted certificates. Raises JksError.
+
+    As in Java, the file's integrity digest is not checked if `password` is None.
+    """
     reader, store = _Reader(data), Jks([], [])
     if reader.take(4) != MAGIC or (version := reader.number()) not in (1, 2):
         raise JksError("the header is not that of JKS version 1 or 2")

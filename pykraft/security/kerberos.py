@@ -36,7 +36,7 @@ KINIT_S_MAX: Final = 60
 
 NO_SECURITY_LAYER: Final = 1
 FIRST_CODE: Final = 0x96C73A00
-"""The base of the Kerberos library's error codes. Offsets below 128 are the error codes of RFC 4120."""
+"""The Kerberos library's first error code. For n below 128, `FIRST_CODE + n` is error n of RFC 4120."""
 _NO_CACHE: Final = (141, 195)
 """The error codes for a missing ticket cache, which the library also reports if the keytab lacks the principal."""
 
@@ -274,7 +274,7 @@ class KerberosClient:
 
 
 def kerberos_client(context: LoginContext, config: KafkaConfig, renewal: Renewal) -> KerberosClient:
-    """Return the client of a JAAS line or section. Raises SecurityError and MissingExtraError."""
+    """Return the cached `KerberosClient` for a JAAS login context. Raises SecurityError and MissingExtraError."""
     options = KerberosOptions.of(context)
     select_krb5_file(config)
     load_library(context.source)

@@ -47,7 +47,10 @@ class OwnKey(NamedTuple):
 
 
 def load_own_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> list[bytes]:
-    """Give a context the keys of `ssl.keystore.*`, and return the certificate of each. Raises SecurityError."""
+    """Load the private keys and certificate chains of `ssl.keystore.*` into `context`. Raises SecurityError.
+
+    Returns the leaf certificate of each key, in DER.
+    """
     keys = own_keys(settings)
     source = _source(settings, _KEYS, _KEY)
     if len(keys) > 1:
@@ -87,7 +90,10 @@ def load_trusted_certificates(context: ssl.SSLContext, settings: SecuritySetting
 
 
 def own_keys(settings: SecuritySettings) -> list[OwnKey]:
-    """Return the keys of `ssl.keystore.*`, at least one. Raises SecurityError."""
+    """Return the private keys and certificate chains configured by `ssl.keystore.*`.
+
+    Raises SecurityError if they cannot be read or there are none.
+    """
     inline = [settings.is_set(_KEY), settings.is_set(_CHAIN)]
     if any(inline) if settings.is_set(f"{_KEYS}.location") else not all(inline):
         raise SecurityError(

@@ -20,7 +20,7 @@ OAUTH_MODULE: Final = "org.apache.kafka.common.security.oauthbearer.OAuthBearerL
 DIGEST_MODULE: Final = "org.apache.zookeeper.server.auth.DigestLoginModule"
 KERBEROS_MODULE: Final = "com.sun.security.auth.module.Krb5LoginModule"
 _PASSWORD_MODULES: Final = (PLAIN_MODULE, SCRAM_MODULE, DIGEST_MODULE)
-"""The modules that only hand `username` and `password` to the client, whatever its mechanism."""
+"""The JAAS login modules from which a client can take `username` and `password`, regardless of its SASL mechanism."""
 
 
 class LoginContext(NamedTuple):
@@ -33,7 +33,10 @@ class LoginContext(NamedTuple):
         return any(module.name == name for module in self.modules)
 
     def options(self, *names: str) -> dict[str, str]:
-        """Return the options of the modules with these class names; the first module wins. Raises SecurityError."""
+        """Return the merged options of the login modules with these class names. Earlier modules take precedence.
+
+        Raises SecurityError if there is no such module.
+        """
         found = [module.options for module in self.modules if module.name in names]
         if not found:
             raise SecurityError(

@@ -129,7 +129,7 @@ class Validator(Protocol):
 
 
 class BearerServer:
-    """The server's side of one authentication."""
+    """The server side of one SASL OAUTHBEARER authentication."""
 
     def __init__(self, validator: Validator) -> None:
         self.identity: Identity | None = None

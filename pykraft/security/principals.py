@@ -100,7 +100,8 @@ def substitution(pattern: re.Pattern[str], replacement: str, count: int | None =
 def _escape_missing_groups(replacement: str, groups: int) -> str:
     """Escape references such as `$4` to groups that the pattern lacks, so that they become literal text.
 
-    Like Kafka, this does not shift positions after an insertion, so a second such reference is usually rejected.
+    Nothing is escaped if the pattern has no groups. As in Kafka, each backslash is inserted at the reference's original
+    index, so backslashes after the first are misplaced, which usually makes the replacement invalid.
     """
     escaped = replacement
     if groups:

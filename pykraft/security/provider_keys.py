@@ -33,7 +33,7 @@ _ENDPOINT: Final = "sasl.oauthbearer.jwks.endpoint."
 URL_KEY: Final = f"{_ENDPOINT}url"
 FETCH_S_MAX: Final = 10.0
 RETRY_S: Final = 10.0
-"""The least time between two refreshes, however many tokens name an unknown key."""
+"""The minimum interval between refreshes of the provider's key set, even if tokens refer to unknown keys."""
 RSA_BITS_MIN: Final = 2048
 
 KEY_TYPES: Final = {
@@ -70,10 +70,10 @@ class _SameSchemeRedirects(HTTPRedirectHandler):
 
 
 class ProviderKeys:
-    """The provider's keys, which `run` refreshes at intervals and when a token needs an unknown key.
+    """The OAuth identity provider's public keys. `run` refreshes them periodically and when a token's key is unknown.
 
-    `jaas_options` are those of the listener's login module, whose `ssl.*` apply to HTTPS. Raises SecurityError if the
-    keys cannot be read.
+    The `ssl.*` entries in the listener's `jaas_options` configure HTTPS connections to the provider. Raises
+    SecurityError if the keys cannot be read.
     """
 
     def __init__(self, settings: SecuritySettings, jaas_options: Mapping[str, str]) -> None:

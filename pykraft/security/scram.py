@@ -71,7 +71,7 @@ class _Exchange(NamedTuple):
 
 
 class ScramServer:
-    """The server's side of one authentication."""
+    """The server side of one SASL SCRAM authentication."""
 
     def __init__(self, mechanism: str, credentials: Credentials) -> None:
         self.identity: Identity | None = None

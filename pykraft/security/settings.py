@@ -74,7 +74,10 @@ class SecuritySettings(msgspec.Struct, frozen=True):
         return replace(self, mechanism=mechanism)
 
     def key(self, name: str) -> str:
-        """Return the full key, with prefixes, that applies for a setting, or the key to add if none is set."""
+        """Return the config key, with any listener or mechanism prefix, from which the setting `name` is read.
+
+        If the setting is absent, this is the key that the user should add.
+        """
         if not self.listener:
             return self.prefix + name
         if self.mechanism and name in _PER_MECHANISM_ONLY:
@@ -91,9 +94,10 @@ class SecuritySettings(msgspec.Struct, frozen=True):
         return self.config.names(self.key(name), default)
 
     def choices(self, name: str, default: str = "") -> tuple[str, ...]:
-        """Read a list setting, such as protocols, and check that it is safe to quote in messages.
+        """Return the entries of a list setting, such as the TLS protocols. Raises SecurityError if one contains `=`.
 
-        Raises SecurityError if a stray backslash has joined the next setting to it.
+        That indicates a stray backslash that has appended the next line, whose value may be a password that error
+        messages must not quote.
         """
         found = self.names(name, default)
         if any("=" in each for each in found):  # The next line may have a password.

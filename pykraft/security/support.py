@@ -122,7 +122,10 @@ REFUSED: Final[Mapping[str, str]] = {
     "zookeeper.ssl.crl.enable": "if true, with TLS to ZooKeeper",
     "zookeeper.ssl.ocsp.enable": "if true, with TLS to ZooKeeper",
 }
-"""Maps each rejected setting that is not in JAVA_CODE to a description of when it is rejected."""
+"""Maps security settings to a description of when pykraft rejects them.
+
+JAVA_CODE lists further settings that can be rejected.
+"""
 
 WITHOUT_EFFECT: Final = frozenset(
     {
@@ -144,7 +147,10 @@ ALL: Final = OBEYED | JAVA_CODE.keys() | REFUSED.keys() | WITHOUT_EFFECT
 
 
 def refuse_unsupported(settings: SecuritySettings, *scopes: Scope) -> None:
-    """Raise SecurityError if a setting of these scopes selects Java code that pykraft has no equivalent of."""
+    """Raise SecurityError if a setting selects a Java class or algorithm for which pykraft has no equivalent.
+
+    Only the settings that Kafka reads for the kinds of connection in `scopes` are checked.
+    """
     for name, builtin in JAVA_CODE.items():
         is_read = any(scope in builtin.scopes for scope in scopes)
         if is_read and settings.get(name).lower() not in ("", *map(str.lower, builtin.values)):
@@ -154,7 +160,10 @@ def refuse_unsupported(settings: SecuritySettings, *scopes: Scope) -> None:
 
 
 def check_listener(properties: Mapping[str, str], listener: str) -> None:
-    """Check the settings that concern a listener with any protocol, and warn of misspelt ones. Raises SecurityError."""
+    """Raise SecurityError for an unsupported setting that applies to a listener regardless of its security protocol.
+
+    Also log a warning for security settings with a wrong spelling, prefix or letter case.
+    """
     config, prefix = KafkaConfig.of(properties), listener_prefix(listener)
     refuse_unsupported(SecuritySettings(config, listener), Scope.LISTENER)
     for key in config:

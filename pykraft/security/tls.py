@@ -19,7 +19,10 @@ TLS_HANDSHAKE: Final = 22
 _WEAK_CERTIFICATE_CODES: Final = (66, 67, 68)
 """OpenSSL's X509_V_ERR_EE_KEY_TOO_SMALL, CA_KEY_TOO_SMALL and CA_MD_TOO_WEAK."""
 _SELF_SIGNED_CODE: Final = 18
-"""OpenSSL's X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT. Java accepts such a certificate if a trusted CA has signed it."""
+"""OpenSSL's error code X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT.
+
+OpenSSL also reports it for a certificate that has the same subject as its trusted CA, which Java accepts.
+"""
 
 TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
 

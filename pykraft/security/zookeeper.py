@@ -41,7 +41,10 @@ class ZooKeeperLogin(NamedTuple):
 
 
 class ZooKeeperKerberos:
-    """A Kerberos principal for SASL with GSSAPI, and how the servers' principals are named. Raises SecurityError."""
+    """Authenticates to ZooKeeper with Kerberos (SASL GSSAPI), deriving the servers' principals from the settings.
+
+    Raises SecurityError for unusable settings.
+    """
 
     def __init__(self, settings: SecuritySettings, context: LoginContext) -> None:
         self._canonicalizes = settings.boolean("sasl.client.canonicalize.hostname", default=True)
@@ -55,11 +58,14 @@ class ZooKeeperKerberos:
         self.client = kerberos_client(context, settings.config, Renewal())
 
     def messages(self, host: str, address: str) -> Messages:
-        """Start an authentication to the server with this host name and IP address. Its steps block."""
+        """Return a generator of the GSSAPI messages that authenticate to the server at `host` and IP `address`.
+
+        Advancing the generator blocks on DNS and the KDC.
+        """
         return self.client.messages(lambda: self.server(host, address))
 
     def server(self, host: str, address: str) -> ServicePrincipal:
-        """Return the principal of a server. Blocks."""
+        """Return the Kerberos principal of the ZooKeeper server at `host` and IP `address`. May block on DNS."""
         if self._server.host:
             return self._server
         name = (canonical_host(address) or host) if self._canonicalizes else host
@@ -96,7 +102,10 @@ class ZooKeeperSecurity(NamedTuple):
         return security
 
     def is_named(self, scheme: str, name: str) -> bool:
-        """Return whether an ACL entry applies to this client. If it has a certificate, every x509 entry matches."""
+        """Return whether the ZooKeeper ACL id `scheme:name` matches this client.
+
+        A client with a certificate is assumed to match every x509 id.
+        """
         if scheme == "sasl":
             if isinstance(self.login, ZooKeeperKerberos):
                 return name in zookeeper_ids(self.login.client.principal)
