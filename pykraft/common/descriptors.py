@@ -1,4 +1,4 @@
-"""The limit of open file descriptors (`ulimit -n`): a reserve that connections leave free, and raising the limit."""
+"""Increases the limit on open file descriptors (`ulimit -n`), and detects when few descriptors are left."""
 
 from __future__ import annotations
 

@@ -26,7 +26,10 @@ JSON_BYTES_MAX: Final = 512 * MIB
 TOML_BYTES_MAX: Final = MIB
 DEPTH_MAX: Final = 64
 NUMBER_DIGITS_MAX: Final = 300
-"""The maximum number of digits in a number. It exceeds the longest topic name, and still fits into a float."""
+"""The maximum number of digits in a JSON or TOML number.
+
+The limit is above the maximum length of a topic name, yet low enough that such a number fits into a float.
+"""
 
 _TOO_DEEP: Final = f"values are nested more than {DEPTH_MAX} levels deep, the limit"
 _TOO_LONG: Final = f"a number has more than {NUMBER_DIGITS_MAX} digits, the limit"
@@ -102,7 +105,7 @@ def _check_json(data: bytes) -> None:
 
 
 def decode_toml(text: str) -> dict[str, Any]:
-    """Parse TOML within the limits. Raises DocumentError."""
+    """Parse TOML, enforcing the limits on nesting depth and number length. Raises DocumentError."""
     if re.search(_TOML_DEEP_KEY, re.sub(_TOML_STRING_OR_COMMENT, "x", text)):
         raise DocumentLimitError(_TOO_DEEP)
     try:

@@ -21,7 +21,10 @@ def kafka():
 
 
 class UnsupportedHostError(PykraftError, ImportError):
-    """pykraft cannot run on this system or in this process. It also replaces import errors that have this cause."""
+    """pykraft cannot run on this operating system or in this process.
+
+    This is an ImportError, because it is also raised in place of the import failures that such a host causes.
+    """
 
 
 def require_posix() -> None:

@@ -1,8 +1,8 @@
-"""Keeps control characters in users' text away from the terminal.
+r"""Escapes control characters in output, so that untrusted text cannot manipulate the terminal.
 
 A name in a log, a znode or a report can hold an escape sequence that recolours the screen, hides output or sets the
-clipboard. Pipes are guarded too, since most of them end in a terminal. The replacement is JSON's `\\u001b`, and JSON
-has such characters only inside strings, so JSON output keeps its values.
+clipboard. Output to pipes is escaped too, since it usually ends up on a terminal. The escapes use JSON's syntax, such
+as `\u001b`, so JSON output still parses to the same values.
 """
 
 from __future__ import annotations
@@ -20,10 +20,9 @@ from typing import Any, Final, TextIO
 _CONTROL: Final = re.compile(rb"[\x00-\x08\x0b-\x1f\x7f]|\xc2[\x80-\x9f]|\xe2\x80[\xaa-\xae]|\xe2\x81[\xa6-\xa9]")
 _BEGINS_NO_CONTROL: Final = bytes({*b"\t\n", *range(0x20, 0x100)} - {0x7F, 0xC2, 0xE2})
 _DIRECTION_BLOCK: Final = re.compile(rb"\xe2[\x80\x81]")
-"""A quick pre-check for the UTF-8 prefix of bidirectional control characters.
+"""Matches the first two UTF-8 bytes of bidirectional control characters, as a pre-check for the slower `_CONTROL`.
 
-The first byte alone would also match arrows. A pattern that starts with a literal is searched many times as fast as
-`_CONTROL`.
+It is much faster because it starts with a literal. Checking only the first byte would also match arrow symbols.
 """
 
 
@@ -127,7 +126,10 @@ def guarded_output() -> Iterator[None]:
 
 @contextmanager
 def needing_a_reader(stream: TextIO) -> Iterator[None]:
-    """Make stdout or stderr raise BrokenPipeError during the block. `guarded_output` otherwise suppresses it."""
+    """Let writes to `stream` raise BrokenPipeError during the block if the pipe's reader has closed it.
+
+    Outside the block, `guarded_output` suppresses that error on stdout and stderr.
+    """
     guard = getattr(stream, "buffer", None)
     if not isinstance(guard, GuardedBytes):
         yield

@@ -72,7 +72,7 @@ def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX, *, gunzip: bool = Fa
 def _limited(file: io.BufferedIOBase, bytes_max: int, can_seek: bool) -> bytes | None:
     """Read a file, or return None if it exceeds `bytes_max`.
 
-    A large limit is checked first by seeking, if possible, to save memory.
+    If `bytes_max` is large and the file is seekable, an oversized file is detected without reading it into memory.
     """
     if can_seek and bytes_max > TEXT_BYTES_MAX:
         start = file.tell()  # Where /dev/stdin shares the position of an open file, the start is not 0.

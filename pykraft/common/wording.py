@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 NAMED_MAX: Final = 10
-"""How many names a message lists, unless it has a limit of its own."""
+"""The default number of items that a message lists before it abbreviates the rest as `and N more`."""
 
 
 def inflected(number: int, noun: str, plural: str | None = None) -> str:
@@ -20,7 +20,7 @@ def counted(number: int, noun: str, plural: str | None = None) -> str:
 
 
 def listed(items: Iterable[object]) -> str:
-    """Return `1`, `1 and 2` or `1, 2 and 3`."""
+    """Join items into an English list, such as `1`, `1 and 2` or `1, 2 and 3`."""
     names = [*map(str, items)]
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 

@@ -10,7 +10,7 @@ _FORBIDDEN: Final = re.compile("[\x00-\x1f/\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ff
 
 
 def is_znode_name(name: str) -> bool:
-    """Return whether `name` is a valid znode name. For example, `a/b` is not, although an ACL can name such a group."""
+    """Return whether `name` is valid as one component of a znode path. An ACL resource name such as `a/b` is not."""
     return name not in ("", ".", "..") and not _FORBIDDEN.search(name)
 
 
