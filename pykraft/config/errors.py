@@ -10,7 +10,7 @@ class ConfigError(PykraftError, ValueError):
 
 
 class UnknownValueError(ConfigError):
-    """The value of `key` is needed, and comes from a config provider that cannot supply it here."""
+    """Raised on reading the setting `key` if its config provider placeholder could not be resolved."""
 
     def __init__(self, key: str, reason: str) -> None:
         super().__init__(f"{key}: {reason}")
@@ -18,7 +18,7 @@ class UnknownValueError(ConfigError):
 
 
 class UnknownSettingError(ConfigError):
-    """No controller or broker of Kafka has the setting `key`."""
+    """`key` is not the name of a Kafka broker or controller setting."""
 
     def __init__(self, key: str, advice: str) -> None:
         super().__init__(f"{key} is not a setting of Kafka's controllers or brokers: {advice}")

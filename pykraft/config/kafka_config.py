@@ -103,7 +103,7 @@ class KafkaConfig(Mapping[str, str]):
 
     @classmethod
     def read(cls, path: Path) -> KafkaConfig:
-        """Read and resolve a file that applies on this machine. Raises ConfigError, UserFileError."""
+        """Read a properties file, resolving its config providers on this machine. Raises ConfigError, UserFileError."""
         return cls.of(Properties.read(path))
 
     @classmethod
@@ -186,15 +186,15 @@ class KafkaConfig(Mapping[str, str]):
         return written != self.known.get(key, "") or _SWALLOWED_SETTING.search(written) is not None
 
     def boolean(self, key: str, *, default: bool = False) -> bool:
-        """Return a BOOLEAN: true or false in any letter case."""
+        """Parse a setting as `true` or `false` in any letter case. Return `default` if `key` is absent."""
         return self.parsed(key, parse_boolean) if key in self else default
 
     def integer(self, key: str, default: int) -> int:
-        """Return an INT or a LONG."""
+        """Return the value of an INT or LONG setting, or `default` if `key` is absent."""
         return self.parsed(key, parse_long) if key in self else default
 
     def names(self, key: str, default: str = "") -> tuple[str, ...]:
-        """Return the entries of a LIST that are not empty."""
+        """Return the non-empty entries of a comma-separated setting."""
         return self.parsed(key, parse_names, default)
 
     # -- synonyms and prefixes -------------------------------------------------------------------------------------

@@ -51,7 +51,7 @@ class ConfiguredVoter(NamedTuple):
 
 
 def parse_names(text: str) -> tuple[str, ...]:
-    """Return the entries of a list that are not empty."""
+    """Split a comma-separated list, dropping empty entries."""
     return tuple(entry for entry in split_list(text) if entry)
 
 

@@ -1,8 +1,9 @@
 """Config providers: replaces `${provider:path:key}` with a value from a file, a directory or the environment.
 
+If a configured provider has no value for a placeholder, Kafka leaves the placeholder in place. pykraft marks the value
+as unknown instead, so that the placeholder's text is never used as a password or a path.
+
 Source: AbstractConfig.resolveConfigVariables, ConfigTransformer, and the classes in clients/.../common/config/provider.
-Where Kafka would leave the placeholder of a configured provider in place, the value is unknown here, so that the text
-of a placeholder never becomes a password or a path.
 """
 
 from __future__ import annotations
@@ -150,7 +151,10 @@ class Providers:
         return self._environment[found.key]
 
     def _allowed_path(self, found: Placeholder) -> Path:
-        """Return the path of a placeholder. As in Kafka 4.4, a symbolic link must not lead out of allowed.paths."""
+        """Return the path in a placeholder. Raises ConfigError if it has none, or allowed.paths forbids the path.
+
+        As in Kafka 4.4, symbolic links are resolved before the check.
+        """
         key = f"{PROVIDERS}.{found.provider}.param.allowed.paths"
         if not found.path or not found.path.isprintable():
             raise ConfigError(f"it names no path; write ${{{found.provider}:PATH:KEY}}")
