@@ -111,7 +111,7 @@ def test_a_record_whose_retries_all_fail_is_reported_as_abandoned(w):
     assert [(each.kind, each.records) for each in w.writes()] == [("abandoned", 1)]
 
 
-def test_a_gap_in_a_producers_writes_counts_as_possible_loss_unless_a_record_from_it_arrives_later(w):
+def test_a_pause_in_a_producers_writes_counts_as_possible_loss_unless_queueing_explains_it(w):
     w.fill(20)
     w.now_s += 5
     w.send("late")
