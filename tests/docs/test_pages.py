@@ -121,7 +121,7 @@ def test_the_examples_in_cluster_md_pass_under_a_frozen_clock(page: str, tmp_pat
 
 @pytest.mark.kafka
 @with_blocks("python", needs_kafka=True)
-def test_python_examples_on_real_kafka_run(page: str, tmp_path: Path, kafka_class_path: str) -> None:
+def test_python_examples_that_need_real_kafka_succeed(page: str, tmp_path: Path, kafka_class_path: str) -> None:
     run_python(page, tmp_path, needs_kafka=True)
 
 
