@@ -57,7 +57,7 @@ async def test_znode_validation_waits_until_every_broker_with_replicas_has_regis
         assert len(checks) == 1
 
 
-def test_the_driver_rereads_broker_ids_instead_of_claiming_zookeeper_if_znodes_are_unvalidated():
+def test_the_driver_polls_again_instead_of_claiming_zookeeper_if_the_pre_copy_check_was_skipped():
     harness = DriverHarness()
     harness.reach(MigrationDriverState.WAIT_FOR_BROKERS)
     harness.register_brokers([0, 1])
