@@ -171,7 +171,7 @@ def test_an_unreadable_metadata_log_blocks_a_rollback_unless_the_operator_accept
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
-def test_an_external_znode_edit_blocks_the_migration_until_it_is_repeated_via_the_admin_api(m):
+def test_an_external_znode_edit_blocks_the_migration_until_the_admin_api_makes_the_same_change(m):
     reach(m, "dual-write")
     m.controller.alter_configs({"retention.ms": 3_600_000}, topic="orders")
     assert m.zk_diff() == []
