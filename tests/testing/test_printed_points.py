@@ -102,7 +102,7 @@ def test_times_in_the_text_output_of_diagnose_select_the_same_change_in_other_co
     assert not caplog.text
 
 
-def test_a_time_without_milliseconds_warns_of_later_changes_in_that_second(capsys, caplog):
+def test_selecting_a_log_position_by_a_whole_second_warns_of_later_changes_in_that_second(capsys, caplog):
     [finding] = [each for each in open_log(INCIDENT).diagnose() if each.offset == OFFLINE]
     second = re.search(r"since (\S+):", finding.text)[1]
     with replay(INCIDENT) as r:
