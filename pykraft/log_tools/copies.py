@@ -33,9 +33,11 @@ class Copy(msgspec.Struct, frozen=True):
     """The result of comparing one node's copy of the metadata log with the other copies.
 
     `state` is `most-advanced`, `behind`, `diverged`, or `unknown` if the copy has no offset in common with a more
-    advanced one. `diverges_at` is the first offset at which it differs from that copy. `conflict` means that the copy
-    with the highest epoch lacks records that another copy shows to be committed; both are then `diverged`.
-    `cluster_id`, `topics` and `partitions` are None if they cannot be determined from the copy.
+    advanced one. `diverges_at` is the first offset at which it differs from that copy. `cluster_id`, `topics` and
+    `partitions` are None if they cannot be determined from the copy.
+
+    If the copy with the highest epoch lacks records that another copy shows to be committed, both are `diverged` and
+    have `conflict` set. The same goes for a copy with a different cluster id.
     """
 
     log: str

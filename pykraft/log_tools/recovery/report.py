@@ -64,7 +64,7 @@ class SavedReplica(Partition, frozen=True):
 class RenamedReplica(Partition, frozen=True):
     """A `-future` or `-stray` directory that the recovery renames to be its broker's regular replica.
 
-    `offsets` has (first, last) offset ranges.
+    `offsets` has the first and last offset of each range of messages that the replica can serve.
     """
 
     broker: int
