@@ -56,7 +56,7 @@ class Behaviour:
     """Whether the application has a single instance, so that every request is from the process that is signalled."""
     is_exactly_once: bool
     turn: int
-    """A number that differs between runs, so that they signal the application at different points in its work."""
+    """The run's seed, or else a random number. It varies the point in its work at which the application is killed."""
     kills: int = 0
     consumes: bool = False
     writes_output: bool = False
