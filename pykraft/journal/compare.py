@@ -23,7 +23,7 @@ VARYING: Final = re.compile(
 )
 """Matches the names of fields that differ in every run: ids, addresses, times, offsets and epochs."""
 GIVEN_UP: Final = frozenset({"cancelled", "the journal ends before the response"})
-"""The `Request.unanswered` values which mean that recording ended before the response. Comparisons ignore them."""
+"""The `Request.unanswered` values for a cancelled or incompletely recorded request, which comparisons ignore."""
 _NEVER_COMPARED: Final = SECRET_FIELDS | {"request_data", "response_data", "unknown_tagged_fields"}
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
