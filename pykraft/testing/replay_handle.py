@@ -256,8 +256,8 @@ class Replay(Controller):
 def broker_place(handle: Replay, node_id: int) -> RecordedBrokerSpec:
     """Return the listener and log directory ids for a real broker that joins a replay, and release its reserved port.
 
-    The values come from the broker's registration at the replay's current offset, or else from its next registration in
-    the log.
+    The listener name and directory ids come from the broker's registration at the replay's current offset, or else from
+    a later registration in the log.
     """
     return handle._place_of(node_id)  # noqa: SLF001 - hidden from users, not from this module
 

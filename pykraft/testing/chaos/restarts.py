@@ -137,7 +137,7 @@ class Restarter:
         return injected
 
     def end_application(self) -> None:
-        """Stop all instances of the application, without restarting them, after the chaos run is interrupted."""
+        """Stop all instances of the application at the end of the chaos run, without restarting them."""
         with self._starting:
             was_killed = self._application.end(self._options.grace_period_s)
         killed_after_s = self._options.grace_period_s if was_killed else None

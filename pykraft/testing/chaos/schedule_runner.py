@@ -23,7 +23,7 @@ _IN_ORDER = (
     f.AddBroker,
     f.On,
 )
-"""The kinds of fault for which a schedule waits before its next step. They are quick, and later steps rely on them."""
+"""The kinds of fault whose injection must finish before a schedule's next step, which may rely on them."""
 
 
 class ApplicationSteps(Protocol):

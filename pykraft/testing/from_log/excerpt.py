@@ -57,10 +57,11 @@ def completed(image: MetadataImage, coverage: Coverage | None) -> RecordedState:
 
 
 def _shown_to_be_down(coverage: Coverage, last_offset: int) -> set[int]:
-    """Return the brokers that a partial log shows as fenced, with no later evidence that they are running.
+    """Return the brokers that a partial log shows as fenced, unless later partition records show them running.
 
-    Every broker registers as fenced, and the record that unfences it may be missing. So a RegisterBrokerRecord counts
-    as evidence only if it is in a snapshot, or if the log has no gap after it.
+    Unfencing records are ignored, so the caller must also check the image. Every broker registers as fenced, and the
+    record that unfences it may be missing. So a RegisterBrokerRecord counts as evidence only if it is in a snapshot, or
+    if the log has no gap after it.
     """
     down = set[int]()
     for record in coverage.records:
