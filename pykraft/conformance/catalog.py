@@ -1,4 +1,4 @@
-"""All test cases, for controllers and for brokers."""
+"""The test cases for controllers and brokers. The endpoint suite's cases are not included."""
 
 from __future__ import annotations
 

@@ -96,7 +96,10 @@ class Result(msgspec.Struct):
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
     wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if the recorded traffic in `wire` was truncated, as it is for long cases that passed or were skipped."""
+    """True if the traffic in `wire` was truncated because a long case passed or was skipped.
+
+    The endpoint suite truncates traffic without setting this field.
+    """
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET

@@ -133,7 +133,10 @@ async def _denies_leadership(connection: WireConnection, versions: NodeApiVersio
 
 
 async def _leadership(connection: WireConnection, versions: NodeApiVersions) -> QuorumFacts | None:
-    """Find the quorum's leader and epoch with Fetch, as a broker does. Returns None if this node is not the leader."""
+    """Find the quorum's leader and epoch with Fetch, as a broker does.
+
+    Returns None if this node says that it is not the leader, and UNKNOWN_QUORUM if Fetch does not work.
+    """
     if (version := LOG.version(versions)) is None:
         return UNKNOWN_QUORUM
     epoch = 0

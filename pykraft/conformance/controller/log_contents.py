@@ -1,4 +1,4 @@
-"""C-LOG: the contents of the metadata log. The log is read from its start, so it has the records of all other cases."""
+"""C-LOG: the contents of the metadata log. These cases run last, so that they also see the other cases' records."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 GROUP: Final = Group[Controller]("C-LOG", "metadata log contents")
 
 _exercised: Final = WeakSet[Controller]()
-"""The controllers that have already been made to write each kind of metadata record."""
+"""The controllers on which `records_of` has already created and removed its sample metadata."""
 
 TIMESTAMP_DELTA_AT: Final = 2
 OFFSET_DELTA_AT: Final = 3
@@ -114,7 +114,7 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
 
 
 async def records_of(controller: Controller) -> list[Record]:
-    """Return all committed records. The first call creates and removes metadata of each kind. Raises FailedError."""
+    """Return the committed records. The first call creates and removes many kinds of metadata. Raises FailedError."""
     await controller.log.read()
     if controller not in _exercised:
         _exercised.add(controller)

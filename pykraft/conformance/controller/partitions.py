@@ -179,9 +179,10 @@ class Partition:
         return self.result(results, "leader_id", "leader_epoch", "partition_epoch", "isr")
 
     async def expect_rejected(self, code: object, *isr: Broker, before_v2: int | None = None, **options: Any) -> None:
-        """Check that AlterPartition for this ISR gets the error `code` in each tested version, and changes nothing.
+        """Check that AlterPartition for this ISR gets the error `code` in each tested version. Raises FailedError.
 
-        `before_v2` is the error to expect in v0 and v1. Raises FailedError.
+        `before_v2` is the error to expect in v0 and v1. The richer set-up (`controller.is_varied`) also checks that the
+        partition does not change.
         """
         async with changing_nothing(self.controller):
             for version in self.controller.tried_versions(ApiKey.ALTER_PARTITION):
@@ -326,7 +327,7 @@ async def partition_with_twins(controller: Controller, *replicas: Broker) -> Par
 
 
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
-    """Create a partition. Its unfenced replicas are in sync, and the first of them leads.
+    """Create a partition. Its active replicas (unfenced, not shutting down) are in sync, and the first of them leads.
 
     The richer set-up (`controller.is_varied`) adds similar partitions. If there are several replicas, all active, it
     also tries to move the leadership once. That makes the leader and partition epochs distinct and non-zero, and orders

@@ -1,4 +1,4 @@
-"""Sends requests that a controller must reject: in each version, and with a check that the metadata stays as it was."""
+"""Sends requests that a controller must reject, and checks them for side effects with `changing_nothing`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 
 def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, object]:
-    """Return the metadata that this test run has created, by label. Other clients may be changing the rest."""
+    """Return the state of the suite's own brokers, partitions, configs and producer ids, by label.
+
+    Other clients may be changing the rest of the metadata. ACLs, quotas and credentials are not included.
+    """
     found: dict[str, object] = {f"broker {key}": image.brokers.get(key) for key in controller.broker_ids}
     for name, topic in image.topics_by_name.items():
         if name.startswith(controller.prefix):
@@ -29,9 +32,10 @@ def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, obj
 
 @asynccontextmanager
 async def changing_nothing(controller: Controller) -> AsyncIterator[None]:
-    """Raise FailedError if the block changes any metadata that the suite has created.
+    """Raise FailedError if the block changes the suite's own brokers, partitions, configs or producer ids.
 
-    The check runs only when the case is repeated with the richer set-up (`controller.is_varied`).
+    ACLs, quotas and credentials are not compared. The check runs only with the richer set-up (`controller.is_varied`),
+    and only if the metadata log can be read.
     """
     image = await controller.image_if_served() if controller.is_varied else None
     before = None if image is None else _own_metadata(controller, image)

@@ -19,7 +19,7 @@ from pykraft.conformance.controller.target import Controller
 async def in_rounds(case: Case[Controller], controller: Controller) -> None:
     """Run a case, and repeat a MUST case with older API versions and a richer set-up.
 
-    Raises FailedError, SkippedError.
+    A case that needs an opt-in flag, or declares no APIs, is not repeated. Raises FailedError, SkippedError.
     """
     await case.check(controller)
     if case.level is not Level.MUST or case.options or not case.apis:

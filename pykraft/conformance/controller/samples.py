@@ -54,7 +54,7 @@ from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, 
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 LEFT_OUT: Final = frozenset({ApiKey.CONTROLLER_REGISTRATION})
-"""The APIs without a sample request. ControllerRegistration would leave a registration that cannot be removed."""
+"""The APIs without a sample request. A ControllerRegistration cannot be undone before Kafka 4.4."""
 CORRELATION_IDS: Final = (0, -1, 2**31 - 1, -(2**31), 70_000, 70_000, 0)
 
 
@@ -201,7 +201,7 @@ class Samples:
 async def answered_samples(controller: Controller, keys: Iterable[ApiKey]) -> list[tuple[Message, int, list[int]]]:
     """Send a harmless request in each version of these APIs, and return each with its version and error codes.
 
-    Requests that get no response are left out.
+    If a request gets no valid response, it and the later versions of its API are left out.
     """
     samples, answered = Samples(controller), []
     for key in filter(controller.offers, keys):

@@ -64,7 +64,7 @@ async def session_s(controller: Controller) -> float:
 
 
 def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) -> bool:
-    """Return whether the log has a record that fences the broker."""
+    """Return whether the log, as far as it has been read, fences the broker at or after `since_offset`."""
     return broker.id in fenced_since(controller.log, since_offset)
 
 

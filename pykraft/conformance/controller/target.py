@@ -368,7 +368,7 @@ class Controller:
             await connection.send(request, version)
 
     def let_sessions_expire(self, *brokers: Broker) -> None:
-        """Stop the background heartbeats of these brokers. Any other unfenced broker keeps its session."""
+        """Stop the background heartbeats of these brokers, so that their sessions can expire."""
         self._renewals.let_expire(broker.id for broker in brokers)
 
     async def _connect_to_route(self, address: str) -> WireConnection:

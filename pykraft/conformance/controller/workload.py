@@ -1,4 +1,4 @@
-"""Makes a controller write each kind of record, so that a case about its log or a snapshot has something to check."""
+"""Makes a controller write many kinds of records, so that a case about its log or snapshot has something to check."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, Dele
 
 
 async def write_all_kinds(controller: Controller) -> None:
-    """Create metadata of each kind and in each state, as far as the controller can. It lasts until the case ends."""
+    """Create brokers and partitions in many states, configs, producer ids, quotas, SCRAM credentials and ACLs.
+
+    Whatever the controller cannot create is left out. The metadata lasts until the case ends.
+    """
     with controller.varied({}):
         for part, write in (
             ("partitions in each state", _partitions),

@@ -81,7 +81,10 @@ _ESSENTIAL: Final = {
     K.INIT_PRODUCER_ID: "producer_epoch new_producer_id",
     K.END_TXN: "producer_epoch",
 }
-"""For each API, the response fields in which a wrong value is a failure (level MUST), not just a warning."""
+"""For each API, the response fields that clients depend on, whatever their settings.
+
+A wrong value in one of them is normally a failure (level MUST), not just a warning.
+"""
 _NEEDED_BY_CLIENTS: Final = frozenset(
     {
         "topics",

@@ -1,4 +1,7 @@
-"""The table of scripted ("fixed") cases. They act as a client, and check rules that comparing responses cannot."""
+"""The table of scripted ("fixed") endpoint cases.
+
+Each acts as a client and checks rules directly, instead of comparing responses with the reference cluster's.
+"""
 
 from __future__ import annotations
 

@@ -180,7 +180,7 @@ class _Run:
     def compared_groups(self) -> set[str]:
         """The ids of the case groups, such as E-TXN, that this run has tested.
 
-        A group is left out if the target's ACLs deny any of its requests.
+        A group is left out if the initial probes found that the target's ACLs deny one of its APIs.
         """
         groups = {APIS[key].group for key in self._search.tally.compared} - self._clusters.target.denied
         return groups | {CONNECTION_GROUP} if any(id_.startswith(CONNECTION_GROUP) for id_ in self._tried) else groups

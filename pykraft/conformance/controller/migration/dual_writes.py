@@ -539,7 +539,10 @@ async def producer_ids(migration: MigrationRun) -> None:
 
 
 async def _expect_offset(migration: MigrationRun) -> None:
-    """Wait until the offset in /migration covers the last record that must be dual-written. Raises FailedError."""
+    """Wait until /migration names the active controller and has a current offset. Raises FailedError.
+
+    The offset must reach the log's last record of a type that a migration copies, such as a ConfigRecord.
+    """
     controller = migration.controller
     await controller.log.read()
     await migration.reaches(paths.MIGRATION, "kraft_metadata_offset", max(copied_offsets(controller.log), default=0))

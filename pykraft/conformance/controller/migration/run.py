@@ -44,7 +44,7 @@ HOSTS: Final = 3
 """How many of the five brokers host the topics. The fourth broker has a single replica, and the fifth none."""
 HEARTBEAT_INTERVAL_S: Final = 0.2
 STEP_TIMEOUT_FACTOR: Final = 4
-"""The timeout of a migration step, as a multiple of the response timeout."""
+"""The timeout of each wait in a migration step, as a multiple of the response timeout."""
 QUIET_PERIODS: Final = 5
 POLL_S: Final = 0.02
 SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")

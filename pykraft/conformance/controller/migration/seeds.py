@@ -1,4 +1,4 @@
-"""The znodes of the ZooKeeper-mode cluster before its migration. No two values that could be confused are equal."""
+"""The znodes of the ZooKeeper-mode cluster before its migration. Their values vary, to expose mixed-up fields."""
 
 from __future__ import annotations
 

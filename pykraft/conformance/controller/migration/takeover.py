@@ -297,7 +297,10 @@ async def sends_metadata(migration: MigrationRun) -> None:
 
 
 async def begins_with_metadata(migration: MigrationRun) -> None:
-    """Check that each broker's first request since its start or the last election is a complete UpdateMetadata."""
+    """Check that each broker's first request is an UpdateMetadata with all migrated partitions.
+
+    Only the requests since the broker's start or the last quorum election count.
+    """
     image = await migration.controller.image()
     copied = {subject for _, subject in of_log(image, [Aspect.STATE]).keys() & migration.seeded.keys()}
     for first in (view.requests[0] for view in migration.views.values() if view.requests):

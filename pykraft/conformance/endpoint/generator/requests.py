@@ -278,7 +278,8 @@ class RequestBuilder:
     def _timestamp(self) -> int:
         """Choose a timestamp for ListOffsets.
 
-        MAX_TIMESTAMP (-3) is left out before Kafka 3.8, where it may return the last record of a compressed batch.
+        MAX_TIMESTAMP (-3) is left out before v7, for the topic with LogAppendTime, and before Kafka 3.8, which may
+        return the last record of a compressed batch for it.
         """
         has_largest = self.version >= 7 and not self.is_before_3_8 and not self.chosen_topic.endswith("stamped")
         special = [-1, -2, -3] if has_largest else [-1, -2]
