@@ -389,7 +389,7 @@ def _keep_last_leader(record: PartitionChangeRecord, partition: PartitionRegistr
 def partitions_with_isr_member(
     image: MetadataImage, broker_id: int
 ) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
-    """Yield the partitions whose ISR contains a broker. The scan stops once the broker's ISR count is reached."""
+    """Yield the partitions whose ISR contains a broker. The scan stops as soon as it has found them all."""
     left = image.isr_counts.get(broker_id, 0)
     if not left:
         return
