@@ -8,7 +8,7 @@ import trio
 
 UNSENT_BYTES_MAX: Final = 32 * 1024 * 1024
 RECORDS_BYTES_MAX: Final = 1024 * 1024
-"""The most record bytes in one response.
+"""A soft limit on the record bytes in one response: a Fetch gets its first batch whole, even if that is larger.
 
 Kafka sends up to 8 MB from the page cache, but pykraft copies each response several times while other requests wait.
 """

@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 ROOT: Final = "PYKRAFT_CONTAINER_ROOT"
 """The name of the environment variable with the container's root directory. pykraft's image sets it to `/`.
 
-Mounted files and the image's data directories are used only if it is set.
+A mounted server.properties and the image's data directories are used only if it is set.
 """
 NAMES_SHOWN_MAX: Final = 20
 

@@ -81,9 +81,10 @@ MISSED_DELETIONS_MAX = 10_000
 """The most topics with unconfirmed replica deletions remembered per broker; beyond that the oldest are dropped."""
 
 LARGE_REQUESTS_MAX: Final = 8
-"""The maximum number of large requests in flight to brokers.
+"""A soft limit on the number of large requests in flight to brokers.
 
-Their frames are slow to copy, and stay in memory until the response arrives.
+Their frames are slow to copy, and stay in memory until the response arrives. A request stops counting after
+LARGE_REQUEST_TURN_MS, even without a response.
 """
 LARGE_REQUEST_TURN_MS: Final = 250
 """How long a large request without a response counts towards LARGE_REQUESTS_MAX."""

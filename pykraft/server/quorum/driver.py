@@ -338,7 +338,7 @@ class QuorumDriver:
         return self._changes.announcement()
 
     async def announce(self, request: Message) -> int:
-        """Send this node's ControllerRegistration or UpdateRaftVoter to the leader, and return the error code.
+        """Send this node's ControllerRegistration or voter change request to the leader, and return the error code.
 
         Raises VoterUnreachableError.
         """

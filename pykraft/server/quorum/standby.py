@@ -26,7 +26,7 @@ from pykraft.server.writer import Writer
 log = logging.getLogger(__name__)
 
 ANNOUNCEMENT_INTERVAL_S: Final = 1.0
-"""How long a standby waits after sending a ControllerRegistration or UpdateRaftVoter before it sends another."""
+"""How long a standby waits after sending a ControllerRegistration or voter change request before it sends another."""
 LAST_REGISTRATION_TIMEOUT_S: Final = 5.0
 """How long a removed voter delays its shutdown for its last registration. It may have to wait for an election."""
 LAST_REGISTRATION_BACKOFF_S: Final = 0.1

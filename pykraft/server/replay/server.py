@@ -78,7 +78,7 @@ OFFERED: Final = (
 )
 LISTENER_NAME: Final = "CONTROLLER"
 RECORDS_BYTES_MAX: Final = 128 * 1024
-"""The most record bytes per response.
+"""A soft limit on the record bytes in one response: a Fetch gets its first batch whole, even if that is larger.
 
 It is small because the request journal scans each response for secrets, and brokers time out after 2 s.
 """
