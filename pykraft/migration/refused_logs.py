@@ -60,7 +60,7 @@ class RefusedLogs(msgspec.Struct, frozen=True):
 
 
 class Unreadable(NamedTuple):
-    """Marks a `/pykraft-refused-logs` or `/pykraft-claiming-log` znode that exists but cannot be decoded."""
+    """Marks a `/pykraft-refused-logs` or `/pykraft-claiming-log` znode that cannot be read or decoded."""
 
     reason: str
 
