@@ -60,7 +60,7 @@ READ_AGAIN_AFTER_S: Final = 0.5
 """The pause before the status is read again, so that a controller can finish a claim or a write in ZooKeeper."""
 WATCH_INTERVAL_S: Final = 1.0
 WRITE_IN_FLIGHT_S: Final = 3.0
-"""How long to wait for a ZooKeeper write that may be in flight before counting it as missing."""
+"""How long to wait for a ZooKeeper write that may be in flight, if no lag is allowed or znodes are unreadable."""
 
 
 async def status_facts(
