@@ -1,7 +1,7 @@
 """Tests which leader `log recover` elects if the replica with the newest message has an offset gap.
 
-That replica is elected if a crash explains the gap, but not if the gap is due to damage. In these tests it is on broker
-1 and ends at offset 31, while broker 2 has exactly the 30 acknowledged messages.
+That replica is elected if log cleanup or a crash explains the gap, but not if the gap is due to damage. In these tests
+it is on broker 1 and ends at offset 31, while broker 2 has exactly the 30 acknowledged messages.
 """
 
 import json
