@@ -55,9 +55,7 @@ class Site:
         return guard
 
     async def refused(self):
-        """Return two booleans: whether taking over ZooKeeper is refused with the log OWN_LOG, and with
-        EARLIER_ATTEMPT.
-        """
+        """Return, for each of the logs OWN_LOG and EARLIER_ATTEMPT, whether it is barred from taking over ZooKeeper."""
         return [bool((await self.guard(log)).objection()) for log in (OWN_LOG, EARLIER_ATTEMPT)]
 
     def roll_back_by_hand(self):
